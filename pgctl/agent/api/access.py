@@ -133,8 +133,9 @@ class Access:
     ) -> Reply | None:
         """Returns why `requester` may not send a command that needs `level`, or None if it may.
 
-        `members` returns the members' addresses. `failsafe` marks a leader's request for a promise. Members' addresses are
-        not consulted for it, because they come from the DCS, which is unreachable then.
+        `members` returns the members' addresses. `failsafe` marks the request of a leader in failsafe mode that this member
+        promise not to take over. Members' addresses are not consulted for it, because they come from the DCS, which is
+        unreachable then.
         """
         if requester.foreign_page and not self._allowed_origins & {"*", requester.foreign_page}:
             return FOREIGN_PAGE
@@ -145,7 +146,7 @@ class Access:
             addresses_of_members = members() if includes_members else frozenset()
             if not self._is_in_allowlist(requester.address, addresses_of_members):
                 return DENIED
-        if level is Level.NOTHING:
+        if level is Level.NOTHING:  # this command needs neither a certificate nor an account
             return None
         if self._commands_need_certificate and not requester.has_certificate:
             return NO_CERTIFICATE
@@ -239,13 +240,13 @@ def foreign_page(origin: str, host: str, site: str) -> str:
     if not origin and not site:
         return ""
     if site:
-        is_same_origin = site in ("same-origin", "none")
+        is_same_origin = site in ("same-origin", "none")  # "none" means that the user has entered the URL
     else:
         _, _, origin_host = origin.partition("://")
         is_same_origin = origin_host.lower() == host.lower()
     if is_same_origin:
         return ""
-    return origin or "null"
+    return origin or "null"  # browsers use this word for an origin that they do not disclose
 
 
 def is_browser(headers: Mapping[str, str]) -> bool:

@@ -56,7 +56,7 @@ class Connection:
         self.awaits_command = False
         """A complete command waits for its reply, so the server must not close this connection to admit another."""
         self.steps = self._run()
-        self.wait = Wait(Instant(0))
+        self.wait = Wait(Instant(0))  # a placeholder that waits for no event, until the first yield
         self._is_local = local
         self._has_certificate = False
         self._handler = handler
@@ -65,7 +65,7 @@ class Connection:
 
     def close(self) -> None:
         """Ends the generator, which releases whatever the present request holds or waits for."""
-        self.wait = Wait(Instant(0))
+        self.wait = Wait(Instant(0))  # the server ignores a late resume, as that belongs to another `Wait`
         self.steps.close()
 
     def _run(self) -> Steps[None]:
@@ -89,6 +89,7 @@ class Connection:
 
     def _read_and_answer(self, first_byte: int) -> Steps[Reply]:
         """Reads the request that begins with the byte `first_byte`, and answers it. Raises OSError if the client is gone."""
+        # A reply to a head that cannot be parsed is formatted for this blank request.
         self._request = heads.RequestHead(method="", path="", headers={}, keeps_connection=False)
         try:
             if first_byte == _FIRST_BYTE_OF_TLS:  # a TLS client on a plain port would never send a line break
@@ -115,7 +116,8 @@ class Connection:
     def _read_head(self, before: bytes = b"") -> Steps[bytes]:
         """Reads all lines up to the blank one, or a request of one line.
 
-        `before` is the end of the previous line, if any.
+        For the trailers of a chunked body, `before` is the line break that precedes them, so that a blank line ends them
+        even if there are none.
         """
         head = bytearray(before)
         while not head.endswith((b"\r\n\r\n", b"\n\n")):
@@ -124,6 +126,7 @@ class Connection:
             if len(head) > _HEAD_LIMIT:
                 raise Refused(*heads.TOO_LARGE)
             is_first_line = not before and head.count(b"\n") == 1
+            # A request in the style of HTTP/0.9 is one line, and no blank line follows it.
             if is_first_line and heads.lacks_version(bytes(head)) and not self.wire.has_input:
                 break
         return bytes(head)
@@ -168,6 +171,7 @@ class Connection:
         encoding = self._request.headers.get("transfer-encoding")
         if length is None and encoding is None:
             return None
+        # The only transfer coding is chunked, and with a length beside it the end of the body would be ambiguous.
         if encoding is not None and (length is not None or encoding.lower() != "chunked"):
             raise Refused(*heads.MALFORMED)
         if length is not None and not re.fullmatch("[0-9]{1,19}", length):
@@ -221,6 +225,7 @@ class Connection:
             heads.format_reply(reply.status, headers | dict(common_headers)),
             b"" if self._request.method == "HEAD" else body,
         ]
+        # A large body is not joined to its head, because that would copy it for each client.
         return parts if len(body) > _LARGE_BODY_BYTES else [b"".join(parts)]
 
 

@@ -1,12 +1,16 @@
 """Answers a request: checks access, then replies from the published state, queues a command, or makes a promise.
 
-A promise to a leader that cannot reach the DCS is made here and not by the loop, which may be waiting for the DCS.
+In failsafe mode, a leader that cannot reach the DCS sends a *ping*, which asks for the *promise* not to take over. That
+promise is made here and not by the loop, which may be waiting for the DCS.
 
 Health checks and `/patroni` are answered in the server's thread. Work that may block or take long goes to a *lane*, a queue
 that a helper thread serves (`waits`). Each kind of slow work has its own lane, so that it cannot delay the other kinds, even
 under a flood of requests. The methods that return `Steps` are generators, which yield while they wait.
 
-*Trials* test in each database what a change of primary needs.
+A connection calls three methods for each request: `identify` verifies the token of an *access file*, which a client may have
+in place of an account; `refusal` checks access; and `answer` makes the reply.
+
+*Trials* test in each database what a change of primary needs. A *hazard* is a problem that such a change would cause.
 
 This module knows no socket, and does not parse HTTP.
 """
@@ -68,20 +72,23 @@ _FORWARD_TURN_WITHIN = Seconds(1.0)
 _POSITIONS_QUERY_TIMEOUT = Seconds(1.0)
 _ETCD_POLL_WITHIN = 2.5
 """Seconds for a poll of etcd's members, of which one may be lost."""
-_CATALOGS_WITHIN = 0.25
-"""An answer waits this many seconds for new observations. After that it has the previous ones."""
+_REFRESH_WITHIN = 0.25
+"""Seconds that an answer waits for a new reading of the catalogs or of the DCS's servers. Then it uses the last one."""
 _TRIALS_WITHIN = Seconds(4.5)
 """A switchover waits this long for each answer about its candidates' trials, and `_ALL_TRIALS_WITHIN` in all."""
 _ALL_TRIALS_WITHIN = 12.0
 _POSITIONS_WITHIN = Seconds(0.5)
-"""This is less than another member waits for the answer, so that a slow server does not make its agent seem gone."""
+"""An answer waits this long for new WAL positions. The asking member waits longer, so a slow server does not make
+its agent seem gone.
+"""
 BECOMING_PRIMARY = 0.5
 """A health check for the primary waits this many seconds for a promotion, which is less than a load balancer's timeout."""
 _POSITIONS_AGE_FOR_METRICS = 0.1
-"""Seconds for which WAL positions are reused, so that no client can flood the server with sessions. They must be recent:
-rates are computed from metrics, and a leader hands over only to a member with all of its WAL.
+"""Seconds for which WAL positions are reused, so that no client can flood the server with sessions. They must be recent,
+because rates are computed from metrics.
 """
 _POSITIONS_AGE_FOR_HANDOVER = 0.02
+"""Right before a switchover they must be newer still, because the leader hands over only to a member with all of its WAL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +152,7 @@ class RequestHandler:
         """When the server was last asked for its positions."""
         self._last_scrape: _Scrape | None = None
         self._forwarding = Turns(_MAX_FORWARDED_AT_ONCE)
+        # Forwarded commands use the lane "handed on", the only one that runs several pieces of work at once.
         self.lanes = Lanes({"handed on": _MAX_FORWARDED_AT_ONCE})
 
     def _run_in_lane(self, lane: str, work: Callable[[], T], within: float = _LANE_TIMEOUT) -> Steps[T]:
@@ -171,6 +179,7 @@ class RequestHandler:
         access = self.options.access
         if refusal := access.refusal_of_any_request(requester):
             return refusal
+        # `/login` and `/permission` change nothing. They get the refusal that the command in question would get.
         if request.endpoint == schema.LOGIN:
             return self._refusal_to_operate(requester)
         if request.endpoint == schema.PERMISSION:
@@ -194,13 +203,20 @@ class RequestHandler:
         return refusal
 
     def _is_trusted(self, requester: Requester) -> bool:
-        """Returns whether a client that has passed the access check has logged in, or is on this host."""
+        """Returns whether a client that has passed the access check has logged in, or is on this host.
+
+        Where a login is configured (`knows_requesters`), passing the check proves it. An access file is never trusted.
+        """
         return requester.grant is None and (self.options.access.knows_requesters or requester.is_local)
 
     def answer(self, request: HttpRequest, requester: Requester, balancer_state: str = "") -> Steps[Reply]:
         """Returns the reply to a request that was not refused. For a command it waits until the loop replies or time is up.
 
-        `balancer_state` is what HAProxy believes of this member, if its check says so. See `held_checks`.
+        `balancer_state` is what HAProxy believes of this member, such as `UP` or `DOWN`, if its check says so.
+
+        The steps are: delay a health check that asks for it; answer the special cases (a command for another member,
+        `/metrics`, `/dcs`); refresh the state that the answer needs; route the request; and queue it if it is a command.
+        Health checks are recorded, so that a drain and the poolers can wait until the load balancers have noticed a change.
         """
         if requester.grant is not None:
             request = replace(request, has_access_file=True)
@@ -231,6 +247,7 @@ class RequestHandler:
             self.balancers.note(requester.address, self.clock.now(), leads=passed)
         if request.role_check and not balancer_state:
             self._services.role_checks.note(requester.address, request.role_check, self.clock.now(), passed=passed)
+        # Anybody may make a health check, but its body is the member's status, which only a permitted reader may see.
         hides_body = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
         return Reply(outcome.status) if hides_body else outcome
 
@@ -240,12 +257,12 @@ class RequestHandler:
             request = yield from self._with_positions(request, max_age)
         if request.wants_catalogs:
             with suppress(Refused):  # the answer then has the last findings
-                yield from self._run_in_lane("catalogs", self._published_state.renew_observations, _CATALOGS_WITHIN)
+                yield from self._run_in_lane("catalogs", self._published_state.renew_observations, _REFRESH_WITHIN)
         if request.asks_for_primary and not is_held:
             yield from self._await_primary()
         if request.endpoint == schema.OVERVIEW:
             with suppress(Refused):  # the page then shows the age of the last poll, and has this one with its next request
-                yield from self._run_in_lane("etcd", self._published_state.renew_dcs_poll, _CATALOGS_WITHIN)
+                yield from self._run_in_lane("etcd", self._published_state.renew_dcs_poll, _REFRESH_WITHIN)
         if request.asks_members:
             request = yield from self._run_in_lane("members", partial(self._with_members, request, requester))
         return request
@@ -299,6 +316,7 @@ class RequestHandler:
         """Answers `/metrics`. Scrapes that share WAL positions also share their text, whose verdict is costly."""
         last = self._last_scrape
         arrived = self.clock.now()
+        # Both the last text and the WAL positions in it must be recent.
         is_recent = last is not None and arrived - min(last.at, self._positions_read_at) < _POSITIONS_AGE_FOR_METRICS
         if last is not None and is_recent and last.snapshot == self._published_state.read():
             return last.reply
@@ -346,6 +364,7 @@ class RequestHandler:
             return
         standbys = (member for member in cluster.members if member.name != cluster.leader_name and member.api_url)
         candidates = [member for member in standbys if switchover.candidate in (None, member.name)]
+        # A member that is unreachable or has `nofailover` cannot take over, so its trials do not matter.
         for answer in self._services.client.after_trials(candidates, budget=_TRIALS_WITHIN, longest=_ALL_TRIALS_WITHIN):
             if answer.reachable and not answer.tags.nofailover and (why := hazards.why_unknown(answer)):
                 raise Refused(412, f"switchover is not possible: {answer.name} {why}; try again")
@@ -398,7 +417,7 @@ class RequestHandler:
         return None
 
     def _with_positions(self, request: HttpRequest, max_age: float) -> Steps[HttpRequest]:
-        """Has the positions renewed, and notes whether that succeeded in time. If not, the answer has the last ones."""
+        """Renews the published WAL positions, and returns the request with whether they are at most `max_age` old now."""
         oldest = self.clock.now() - max_age
         with suppress(Refused):
             yield from self._run_in_lane("positions", partial(self._renew_positions, max_age), _POSITIONS_WITHIN)

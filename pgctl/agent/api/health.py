@@ -3,8 +3,8 @@
 A load balancer must never be sent to a server in another role than it asks for. So, unlike in Patroni, `primary` and
 `standby_leader` need both the lease and a server that was *seen* in that role, by a cycle or by the job that promoted it. An
 observation does not count if it is older than two TTLs, or if the process has ended since. A standby with diverged data, or
-whose replay hangs, is no replica. A server that fails the probe passes no check, and one that has stopped for wraparound is
-only good for reading. `/leader` needs only the lease.
+whose replay hangs, is no replica. A server that fails the *probe*, a test login and a test write, passes no check.
+One that has stopped for wraparound is only good for reading. `/leader` needs only the lease.
 """
 
 from collections.abc import Mapping
@@ -71,7 +71,8 @@ def _check_results(
     view = snapshot.view
     passes_probe = serving.reported_failure(view) is None
     last_seen_phase = Phase.PRIMARY if snapshot.promoted else view.server.phase
-    phase = last_seen_phase if passes_probe and api_status.is_observed_recently(snapshot, now) else Phase.HUNG
+    is_phase_trusted = passes_probe and api_status.is_observed_recently(snapshot, now)
+    phase = last_seen_phase if is_phase_trusted else Phase.HUNG  # which is neither a primary nor a standby
     is_running = passes_probe and report.state == State.RUNNING
     is_dcs_known = api_status.known_cluster(snapshot, now) is not None
     is_standby_cluster = view.settings.standby_cluster is not None
@@ -85,7 +86,7 @@ def _check_results(
         is_leader = has_lease
         is_primary = has_lease and not is_standby_cluster and phase is Phase.PRIMARY
         is_standby_leader = has_lease and is_standby_cluster and phase is Phase.STANDBY
-        is_replica = is_replica and not (has_lease and is_standby_cluster)
+        is_replica = is_replica and not (has_lease and is_standby_cluster)  # a standby leader is no replica
     serves_as_leader = is_primary or is_standby_leader
     wraparound = view.server.wraparound
     is_sync = bool(report.sync_standby)
@@ -114,6 +115,7 @@ def _can_serve_reads(query: Mapping[str, str], snapshot: AgentSnapshot, report: 
         return False
     if _exceeds_lag(query, snapshot, now) or _exceeds_lag_time(query, snapshot, now):
         return False
+    # The query either names no state, or names the one that this standby has.
     has_wanted_state = query.get("replication_state") in (None, report.replication_state or None)
     return has_wanted_state and not replay_progress.hangs(view)
 
@@ -142,7 +144,8 @@ def is_alive(snapshot: AgentSnapshot, now: Instant) -> bool:
 def is_ready(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
     """Answers `/readiness`: whether this member is the leader, or replicates with a lag within the limit.
 
-    Replication by streaming and from the archive both count.
+    Replication by streaming and from the archive both count. The limit is the query's `lag`, or else
+    `maximum_lag_on_failover`. It applies to the replayed WAL, or with `mode=write` to the received WAL.
     """
     if snapshot.lease.seconds_left(now) > 0:
         return True

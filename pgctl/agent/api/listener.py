@@ -27,7 +27,10 @@ _TCP_OPTIONS = (
 
 
 def open_sockets(section: RestSection) -> list[socket.socket]:
-    """A listening socket for each address of `listen`. Raises ConfigError naming the address and what to do."""
+    """A listening socket for each address of `listen`. Raises ConfigError naming the address and what to do.
+
+    An address or address family that this host lacks is skipped, as long as another one works.
+    """
     listen_text = addresses.join(section.listen_host or "*", section.listen_port)
     opened: list[socket.socket] = []
     absent_address_error: OSError | None = None
@@ -56,7 +59,7 @@ def resolve_names(section: RestSection) -> None:
     Raises ConfigError if DNS does not answer for a name that was never resolved. Other errors show when the name is used.
     """
     for name in map(str.strip, (section.listen_host, *section.allowlist)):
-        if name in ("", "*") or "/" in name:
+        if name in ("", "*") or "/" in name:  # a wildcard or a CIDR needs no lookup
             continue
         try:
             resolver.addresses(name, _RESOLVE_WITHIN)

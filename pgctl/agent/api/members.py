@@ -90,7 +90,7 @@ class MemberPoller:
         )
         if has_primary:
             return poll
-        if comparable_poll.has_primary:
+        if comparable_poll.has_primary:  # the primary was lost between the two polls
             return poll._replace(primary_last_seen_at=comparable_poll.at)
         return poll._replace(primary_last_seen_at=last_poll.primary_last_seen_at)
 

@@ -3,6 +3,9 @@
 It says whether writes work, who is the leader, who could take over and why the others could not, and how each member is. It
 has two sources: the *verdict*, which judges the cluster's health, and the *picture*, which merges the DCS's keys with the
 members' own answers. Both are made from a `Reading`.
+
+The *poll* is the latest round of requests to the other members. A member that did not answer it is *silent*. It is also
+*listening* if only its agent is gone, and its server still accepts connections.
 """
 
 import json
@@ -85,6 +88,7 @@ def reading(
         etcd_members=snapshot.etcd_members,
         listening=poll.listening,
         dcs_poll_age=now - snapshot.dcs_polled_at,
+        # The DCS's servers are described once: by `etcd_members` if there are any, and else by `dcs`.
         dcs=NOT_REPLICATED if snapshot.etcd_members else snapshot.dcs,
     )
     if api_status.known_cluster(snapshot, now) is not None and not view.dcs_problem:
@@ -96,6 +100,7 @@ def reading(
         status.dcs_unseen_for > loop_wait and status.report.cluster_unlocked for status in other_statuses
     )
     error = StoreUnreachable(f"{'the members' if is_dcs_outage else view.me} cannot read the DCS", detail=view.dcs_problem)
+    # The last reading is now only an earlier one, and the last poll of the DCS's servers is dropped as well.
     return replace(
         with_dcs,
         cluster=None,
@@ -110,7 +115,9 @@ def reading(
 def _writes_refused_since(snapshot: AgentSnapshot, poll: MemberPoll) -> Instant | None:
     """Returns when a primary was last seen, in the members' answers or else by a cycle.
 
-    The DCS still lists a lost leader, so the moment when it became unreachable counts too.
+    The poll's time is used if it has one, unless this member is the leader, which the poll does not ask. A cycle's time
+    (`writable_at`) may be too late, because the DCS lists a lost leader until its lease expires. So the moment when the
+    leader became unreachable counts if it is earlier.
     """
     leader = last_leader(snapshot)
     writable_at = snapshot.writable_at
@@ -171,7 +178,10 @@ def _timestamp(at: Instant, now: Instant, wall: Wall) -> str:
 
 
 def _downtime_fields(snapshot: AgentSnapshot, poll: MemberPoll, now: Instant, wall: Wall) -> Document:
-    """Says `since` when writes are refused, if that is known. With `at_least`, the downtime may have begun earlier."""
+    """Returns the field `since`, the start of the write downtime, if that is known.
+
+    It adds `at_least` if this member has not observed the loss of the primary, so that the downtime may have begun earlier.
+    """
     refused_since = _writes_refused_since(snapshot, poll)
     if refused_since is None:
         return {}
@@ -197,11 +207,15 @@ def _member_rows(
 
 
 def _mappings(value: object) -> list[Mapping[str, object]]:
+    """Returns the objects in a JSON list, with a type that mypy can check."""
     return [item for item in value if isinstance(item, Mapping)] if isinstance(value, list) else []
 
 
 def _takeover(cluster: Cluster, poll: MemberPoll, cluster_reading: Reading, now: Instant) -> Document:
-    """Says why each member could not take over (empty if it could), and in `within_s` when a lost leader's lease expires."""
+    """Returns why each standby could not take over, which is an empty text if it could.
+
+    If the leader's agent and server are both unreachable, `within_s` has the seconds until its lease expires.
+    """
     blockers = sorted(cluster_reading.outcome.blockers.items())
     takeover: Document = {
         "members": [
@@ -222,6 +236,7 @@ def _member_row(cluster_row: Mapping[str, object], picture: MemberPicture, statu
     # The picture's lags replace those from the DCS, which become "unknown" where the picture has none.
     row = dict(cluster_row) | {key: "unknown" for key in lags if key in cluster_row}
     row |= {key: lag for key, lag in lags.items() if lag is not None}
+    # `answered(status)` includes a refusal, whereas `status.answered` means that the agent has sent its report.
     if status is None or not answered(status):
         problem_field = {"problem": status.problem} if status is not None and status.problem else {}
         return row | {"state": membership.SILENT, "answers": False, **problem_field}
@@ -230,6 +245,7 @@ def _member_row(cluster_row: Mapping[str, object], picture: MemberPicture, statu
     row |= report_document.write_fields(status.report, "disk", "wal_kept", "last_backup")
     row["lag_record"] = report_document.write_fields(status.report, "lag").get("lag", [])
     row |= {"answers": True, "state": picture.member.replication_state or picture.member.state, "primary": status.primary}
+    # The leader's server runs, but is not a primary.
     if cluster_row.get("role") == "leader" and picture.member.state == State.RUNNING and not status.primary:
         row["state"] = "read-only"
     if status.timeline:
@@ -240,10 +256,10 @@ def _member_row(cluster_row: Mapping[str, object], picture: MemberPicture, statu
 
 
 def _silence(cluster_reading: Reading, poll: MemberPoll, name: str, now: Instant) -> Document:
-    """Says for how long a member has been unreachable.
+    """Returns the fields that say for how long a member has been unreachable, or none if it answers.
 
     Members are polled only while a client asks, so the loss may not have been observed. The time is then a lower bound,
-    which the event history may improve.
+    unless the event history shows that the member's key vanished earlier: that raises the bound.
     """
     if name not in poll.silent_since:
         return {}
@@ -262,7 +278,10 @@ def _silence(cluster_reading: Reading, poll: MemberPoll, name: str, now: Instant
 def _problems(
     cluster: Cluster, poll: MemberPoll, statuses: Statuses, reported: list[Mapping[str, object]]
 ) -> list[Mapping[str, object]]:
-    """Lists the unreachable members, then the others' problems. Without a primary, "does not stream" is left out."""
+    """Lists the unreachable members, and then the `reported` problems of the others.
+
+    While there is no primary, a standby whose only problem is that it does not stream is left out: it has no upstream.
+    """
     unreachable = [name for name in poll.silent_since if name in statuses or cluster.member(name) is None]
     has_no_primary = not any(status.primary for status in statuses.values())
     awaiting_primary = [

@@ -3,6 +3,8 @@
 Everything that is read comes from the published state, so a slow DCS or a stuck server never slows a health check. For
 `/metrics`, and for `/patroni` with details or before a switchover, `handler` first renews the WAL positions.
 HEAD and OPTIONS are answered as GET on every path, without the body.
+
+The tables at the end of this module map each path to its function.
 """
 
 import json
@@ -59,6 +61,7 @@ class HttpRequest:
     has_current_lsn: bool = False
     """Whether the published WAL positions were renewed for it."""
     has_access_file: bool = False
+    """The client has sent a token that the cluster has granted, in place of an account's password."""
     all_handlers: Handlers = field(default=(), repr=False, compare=False)
     """The handlers of all operations: those of the core, and of the agent's features."""
 
@@ -106,7 +109,7 @@ class HttpRequest:
 
     @cached_property
     def is_health_check(self) -> bool:
-        """Whether only the status code of the answer matters."""
+        """Whether only the status code of the answer matters. Any path that is no known document or command is a check."""
         is_check_path = self.endpoint in (schema.LIVENESS, schema.READINESS) or self.endpoint not in _KNOWN_READS
         return is_check_path and not (self.is_command or self.asks_members)
 
@@ -136,7 +139,7 @@ class HttpRequest:
 
     @cached_property
     def is_routine(self) -> bool:
-        """Whether new trials of a few databases are enough."""
+        """Whether the client needs the trials (see `trials_within`) repeated in a few databases only, not in all."""
         return parse_bool(self.query.get("routine")) is True
 
     @cached_property
@@ -146,7 +149,10 @@ class HttpRequest:
 
     @cached_property
     def role_check(self) -> str:
-        """The path and query of a health check that a drained member fails; empty for any other request."""
+        """For a check of the role, such as `/replica`, this is its path and query, as a key under which it is recorded.
+
+        A drained member fails these checks. It is empty for `/health` and for any other request.
+        """
         checks_role = self.is_health_check and api_health.check_name(self.path) not in ("", "health")
         return f"{self.path} {sorted(self.query.items())}" if checks_role else ""
 
@@ -166,7 +172,10 @@ def parse_request(method: str, target: str, all_handlers: Handlers = ()) -> Http
 
 
 def answer(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply | AcceptedCommand | Ping:
-    """Answers a request whose access has been checked."""
+    """Answers a request whose access has been checked.
+
+    A valid command is returned for the caller to queue, and a leader's `Ping` for the caller to make the failsafe promise.
+    """
     if request.is_command:
         return validation.judge(request.handlers, ChangeRequest(request.body, snapshot, now, wall))
     if request.method not in schema.READS:
@@ -245,7 +254,7 @@ def _overview(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall:
 
 
 def _switchover_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply:
-    """What a switchover would do now, as `--dry-run` shows it."""
+    """Answers `GET /switchover` with the steps and problems that a switchover would have now, as `--dry-run` shows them."""
     cluster = snapshot.cluster
     statuses = overview.all_statuses(snapshot, request.poll, now)
     if cluster is None:
@@ -268,7 +277,7 @@ def _as_sentence(text: str) -> str:
 
 
 def _restart_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, _: Wall) -> Reply:
-    """The forecast of a restart of one member."""
+    """Answers `GET /restart` with what a restart of one member would do now, or what prevents it."""
     cluster = snapshot.cluster
     name = request.query.get("member") or snapshot.view.me
     if cluster is None:

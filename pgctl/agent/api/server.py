@@ -3,6 +3,8 @@
 Invariant: clients cannot use up what the agent needs to stay the leader. The server has a few threads of its own, and
 connections get at most half of the process's descriptors. If there are too many, the one that has been idle for longest is
 closed, so health checks always get through.
+
+A connection is a generator (`steps`) that yields a `Wait`: for its socket, for another thread, or until a deadline.
 """
 
 import logging
@@ -31,6 +33,7 @@ _MAX_CONNECTIONS = 400
 _MAX_SHARE_PER_ADDRESS = 5 / 8
 """The part of all connections that one address may have, so that no client takes all there are."""
 _ACCEPTED_AT_ONCE = 8
+"""After accepting so many clients, the thread serves the open connections before it accepts more."""
 _RETRY_PAUSE_S = 0.05
 """The thread pauses this long when no descriptor is free, or after an unexpected error."""
 _THREAD_TIMEOUT_S = 2.0
@@ -105,7 +108,7 @@ class RestServer:
             for listening in sockets:
                 listening.listen(listener.backlog(section))
             return
-        if not self._sockets:
+        if not self._sockets:  # this is the first call
             self._epoll = select.epoll()
             self._wakeup = Wakeup()
             self._epoll.register(self._wakeup, select.EPOLLIN)
@@ -148,12 +151,14 @@ class RestServer:
             if connection := self.connections.get(descriptor):
                 if connection.wait.events:
                     self._advance(connection)
+                # It waits for another thread, and its client has gone.
                 elif events & (select.EPOLLHUP | select.EPOLLERR):
                     self._close(connection)
             elif descriptor in self._listening:
                 self._accept(self._listening[descriptor])
             elif descriptor == self._wakeup.fileno():
                 self._wakeup.clear()
+        # Work that is posted meanwhile waits for the next round.
         for _ in range(len(self._posted)):
             self._posted.popleft()()
         if (now := self._clock.now()) >= self._next_deadline:
@@ -165,6 +170,7 @@ class RestServer:
             )
 
     def _listen_on(self, sockets: list[socket.socket]) -> None:
+        """Closes the present listening sockets, and accepts clients on `sockets` instead."""
         for descriptor in self._listening:
             self._epoll.unregister(descriptor)
         listener.close(list(self._listening.values()))
@@ -205,6 +211,7 @@ class RestServer:
         descriptor_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]  # read each time: prlimit can change it
         max_connections = min(_MAX_CONNECTIONS, descriptor_limit // 2)
         max_per_address = max_connections * _MAX_SHARE_PER_ADDRESS
+        # With fewer connections than one address may have, neither limit can be reached.
         while len(self.connections) >= max_per_address:
             all_connections = list(self.connections.values())
             connections_of_peer = [connection for connection in all_connections if connection.peer == peer]
@@ -229,7 +236,7 @@ class RestServer:
         return idlest is not None
 
     def _advance(self, connection: Connection, error: Exception | None = None) -> None:
-        """Runs a connection up to its next wait."""
+        """Runs a connection up to its next wait, after raising `error` in it if there is one. Closes it at its end."""
         try:
             wait = next(connection.steps) if error is None else connection.steps.throw(error)
             if wait.events != connection.wait.events:
@@ -237,6 +244,7 @@ class RestServer:
             connection.wait = wait
             self._next_deadline = min(self._next_deadline, wait.until)
             if wait.begin is not None:
+                # Another thread ends this wait, by posting the resumption to the server's thread.
                 wait.begin(partial(self._post, partial(self._resume, connection, wait)))
         except StopIteration:
             self._close(connection)

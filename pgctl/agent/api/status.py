@@ -1,4 +1,9 @@
-"""Builds this member's report of itself, which other members read from `/patroni` and health checks rely on. Pure."""
+"""Builds this member's report of itself, which other members read from `/patroni` and health checks rely on. Pure.
+
+`summary` has the few fields that a health check needs, and `status` the whole report. `MemberReport` explains each field.
+
+In failsafe mode, a leader that cannot reach the DCS stays the primary on each member's *promise* not to take over.
+"""
 
 import pgctl
 from pgctl.agent.shared.published_state import AgentSnapshot
@@ -114,7 +119,7 @@ def status(
     """
     view = snapshot.view
     server = snapshot.view.server
-    own_status = candidates.own_status(view)
+    own_status = candidates.own_status(view)  # this member as a candidate in an election
     senders = None
     if own_status.primary and own_status.senders is not None:
         senders = tuple(Sender(sender.application_name, sender.state, sender.flush_lsn) for sender in own_status.senders)
@@ -221,7 +226,10 @@ def _standbys_needed(server: ServerState) -> int | None:
 
 
 def _walsenders_have_current_names(server: ServerState) -> bool:
-    """Returns False if a walsender has another synchronous_standby_names than the agent's session, as during a reload."""
+    """Returns False if a walsender has another synchronous_standby_names than the agent's session, as during a reload.
+
+    A walsender whose standby is in its own list has a `sync_priority` above 0, once that standby has reported a position.
+    """
     names = sync.parse_sync_names(server.sync_names).names
     return all(sender.sync_priority for sender in server.senders if sender.application_name in names and sender.flush_lsn)
 
@@ -261,14 +269,18 @@ def failsafe_active(snapshot: AgentSnapshot, now: Instant) -> bool:
 def _failsafe_handover(snapshot: AgentSnapshot) -> HandoverReport:
     """Returns what this member reports about a handover in failsafe mode.
 
-    Other members end their promises when they read `resigned`. So that is withheld if this member holds the lease right now.
+    Other members end their promises when they read that this leader has `resigned`. The report is from the last cycle, so
+    an empty one takes its place if this member holds the lease again by now.
     """
     report = snapshot.decision.memory.of(HandoverReport) if snapshot.decision else HandoverReport()
     return HandoverReport() if report.resigned and snapshot.lease.held else report
 
 
 def promise_headers(snapshot: AgentSnapshot, now: Instant) -> dict[str, str]:
-    """Returns what goes with a promise: the WAL position, and an offer to take over if a recent cycle has made one."""
+    """Returns the HTTP headers of the reply that makes a failsafe promise.
+
+    They have this server's WAL position, and its offer to take over if a cycle has made one in the last third of a TTL.
+    """
     headers = {}
     if (lsn := snapshot.view.server.lsn) is not None:
         headers[schema.POSITION] = str(int(lsn))

@@ -1,6 +1,8 @@
 """Lets a request wait without a thread: its code is a generator that yields a `Wait`, and the server resumes it.
 
 Work that may block goes to a *lane*, a named queue that a helper thread serves. So more clients need no more threads.
+
+`delivery` waits for a value from another thread, `Turns` for a share of a limited resource, and `Lanes` for blocking work.
 """
 
 import threading
@@ -34,14 +36,21 @@ Steps = Generator[Wait, None, T]
 
 
 def delivery(subscribe: Callable[[Callable[[T], None]], None], until: Instant) -> Steps[T]:
-    """Calls `subscribe` with a callback, and returns the first value that any thread passes to it. Raises TimeoutError."""
+    """Calls `subscribe` with a callback, and returns the first value that any thread passes to it. Raises TimeoutError.
+
+    The generator yields a `Wait`, and the server then calls `begin`, which subscribes. Later another thread calls the
+    callback, which stores its value and has the server resume the generator.
+    """
     values: list[T] = []
 
     def deliver(resume: Resume, value: T) -> None:
         values.append(value)
         resume()
 
-    yield Wait(until, begin=lambda resume: subscribe(partial(deliver, resume)))
+    def begin(resume: Resume) -> None:
+        subscribe(partial(deliver, resume))
+
+    yield Wait(until, begin=begin)
     return values[0]
 
 
@@ -69,6 +78,7 @@ class Turns:
         self._free -= 1
 
     def release(self) -> None:
+        """Frees a turn, and resumes all waiting generators. The first takes the turn, and the others wait again."""
         self._free += 1
         for resume in self._waiting.values():
             resume()
@@ -77,7 +87,8 @@ class Turns:
 class Lanes:
     """Runs blocking work in helper threads. Each lane does one kind of work, in order, and has no thread when idle.
 
-    Work whose client has gone is not begun. A lane runs one piece of work at a time, unless `widths` allows it more.
+    Work whose client has gone is not begun. A lane runs one piece of work at a time, unless `widths` has a higher number
+    under its name.
     """
 
     def __init__(self, widths: Mapping[str, int]) -> None:
@@ -86,6 +97,7 @@ class Lanes:
         self._waiting: dict[object, tuple[str, Callable[[], None]]] = {}
         """This has the lane and the function of all work that has not begun, oldest first."""
         self._running: Counter[str] = Counter()
+        """This counts the pieces of work that are running, by lane."""
         self._thread_count = 0
         self._lock = threading.Lock()
 
@@ -93,7 +105,8 @@ class Lanes:
         """Returns the result of `work`, or raises its error. Raises Refused at `until`."""
         key = object()
 
-        def begin(deliver: Callable[[tuple[T] | Exception], None]) -> None:
+        def enqueue(deliver: Callable[[tuple[T] | Exception], None]) -> None:
+            """Queues the work, and starts a thread for it if the present threads are not enough."""
             # If no thread can be started, that of another lane takes the work when it is done with its own.
             with self._lock, suppress(RuntimeError):
                 self._waiting[key] = lane, lambda: deliver(_outcome(work))
@@ -102,7 +115,7 @@ class Lanes:
                     self._thread_count += 1
 
         try:
-            outcome = yield from delivery(begin, until)
+            outcome = yield from delivery(enqueue, until)
         except TimeoutError:
             raise Refused(503, "no answer in time: the member is busy or stuck") from None
         finally:
@@ -110,13 +123,16 @@ class Lanes:
                 self._waiting.pop(key, None)
         if isinstance(outcome, Exception):
             raise outcome
+        # `_outcome` has wrapped the result in a tuple.
         return outcome[0]
 
     def _threads_needed(self) -> int:
+        """Returns how many pieces of work, running or waiting, the lanes' widths allow to run at once."""
         work_by_lane = self._running + Counter(lane for lane, _ in self._waiting.values())
         return sum(min(count, self._widths.get(lane, 1)) for lane, count in work_by_lane.items())
 
     def _serve(self) -> None:
+        """Runs in a helper thread, and does the waiting work of any lane until there is none that may begin."""
         while next_work := self._take():
             lane, work = next_work
             work()

@@ -36,6 +36,7 @@ class Balancers:
     def note(self, address: str, now: Instant, *, leads: bool) -> None:
         """Records that `address` was just told whether this member is the leader."""
         with self._changed:
+            # A first check gets an interval above the limit, so nobody waits for that address until it has checked again.
             never_checked = _LastCheck(at=Instant(now - _MAX_INTERVAL_S - 1), interval=0, leads=leads, equal_answers=0)
             last = self._checks.pop(address, None) or never_checked
             self._checks = {other: check for other, check in self._checks.items() if now - check.at <= _MAX_INTERVAL_S}

@@ -84,6 +84,10 @@ class SharedPromise:
         self._record = record
         self._lock = threading.Lock()
         self._promise: Promise | None = None
+        """It is None until `load`. A promise without a `ping` stands for the unknown promises from before a reboot.
+
+        Its `until` is not an end, but the latest time at which one of those can have been made.
+        """
         self._is_attempting = False
 
     def load(self, now: Instant) -> None:
@@ -95,7 +99,7 @@ class SharedPromise:
             recorded = self._record.load()
             # The file names only the last leader that has asked, so the promise may bind this member to others too.
             self._promise = replace(recorded, to_others_until=recorded.until) if recorded else Promise(now)
-            if recorded is None:
+            if recorded is None:  # an expired promise tells the next agent that none was made since this boot
                 self._record.save(Promise(Instant(0), Ping(name="", conn_url="", api_url="")))
 
     def read(self) -> Promise | None:

@@ -31,8 +31,9 @@ class SharedLease:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._lease = NO_LEASE
-        self._session = Instant(0)
+        self._session = Instant(0)  # 0 means that the DCS is not known to have a lease of this agent
         self._token = 0
+        """Raising this number invalidates the tokens that were taken, and so voids the reply to a renewal in flight."""
 
     def read(self) -> Lease:
         return self._lease
@@ -43,11 +44,14 @@ class SharedLease:
         return self._session
 
     def token(self) -> int:
-        """Returns the token to take before a renewal is sent."""
+        """Returns the token that a renewal takes before it is sent, and passes to `extend` or `lose` with its reply."""
         return self._token
 
     def granted(self, deadline: Instant) -> None:
-        """Notes that a key was written on the lease. This sets `session` only if it is 0: renewals keep it more exact."""
+        """Notes that the DCS has attached a key to the lease, which lasts until `deadline`.
+
+        A `session` that is known already stays, because renewals keep it more exact.
+        """
         with self._lock:
             self._session = self._session or deadline
 
@@ -68,12 +72,17 @@ class SharedLease:
             if not self._lease.held or deadline >= self._lease.deadline:
                 return None
             self._session = min(self._session, deadline)
+            # Only in failsafe mode does a `Lease` carry the session, because only then do the two deadlines differ.
             session = self._session if self._lease.failsafe else None
             self._lease = replace(self._lease, deadline=deadline, margin=margin, session=session)
             return self._lease
 
     def extend(self, token: int, deadline: Instant, now: Instant, margin: float | None = None) -> Lease:
-        """Notes a renewal whose reply arrived `now`, and returns the resulting lease."""
+        """Notes a renewal whose reply arrived `now`, and returns the resulting lease.
+
+        With an outdated token nothing changes. Otherwise `session` moves to `deadline`. Leadership that rests on the DCS
+        is extended too, or ends if it expired before the reply came. Leadership by failsafe promises keeps its deadline.
+        """
         with self._lock:
             if token == self._token:
                 self._session = deadline

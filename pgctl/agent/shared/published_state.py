@@ -2,6 +2,9 @@
 
 Each part is one reference that is replaced as a whole. So readers never lock, never see half of a change, and get only
 immutable values.
+
+An *edition* is a token that stands for what is published about the server. A request that waits for a change of the
+server's role, such as a health check, waits for the next edition.
 """
 
 from collections import deque
@@ -62,21 +65,27 @@ class AgentSnapshot:
     dcs_polled_at: Instant = Instant(0)
     dcs: DcsServers = NOT_REPLICATED
     alerts: Mapping[str, object] | None = None
+    """This says which alerts have been sent. It is None while alerts are off."""
     observations: MemberReport = MemberReport()
+    """These are the fields of the member's report that tasks observe between cycles."""
     contact: Contact = Contact()
     """This is what has been heard of the other cluster of a pair."""
     promoted: bool = False
     """`view` still shows a standby, but this agent has promoted it since."""
     tasks: Callable[[], tuple[TaskState, ...]] = lambda: ()
     failures: Callable[[], tuple[ErrorMessage, ...]] = lambda: ()
+    """Returns the failures of this agent's work, such as jobs and tasks, that it reports to others."""
 
 
 class PublishedState:
     """Collects the state from the threads that know it, and hands it out as an `AgentSnapshot`.
 
     The loop sets view and decision, tasks set what they find, the REST server sets WAL positions, and a job notes its
-    promotion. Lease and promise are read from their sources, so they are newer than any view. The attributes that are
-    functions do nothing until the task that owns their subject replaces them.
+    promotion. Lease and promise are read from their sources, so they are newer than any view.
+
+    `renew_dcs_poll`, `renew_observations` and `repeat_trials` are hooks, by which the REST API asks a task for fresh results
+    without importing it. They do nothing until `workers.dcs_servers` (or the feature that polls etcd) assigns the first,
+    and `collectors.table` the other two, when the agent starts.
     """
 
     def __init__(
@@ -90,9 +99,9 @@ class PublishedState:
         tasks: Tasks,
         serves: Callable[[Postmaster], bool] = lambda postmaster: True,
     ) -> None:
-        """Starts with a blank view. `serves` tells whether a postmaster still accepts clients."""
+        """Starts with a blank view. `serves` tells whether a postmaster still serves clients."""
         self._lag = LagRecord()
-        self._accepts_clients = serves
+        self._serves = serves
         self._tasks = tasks
         blank = View(now, wall, host, ServerState(Phase.DOWN))
         self._snapshot = AgentSnapshot(
@@ -108,6 +117,7 @@ class PublishedState:
         self._lease = lease
         self._promise = promise
         self._positions: tuple[Positions | None, Instant] = (None, now)
+        """These are the WAL positions that the REST server has read between cycles, if any, and when it read them."""
         self._promoted_at: Instant | None = None
         self.edition = object()
         """This token is replaced whenever a view or a promotion is published, so a reader can wait for a change."""
@@ -126,6 +136,7 @@ class PublishedState:
         self.contact = Contact()
         """What has been heard of the other cluster of a pair."""
         self.collected = Observations()
+        """The collectors, tasks that each observe one subject, store their results here. `observations` merges them."""
         self.renew_observations: Callable[[], None] = lambda: None
         """Queries the server for `observations`, unless that has just been done."""
         self.repeat_trials: Callable[[bool], None] = lambda is_routine: None
@@ -161,7 +172,10 @@ class PublishedState:
                 self._edition_waiters.popleft()(self.edition)
 
     def set_decision(self, view: View, decision: Decision, now: Instant | None = None) -> None:
-        """Publishes a finished cycle, which ended `now`, or else at the view's own instant."""
+        """Publishes a finished cycle, which ended `now`, or else at the view's own instant.
+
+        It begins no edition, because `set_view` has begun one for this cycle's observation of the server.
+        """
         self._lag.note(view)
         last = self._snapshot
         is_same_rule = last.decision is not None and last.decision.rule == decision.rule
@@ -189,7 +203,7 @@ class PublishedState:
 
     @property
     def observations(self) -> MemberReport:
-        """The fields of the report that the collectors fill."""
+        """Returns the results in `collected` that are still valid, merged into one report."""
         return self.collected.report(self.last_view)
 
     @property
@@ -212,7 +226,7 @@ class PublishedState:
         view = snapshot.view
         server = view.server.with_positions(positions) if positions is not None and read_at >= view.now else view.server
         running_postmaster = server.postmaster if server.phase in (Phase.PRIMARY, Phase.STANDBY) else None
-        if running_postmaster is not None and not self._accepts_clients(running_postmaster):
+        if running_postmaster is not None and not self._serves(running_postmaster):
             server = replace(server, phase=Phase.STOPPING)
         if server is not view.server:
             view = replace(view, server=server)

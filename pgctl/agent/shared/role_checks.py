@@ -59,7 +59,7 @@ class RoleChecks:
 
     def _drop_oldest_if_full(self) -> None:
         if len(self._checks) > _MOST_TRACKED:
-            del self._checks[next(iter(self._checks))]
+            del self._checks[next(iter(self._checks))]  # each check is inserted again, so the first is the oldest
 
     def note_session(self, began_at: float) -> None:
         """Records when the newest client session on the server began."""
@@ -73,6 +73,11 @@ class RoleChecks:
             )
 
     def _may_send_clients(self, check: _CheckHistory, now: float) -> bool:
+        """Returns whether the sender of these checks is a balancer that may still consider this member up.
+
+        HAProxy has said so itself. Any other sender counts as a balancer once it has checked three times, and until it is
+        overdue, by a whole interval and a second. It is taken to have dropped this member after enough failed checks.
+        """
         if check.has_said_up:
             return now - check.at <= LONGEST_INTERVAL
         interval = max(check.intervals, default=0.0)

@@ -95,13 +95,14 @@ class Tasks:
         self._lock = threading.Lock()
         self._schedule_changed = threading.Event()
         self._wake_at = NEVER
+        """The scheduler's thread sleeps until then, so it must be woken for a task that is due earlier."""
         self._is_stopped = False
         self._is_cluster_whole: Callable[[], bool] = lambda: True
 
     def start(self, table: Iterable[Task], is_cluster_whole: Callable[[], bool] = lambda: True) -> None:
         """Runs the tasks of `table`, from the next view on.
 
-        Their failures count towards a finding only while `is_cluster_whole` returns true.
+        Their failures count towards a finding only while `is_cluster_whole`: the cluster has its DCS, leader and members.
         """
         self._is_cluster_whole = is_cluster_whole
         self._table = tuple(map(TaskState, table))
@@ -113,6 +114,7 @@ class Tasks:
         """Evaluates each task's condition on a new view, and schedules a run if its value has changed."""
         for state in self._table:
             try:
+                # All false values become None, so that a change from one to another starts no run.
                 condition_value = state.task.condition(view) or None
             except Exception as error:  # noqa: BLE001 - a fault in a task must not end the cycle
                 self._note_failure(state, self._clock.now(), error)
@@ -171,7 +173,7 @@ class Tasks:
             now = self._clock.now()
             for state in self._table:
                 if state.due_at <= now and state.running_since is None:
-                    state.due_at = NEVER
+                    state.due_at = NEVER  # the end of the run, or a change of the condition, schedules the next
                     if not self._begin(state, state.task):
                         state.due_at = now + _RETRY_WITHOUT_THREAD_S
             self._wake_at = min((state.due_at for state in self._table if state.running_since is None), default=NEVER)
@@ -184,6 +186,7 @@ class Tasks:
             self._schedule_changed.clear()
 
     def _run(self, state: TaskState, task: Task, began_at: Instant) -> None:
+        """Does one run in the task's thread, records its result, and schedules the next if the condition still holds."""
         try:
             pause = task.work()
             self._note_success(state, began_at)

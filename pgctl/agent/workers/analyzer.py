@@ -26,7 +26,7 @@ def _timeline_to_analyze(view: View) -> int | None:
     is_enabled = view.settings.analyze_after_promotion and not view.settings.pause
     has_probe_trouble = any(view.server.probe)  # its fields are a failed login, a failed write, and overload
     is_undisturbed_primary = view.server.phase is Phase.PRIMARY and view.running is None and not has_probe_trouble
-    was_promoted = view.server.timeline != 1
+    was_promoted = view.server.timeline != 1  # each promotion begins a new timeline
     return view.server.timeline if is_enabled and is_undisturbed_primary and was_promoted else None
 
 
@@ -37,7 +37,9 @@ class Analyzer:
         self.task = Task("analyze", self._run, condition=_timeline_to_analyze, delay=_START_DELAY_S, backoff=_BACKOFF)
         self._services = services
         self._timeline = 0
+        """This is the timeline of the latest analysis, or 0 before the first."""
         self._unfinished: Analysis | None = None
+        """This is that analysis, until it is complete."""
 
     def _is_interrupted(self) -> bool:
         view = self._services.published_state.last_view

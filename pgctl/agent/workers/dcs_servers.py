@@ -17,7 +17,10 @@ _POLL_TIMEOUT = Seconds(2.0)
 
 
 def tasks(services: SharedServices) -> list[Task]:
-    """Returns the task, unless a feature polls the DCS already. Call it after the features have made their tasks."""
+    """Returns the task, unless a feature polls the DCS already. Call it after the features have made their tasks.
+
+    It also sets the published state's hook `renew_dcs_poll`, by which a request gets a fresh poll.
+    """
     published = services.published_state
     published.dcs = DcsServers(unknown="the agent has not asked yet")
     if published.has_own_etcd:

@@ -15,6 +15,7 @@ def end_sessions(services: SharedServices, command: Command[EndSessions]) -> Cli
     if not view.host.is_drained:
         raise Refused(409, f"{view.me} is not a drained standby")
     proxy = view.settings.proxy
+    # The answer also says whether this host still has the cluster's virtual IP address.
     holds_address = proxy is not None and bool(proxy.virtual_address) and net.is_own_address(proxy.virtual_address)
     if view.server.phase is not Phase.STANDBY:
         return Clients(left=0, interrupted=0, holds_address=holds_address, balancers=())
@@ -23,6 +24,7 @@ def end_sessions(services: SharedServices, command: Command[EndSessions]) -> Cli
     sessions = services.server.end_client_sessions(Closing.NONE if balancers else _sessions_to_close(request))
     if sessions.newest_at is not None:
         services.role_checks.note_session(sessions.newest_at)
+    # `sessions.interrupted` has the age, in seconds, of each transaction that was interrupted.
     interrupted_within_grace = sum(age < request.grace for age in sessions.interrupted)
     return Clients(
         left=sessions.left,

@@ -35,6 +35,7 @@ _RESOLVE_INTERVAL_S = 30.0
 _ERRNOS_OF_AN_ANSWER = (0, errno.ECONNREFUSED, errno.ECONNRESET)
 _NONBLOCKING_STREAM = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+"""SO_LINGER, turned on with a timeout of 0, makes `close` send a reset."""
 
 
 @dataclass
@@ -106,6 +107,8 @@ class HostWatch:
         for host in self._hosts.values():
             if now >= host.next_probe_at:
                 self._refresh_addresses(host, now)
+                # Quick retries serve to detect a loss soon. A host that never answered, or is long silent, gets the usual
+                # interval.
                 is_long_silent = host.unanswered > 2 * watch.silent_after
                 self._send_probe(host, now, retry_soon=host.answered and not is_long_silent)
         self._note_silence(watch)
@@ -119,10 +122,11 @@ class HostWatch:
     def _refresh_addresses(self, host: _Host, now: Instant) -> None:
         """Takes the result of an ended DNS lookup, and begins the next if it is due. A thread does it, so no probe waits."""
         if host.resolving is not None and host.resolving.ended.is_set():
+            # If the lookup has failed, the known addresses stay.
             resolved = host.resolving.result() or host.addresses
             host.resolving = None
             last_answered = host.addresses[:1]
-            host.addresses = sorted(resolved, key=lambda address: address not in last_answered)
+            host.addresses = sorted(resolved, key=lambda address: address not in last_answered)  # keeps it in front
         if host.resolving is None and now >= host.resolve_at:
             host.resolve_at = now + _RESOLVE_INTERVAL_S
             with suppress(RuntimeError):  # no more threads can be started
@@ -186,7 +190,9 @@ class HostWatch:
     def _note_isolation(self, watch: Watch) -> None:
         """Begins to read the DCS once all hosts are silent, and reports isolation if that has not succeeded in time.
 
-        The time is up when all hosts have missed `watch.isolated_after` probes. It decides only once for each such period.
+        There are three states. While some host answers, or `watch.isolated_after` is 0 for "never", there is nothing to
+        judge. When all hosts have become silent, the reading of the DCS begins. When all have missed `watch.isolated_after`
+        probes, its time is up, and isolation is judged once.
         """
         if not watch.isolated_after or not self._hosts or not self._have_all_hosts_missed(watch.silent_after):
             self._dcs_check = None
@@ -203,6 +209,7 @@ class HostWatch:
         return bool(self.silent) and all(host.unanswered > probes for host in self._hosts.values())
 
     def _is_dcs_reachable(self, watch: Watch) -> bool:
+        """Reads the DCS, within the time that the probes take from silence to isolation."""
         with suppress(StoreUnreachable):
             self._read_dcs(Seconds((watch.isolated_after - watch.silent_after) * RETRY_INTERVAL))
             return True
@@ -223,6 +230,6 @@ def _half_open_socket(address: Place) -> socket.socket:
     Source: tcp(7), socket(7).
     """
     probe = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET, _NONBLOCKING_STREAM)
-    probe.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
+    probe.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)  # delays the last ACK
     probe.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
     return probe

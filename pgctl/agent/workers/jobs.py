@@ -3,6 +3,9 @@
 Invariant: a job that makes the server writable checks the lease again right before its point of no return (`may_write`),
 because the driver's check at the start may be long ago. A job that is refused there has changed nothing, except that it may
 have stopped the server. The end of a job always wakes the loop.
+
+A job can end early in two ways. The agent may *cancel* it at any time, and it then ends at its next safe point. An operator
+may *withdraw* it only while it is still preparing, before its point of no return.
 """
 
 import logging
@@ -66,7 +69,7 @@ class Jobs:
             return f"{running.job.name} {ApiAnswer.BUSY}"
         self._cancelled = threading.Event()
         self._later_conf = None
-        self._is_past_point_of_no_return = not job.is_withdrawable
+        self._is_past_point_of_no_return = not job.is_withdrawable  # such a job has no preparation
         self._state = JobState(job, self._clock.now())
         log.info("%s starts  rule=%s", job.name, job.rule)
         try:
@@ -158,7 +161,9 @@ class Jobs:
         except Exception:
             log.exception("%s failed with an unexpected error", job.name)
         finally:
-            is_refusal = isinstance(failure, NotBegun) and job.owns is not Owns.DATA  # its requester gets the reason
+            # A job that was cancelled, or that declined to begin, is not published as a failure: its requester gets the
+            # reason. A job on the data directory is published even if it declined.
+            is_refusal = isinstance(failure, NotBegun) and job.owns is not Owns.DATA
             if failure is not None and not (cancelled.is_set() or is_refusal):
                 self._note_failure(job, failure)
             self._note_end(result or job.name, failure)
@@ -167,7 +172,7 @@ class Jobs:
         """Publishes the failure for the verdict. It replaces the failure of an earlier request for the same kind of job."""
         failures = self._steps.server.failures
         failures.note(Subject.JOB, job.name, failure)
-        if job.request_id or job.by:
+        if job.request_id or job.by:  # an operator has asked for the job, through this member or otherwise
             failures.clear(Subject.REQUEST, job.name)
             self._failed_requests.add(job.name)
 

@@ -1,6 +1,9 @@
 """Renews the lease in a thread that is independent of the cycle, and passes each new deadline to fence and watchdog.
 
-`pgctl.ha.lease_renewal` decides when a renewal is due.
+`pgctl.ha.lease_renewal` decides when a renewal is due. It is a generator, which yields either a wait or a renewal, and is
+sent the outcome.
+
+The *fence* is a separate process that stops the primary before its lease ends; the *margin* is how many seconds before.
 
 Invariant: only a renewal that the DCS confirmed moves the fence forward, and each does so while leadership rests on the
 DCS (`SharedLease`). A renewal with a lowered TTL moves the fence back before it is sent, because the DCS may apply it
@@ -129,6 +132,7 @@ class LeaseRenewer(threading.Thread):
         )
 
     def _tell_fence_agent_is_alive(self) -> None:
+        """Sends the fence a sign of life, unless the loop has been stuck for more than a TTL."""
         if self._clock.now() - self._progress.last_turn <= self._progress.settings.ttl:
             self._fence.tick()
 
@@ -136,10 +140,12 @@ class LeaseRenewer(threading.Thread):
         """Sends one renewal. If it is applied, lease and fence get the new deadline."""
         status = self._status()
         self._status_at_last_renewal = status
+        # The reply counts only if the loop has not acquired or released the leader lock since this token was taken.
         token = self._lease.token()
         lease_duration = self._watchdog.lead_duration(ttl) if self._lease.read().held else ttl
         margin = settings_table.margin(lease_duration)
         budget = lease_renewal.renewal_timeout(status, margin)
+        # If the TTL was lowered, the earlier deadline counts before the request is sent. Otherwise this changes nothing.
         self._move_fence(self._lease.limit(Instant(self._clock.now() + lease_duration), margin))
         try:
             outcome = self._services.store.renew(Seconds(ttl), budget=budget)
@@ -158,13 +164,16 @@ class LeaseRenewer(threading.Thread):
         return APPLIED
 
     def _ping_watchdog(self, deadline: Instant, ttl: float) -> Instant:
-        """Pings the watchdog if leadership rests on the DCS. Returns when leadership ends."""
+        """Pings the watchdog if leadership rests on the DCS, and not on failsafe promises.
+
+        Returns when leadership ends: at the lease's `deadline`, or earlier if the watchdog would reset the host before then.
+        """
         lease = self._lease.read()
         was_open = self._watchdog.open
         if not lease.held or lease.failsafe or not was_open:
             return deadline
         leadership_deadline = self._watchdog.extend(deadline, ttl)
-        if not self._watchdog.open:
+        if not self._watchdog.open:  # the ping has failed and closed it, which a cycle must see
             self._services.wakeup.set()
         return leadership_deadline
 
@@ -176,7 +185,7 @@ class LeaseRenewer(threading.Thread):
     def _note_lease_lost(self, token: int, reason: str) -> None:
         """Notes that the DCS does not know the lease.
 
-        The loop is woken only if the agent had one, which a new agent has not.
+        The loop is woken only if the agent had a lease. A new agent has none yet, so its renewals are rejected as expected.
         """
         had_session = bool(self._lease.session)
         was_leader = self._lease.read().held

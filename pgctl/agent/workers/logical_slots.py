@@ -20,7 +20,7 @@ class LogicalSlotWorker:
     def __init__(self, work: Work, tasks: Tasks) -> None:
         self._work = work
         self._tasks = tasks
-        self._leader = LogicalPlan().leader
+        self._leader = LogicalPlan().leader  # no leader, until the first plan names one
         self._last_result = self._leader, LogicalResult()
         """This is the result of the last plan, with the leader for which that plan was made."""
 
@@ -38,7 +38,7 @@ class LogicalSlotWorker:
         result = LogicalResult()
         try:
             result, failures = self._work(plan, self._tasks.stopped)
-        finally:
+        finally:  # after an exception, the empty result replaces the previous one
             self._last_result = plan.leader, result
         if failures:
             raise ServerError("; ".join(failures))

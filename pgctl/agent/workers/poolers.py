@@ -50,7 +50,9 @@ class PoolerWorker:
         self._pool = pool
         self._resumes: tuple[Call[None], ...] = ()
         self._stop_resuming = threading.Event()
+        """Setting it ends the present attempts to resume. Each new round of attempts gets a new event."""
         self._resumed_for_promotion = False
+        """`resume_after_promotion` has resumed the poolers, so `tell` need not when it learns of that promotion."""
 
     def pause(self, may_write: Callable[[], bool]) -> str:
         """Pauses all poolers. Returns the result for each in words; empty if there are none."""
@@ -63,7 +65,7 @@ class PoolerWorker:
             resume.ended.wait()
         self._paused = poolers
         outcomes = self._server.pause_poolers(poolers, TRANSACTIONS_WITHIN)
-        if not may_write():
+        if not may_write():  # the lease is ending, so the next primary may have sent its resume already
             self.resume()
         return outcomes
 
@@ -72,7 +74,7 @@ class PoolerWorker:
 
         A former primary must not start as a standby before then, or it would get writes, which fail.
         """
-        self._await_balancers(False)
+        self._await_balancers(False)  # until they know that this member is not the leader
 
     def tell(self, action: str, role: str) -> None:
         """Resumes the poolers, or stops trying to, after the server has started, stopped or changed its role.
@@ -122,15 +124,16 @@ class PoolerWorker:
         self._resumes = (*(call for call in self._resumes if not call.ended.is_set()), new_call)
 
     def _keep_resuming(self, pooler: Pooler, stop_resuming: threading.Event) -> None:
+        """Waits briefly for a running callback and for the load balancers, and then resumes the pooler until that works."""
         self._server.callback_ended(_CALLBACK_TIMEOUT)
-        self._await_balancers(True)
+        self._await_balancers(True)  # until they know that this member is the leader
         failures = self._server.failures
         task_name = f"resume the pooler {pooler}"
         last_problem = ""
         while not stop_resuming.is_set() and (problem := self._server.resume_pooler(pooler)) is not None:
             if problem != last_problem:
                 log.warning("pooler %s cannot be resumed, and is asked again until it answers: %s", pooler, problem)
-            if pooler in self._server.poolers:
+            if pooler in self._server.poolers:  # one that was taken out of the configuration is not reported
                 error = ServerError(problem, hint=_HINT)
                 failures.note(
                     Subject.TASK,

@@ -48,7 +48,9 @@ class Prober:
         self._last_login = _LastLogin()
         self._write_error: FailedProbe | None = None
         self._failure_if_stuck: FailedProbe | None = None
-        """This failure is reported for as long as the present step of the running probe has not ended."""
+        """A probe that hangs on the disk cannot report that. So before each step it stores here the failure to be reported
+        if the step never ends, and it clears this when it is done.
+        """
 
     def attend(self, server: ServerState, settings: Settings, job: JobState | None) -> ProbeResult:
         """Returns what the probes have found about this server so far, and begins the next probe if that is due.
@@ -61,19 +63,22 @@ class Prober:
         is_wal_advancing = None not in (self._last_lsn, server.lsn) and server.lsn != self._last_lsn
         self._last_lsn = server.lsn
         is_owned_by_job = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, Stop)
+        # There is nothing to probe, or probes are turned off. Only a probe that still hangs is reported.
         if postmaster is None or is_owned_by_job or not settings.primary_probe_timeout:
             self._last_login = _LastLogin()
             self._write_error = None
             return ProbeResult(write=self._failure_if_stuck)
-        if probed_postmaster != (postmaster.pid, postmaster.started):
+        if probed_postmaster != (postmaster.pid, postmaster.started):  # the last login was to an earlier postmaster
             login = LoginProbe()
             failure = None
+        # If the login has not failed, its `detail` says whether, and why, the server is overloaded.
         result = ProbeResult(
             login=failure, write=self._write_error or self._failure_if_stuck, busy="" if failure else login.detail
         )
         is_failing = result.login or result.write or server.phase is Phase.HUNG
         now = self._clock.now()
-        interval = _INTERVAL_WHILE_FAILING_S if is_failing else 0.9 * settings.probe_interval  # cycles are not that punctual
+        # A tenth is taken off, so that a cycle that comes slightly early does not put the probe off until the next cycle.
+        interval = _INTERVAL_WHILE_FAILING_S if is_failing else 0.9 * settings.probe_interval
         if now - self._last_began_at >= interval:
             probe = partial(self._probe, postmaster, login, failure, is_wal_advancing=is_wal_advancing)
             if self._tasks.run_now("probe", probe):
@@ -110,6 +115,7 @@ class Prober:
     def _log_in(
         self, instance: Instance, postmaster: Postmaster, last_login: LoginProbe, failure: FailedProbe | None
     ) -> LoginProbe:
+        """Makes a test login, stores its outcome for the loop, and returns it. `failure` is that of the last login."""
         since = self._clock.now() if failure is None else failure.since
         # A login has a deadline, but reading the server's address from its files has none.
         self._failure_if_stuck = FailedProbe(Cause.DISK, instance.after(serving.LOGIN_WITHIN))

@@ -102,7 +102,7 @@ class StoreWatcher:
         except StoreUnreachable:
             self._has_failed = True
             raise
-        if self._has_failed:
+        if self._has_failed:  # the DCS is back, so a cycle should read it at once
             self._has_failed = False
             self._wakeup.set()
 

@@ -2,6 +2,9 @@
 
 They are judged by the published state; what needs a fresh reading of the DCS is judged once more when the command is
 carried out. Pure.
+
+Each check bears the name of its operation. It raises Refused, or returns a `Reply` to send at once. Otherwise the command is
+queued, and its client waits for the returned `TimeLimit`, or for the usual one if the result is None.
 """
 
 from pgctl.agent.api import status as api_status
@@ -58,6 +61,7 @@ def switchover(change: ChangeRequest[FailoverRequest]) -> TimeLimit | None:
     if change.body.scheduled_at or change.body.schedule_error:
         return None
     limit = 2 * max(10.0, change.snapshot.view.settings.loop_wait)
+    # Only a switchover names the leader that is to be replaced.
     action = "Switchover" if change.body.leader else "Failover"
     return TimeLimit(limit, f"{action} {ApiAnswer.STATUS_UNKNOWN}" + " after {} seconds; operation may still be in progress")
 
@@ -82,9 +86,10 @@ def stop(change: ChangeRequest[DryRun]) -> Reply | None:
 
 
 def promise(change: ChangeRequest[Document]) -> Reply | Ping:
-    """Checks the request for a promise from a leader that cannot reach the DCS. Returns its ping, or a refusal.
+    """Checks a *ping*, by which a leader that cannot reach the DCS asks this member to promise not to take over.
 
-    The request is refused if its sender is known not to be the leader.
+    Returns the ping if the promise may be made, and else a refusal. The request is refused if its sender is known not to be
+    the leader.
 
     A member that was started without the DCS does not know whether failsafe mode is on. A promise is safe either way.
     """
@@ -92,6 +97,7 @@ def promise(change: ChangeRequest[Document]) -> Reply | Ping:
     has_read_dcs = snapshot.cluster is not None
     if has_read_dcs and not snapshot.view.settings.failsafe_mode:
         return Reply(502, "failsafe_mode is disabled")
+    # A view with neither a cluster nor a reason for that is the blank one, from before the first cycle.
     if not snapshot.view.dcs_problem and snapshot.view.cluster is None:
         return Reply(503, "this member has not probed its server yet")
     ping = failsafe.read(change.body)

@@ -47,6 +47,7 @@ def read(handlers: Handlers, content: bytes | None) -> tuple[Handler[Any, Any], 
     Operations that share a method and a path are told apart by their *verb*, some fields of the body. The first match
     counts.
     """
+    # There is nothing to parse or to choose, so any body is ignored.
     if handlers[0].operation.request is NO_BODY and not handlers[0].operation.verb:
         return handlers[0], None
     body = json_values.mapping(json_values.load((content or b"").decode(errors="replace").strip() or "{}"))
@@ -57,6 +58,7 @@ def read(handlers: Handlers, content: bytes | None) -> tuple[Handler[Any, Any], 
             operation = handler.operation
             if operation.is_meant_by(body):
                 return handler, None if operation.request is NO_BODY else bodies.read(operation.request, body)
+        # No operation matches, so the error lists the values that the verb's field may have.
         verb_field = next(iter(handlers[0].operation.verb))
         choices = ", ".join(str(handler.operation.verb[verb_field]) for handler in handlers)
         raise ValueError(f"{verb_field} should be one of {choices}")

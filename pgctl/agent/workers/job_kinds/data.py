@@ -13,6 +13,8 @@ from pgctl.primitives.errors import NotBegun, ServerError
 
 _FREE_SPACE_HINT = "Free disk space, or run `pgctl reinit`, which offers to delete them first."
 _ACCEPT_LOSS_HINT = "Copy what you need from this member, and then run `pgctl reinit --accept-data-loss`."
+_UNKNOWN_LOSS = LostWal(0)
+"""The event history shows this as "an unknown amount of WAL"."""
 
 
 def bootstrap(steps: Steps, job: Bootstrap) -> None:
@@ -30,11 +32,19 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
 
     If the clone fails or its server does not start, the old data are put back, and the rules start the server again.
 
-    Old data that may have WAL which no other member has (`own_wal`) are *set aside*: they stay on the host under another
-    name. Other old data are kept only until the clone works, or are deleted first if they cannot be kept that long.
+    The old data meet one of three fates:
+
+    * They are *set aside*, and stay on the host under another name, if they may have WAL that no other member has
+      (`job.own_wal`). Data that are set aside are not put back.
+    * Otherwise they are kept until the clone works, as `Replacement` describes.
+    * If they cannot be kept that long, they are deleted before the clone, which needs `job.permission`.
+
+    `job.only_copy` says that the leader may lack commits which these data have acknowledged. `job.former` says that the
+    data are of the former major version, after an upgrade.
     """
     server = steps.server
     server.check_source(job.source, job.conf, job.identifier)
+    # Unless an operator has requested the job, it fails here if such data cannot be set aside.
     can_set_aside = job.own_wal and server.check_set_aside(required=not job.requested)
     if job.must_set_aside and not can_set_aside:
         raise NotBegun("the data may have commits that the leader has lost, and cannot be set aside", hint=_ACCEPT_LOSS_HINT)
@@ -42,10 +52,12 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     sets_data_aside = can_set_aside and not must_delete_data_first
     steps.pass_point_of_no_return()
     if job.only_copy:  # the leader may lack commits, but the timelines do not show which, so the loss is unknown
-        steps.change(lambda state: replace(state, lost=LostWal(0)))
+        steps.change(lambda state: replace(state, lost=_UNKNOWN_LOSS))
     elif job.own_wal and not job.former and job.source is not None:  # a former major version's data lose nothing
-        steps.note_own_wal(job.source)
-    steps.stop_at_once(drain=True)  # it may be the subscriber of an upgrade
+        steps.note_own_wal(job.source)  # counts the WAL that is given up, for the event history
+    # With `drain`, clients that are just logging in get a second to leave. A standby does that anyway, but this server may
+    # be the subscriber of an upgrade, which is out of recovery.
+    steps.stop_at_once(drain=True)
     if steps.cancelled():
         raise ServerError("reinitializing was cancelled")
     reason = f"{job.rule}: {job.why}"
@@ -56,7 +68,7 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
         loss_accepted=job.loss_accepted,
         permission=job.permission if must_delete_data_first else None,
     )
-    if not aside_path:
+    if not aside_path:  # the old data are still in the data directory, and the clone replaces them
         return _clone_and_start(steps, job.source, job.conf, replacement)
     start_message = _clone_and_start(steps, job.source, job.conf)
     aside_message = f"the {'former' if job.former else 'diverged'} data is in {aside_path}"
@@ -97,6 +109,7 @@ def recover_backup(steps: Steps, job: RecoverBackup) -> None:
 def _clone_and_start(
     steps: Steps, source: Upstream | None, conf: ServerConfig, replacement: Replacement | None = None
 ) -> str:
+    """Clones `source` and starts the standby. If that does not start, the data that the clone has replaced are put back."""
     if steps.cancelled():
         raise ServerError("cloning was cancelled")
     steps.server.clone(source, conf, replacing=replacement)

@@ -46,6 +46,7 @@ def prepare(
     steps.check_not_cancelled()
     began_at = steps.clock.now()
     has_terminated_transactions = _end_transactions(steps)
+    # Clients have kept writing meanwhile, so the checkpoint and the candidate's replay may be behind again.
     if has_terminated_transactions or steps.clock.now() - began_at >= holdups.BRIEF_ROUND_S:
         _checkpoint_and_await_candidate(steps, checkpoint_within, candidate, longest_replay)
 
@@ -62,7 +63,9 @@ def await_standbys(steps: Steps, names: tuple[str, ...]) -> None:
 def send_padding_ahead(steps: Steps, candidate: str) -> None:
     """Sends the candidate the padding of the current WAL segment now, instead of during the write downtime.
 
-    It is the last step before the stop, because it leaves little space in the segment. A failure does not stop the job.
+    The *padding* is the unused rest of the segment, which a primary that archives fills with zeros and streams at shutdown.
+
+    This is the last step before the stop, because it leaves little space in the segment. A failure does not stop the job.
     """
     steps.tell_step(f"waiting until {candidate} has the rest of the WAL segment; clients continue")
     try:
@@ -113,7 +116,12 @@ def _await_restartpoint(steps: Steps, candidate: str) -> PeerStatus:
 
 
 def _await_replay(steps: Steps, candidate: str, status: PeerStatus, longest_replay: float) -> None:
-    """Waits for as long as the candidate's replay gains on the primary. Raises NotBegun if it stays too far behind."""
+    """Waits for as long as the candidate's replay gains on the primary.
+
+    The wait ends when the candidate has caught up, or when its *backlog*, the WAL that it has received but not replayed,
+    stops shrinking. Raises NotBegun if that backlog would take over `longest_replay` seconds, or if the candidate reports
+    no position for too long.
+    """
     catch_up: CatchUp | None = None
     announced_backlog = 0
     unreachable_at = steps.after(replay.STALLED_AFTER_S)
@@ -142,7 +150,8 @@ def _await_replay(steps: Steps, candidate: str, status: PeerStatus, longest_repl
 def _is_waiting_useless(status: PeerStatus) -> bool:
     """Returns whether the candidate's replay is held up by something that only its promotion ends.
 
-    A candidate ends the queries that block its replay at its promotion, and earlier only if it has much to replay.
+    That is so if its replay is paused or delayed on purpose (`replay_held`). It is also so if queries block it (`holdups`)
+    and little is left to replay, because a candidate ends such queries before its promotion only if it has much to replay.
     """
     return status.replay_held or (bool(status.holdups) and not replay.backlog_steps(status.lsn, status.replayed))
 

@@ -29,7 +29,11 @@ def start_primary(steps: Steps, job: StartPrimary) -> None:
 def restart(steps: Steps, job: Restart) -> str:
     """Restarts the server. Raises PgctlError if it does not come up.
 
-    If it came up only with its former settings, the job has not failed, and the result says why. Otherwise that is empty.
+    A server that serves no clients (`job.at_once`) is stopped in immediate mode. Any other first gets a checkpoint while
+    its clients continue, and then a fast shutdown. A primary's poolers are paused for the stop.
+
+    If the server came up only with its former settings, the job has not failed, and the result says why. Otherwise the
+    result is empty.
     """
     server = steps.server
     server.check_restart(job.conf)
@@ -50,13 +54,13 @@ def restart(steps: Steps, job: Restart) -> str:
             steps.shut_down(
                 stop_timeout,
                 steps.holdup_watcher(),
-                drain=not job.primary,
-                patient=not job.firm,
+                drain=not job.primary,  # clients that are just logging in get a second to leave
+                patient=not job.firm,  # progress extends the timeout, unless an operator has set it (`firm`)
                 before_signal=steps.take_server_back,
             )
     steps.tell_step("waiting for the server to start")
     if job.primary:
-        steps.start_primary(steps.later_conf() or job.conf, deadline)
+        steps.start_primary(steps.later_conf() or job.conf, deadline)  # a rule may have changed it during the preparation
     else:
         steps.start_standby_and_wait(job.conf, deadline)
     return str(server.failed_start() or "")
@@ -69,7 +73,11 @@ def copy_slots(steps: Steps, job: CopySlots) -> None:
 
 
 def stop(steps: Steps, job: Stop) -> str:
-    """Prepares the stop if the job asks for a checkpoint, and stops the server. Returns the state in its control file."""
+    """Prepares the stop if the job asks for a checkpoint, and stops the server. Returns the state in its control file.
+
+    With `job.handover`, another member is to take over, so the poolers hold their clients for it. The primary serves during
+    the preparation, so the rules keep looking after it until right before the shutdown.
+    """
     server = steps.server
     if job.checkpoint:
         if job.handover:
@@ -83,7 +91,7 @@ def stop(steps: Steps, job: Stop) -> str:
             candidate=job.candidate,
             longest_replay=job.longest_replay,
         )
-        if job.optional and job.other_site:
+        if job.optional and job.other_site:  # the link to another site may be slow
             planned_stop.send_padding_ahead(steps, job.candidate)
     steps.pass_point_of_no_return()
     if job.keep:  # the next leader does not have these data, so they must later be set aside and not rewound
@@ -91,20 +99,24 @@ def stop(steps: Steps, job: Stop) -> str:
     with steps.poolers_paused(job.handover):
         control_data = server.stop(
             job.mode,
-            deadline=steps.after(job.timeout) if job.timeout > 0 else None,
+            deadline=steps.after(job.timeout) if job.timeout > 0 else None,  # 0 means no limit
             before_signal=steps.take_server_back if job.handover else lambda: None,
             on_closed=steps.note_writes_refused,
-            on_safe=lambda _: steps.wake(),
+            on_safe=lambda _: steps.wake(),  # the shutdown checkpoint is written
             meanwhile=_shutdown_watcher(steps, job),
-            patient=job.checkpoint and not job.firm,
+            patient=job.checkpoint and not job.firm,  # progress extends the timeout, unless an operator has set it
         )
-    if job.resume_poolers:
+    if job.resume_poolers:  # the next leader is in another cluster, and will not resume these poolers
         steps.poolers.resume_before_promotion()
     return f"state={control_data.state!r}" if control_data else ""
 
 
 def _shutdown_watcher(steps: Steps, job: Stop) -> Callable[[], None]:
-    """Returns the function that is called repeatedly during this stop, to disconnect whatever delays it."""
+    """Returns the function that is called repeatedly during this stop, to disconnect whatever delays it.
+
+    A `holdup_watcher` ends slow WAL receivers, and after the shutdown checkpoint also the archiver. A
+    `slow_receiver_watcher` lets the archiver finish. With `patient`, the candidate gets all the time that it needs.
+    """
     if not job.checkpoint:  # such a stop is urgent, and has no time for a query
         return lambda: None
     if job.handover and not job.keep:
@@ -140,6 +152,7 @@ def _note_lost_wal(steps: Steps, job: Promote, timeline: int) -> None:
     history = steps.server.timeline_history(timeline)
     if history is None or not history.switches:
         return
+    # The last switch in the history is where this promotion has begun the new timeline.
     missing_bytes = lsns.lag(job.former_lsn, history.switches[-1].lsn)
     if missing_bytes:
         lost = LostWal(missing_bytes)

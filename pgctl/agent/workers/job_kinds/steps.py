@@ -50,8 +50,9 @@ class Steps:
     wake: Callable[[], None]
     """Makes the loop run a cycle, which sees the job's progress."""
     publish_promotion: Callable[[Instant], None] = lambda now: None
+    """Tells the REST API that the server was promoted at that instant, so that health checks pass at once."""
     warm_candidates: Callable[[list[str], Callable[[], bool], Callable[[str], None]], None] = lambda *_: None
-    """This is `prewarm.warm_candidates`. It takes the candidates' names, `cancelled` and `tell_step`."""
+    """Has a switchover's candidates read this server's cached pages. It takes their names, `cancelled` and `tell_step`."""
     ask_member: Callable[[str], PeerStatus] = lambda name: PeerStatus(name, reachable=False)
     call_standbys: Callable[[], None] = lambda: None
     """Asks the synchronous standbys to reconnect now."""
@@ -85,7 +86,7 @@ class Steps:
     def take_server_back(self) -> None:
         """Ends `leave_server_to_rules`, right before the stop. Raises NotBegun if a rule needs the server meanwhile."""
         self.check_not_cancelled()
-        self.change(lambda state: replace(state, taken=None))
+        self.change(lambda state: replace(state, taken=None))  # the job owns again what its kind declares
 
     def check_not_cancelled(self) -> None:
         """Raises NotBegun if the job was cancelled, so that clients are not disturbed for a stop that will not happen."""
@@ -143,7 +144,7 @@ class Steps:
             lost = self.server.own_wal(source, Seconds(_COUNT_WAL_WITHIN))
         except ServerError as error:
             log.warning("could not count the WAL that only this server has and gives up: %s", error)
-            lost = LostWal(0)
+            lost = LostWal(0)  # which stands for an unknown amount
         if lost is not None:
             self.change(lambda state: replace(state, lost=lost))
             log.log(logging.WARNING if lost.commits else logging.INFO, "gives up what only this server has: %s", lost)
@@ -167,9 +168,11 @@ class Steps:
         return lambda: self.note_disconnected(end_slow_receivers(), "the shutdown")
 
     def holdup_watcher(self, candidate: str | None = None, *, patient: bool = False) -> Callable[[], None]:
-        """Returns a function like `slow_receiver_watcher` that also ends what delays the shutdown after its checkpoint.
+        """Returns a function to call repeatedly during the shutdown of a server that is to start again.
 
-        It is for a server that starts again. `candidate` is None for a restart, and empty if any standby may take over.
+        The function disconnects slow WAL receivers. After the shutdown checkpoint it also ends the archiver, and after a
+        timeout the walsenders. `candidate` is None for a restart, where no standby needs the last WAL now, so the timeout
+        is 0. Otherwise it names the standby that takes over, or is empty if any may. With `patient` there is no timeout.
         """
         if candidate is None:
             walsender_timeout = 0.0
@@ -252,7 +255,12 @@ class Steps:
         patient: bool = True,
         before_signal: Callable[[], None] = lambda: None,
     ) -> None:
-        """Does a fast shutdown; the server refuses writes from now on. A checkpoint beforehand makes it short."""
+        """Does a fast shutdown; the server refuses writes from now on. A checkpoint beforehand makes it short.
+
+        An immediate stop follows after `within` seconds, which with `patient` start over whenever the shutdown checkpoint
+        makes progress. `meanwhile` is called repeatedly. `before_signal` may raise to leave the server running. With
+        `drain`, clients that are just logging in get a second to leave, on a primary as they always do on a standby.
+        """
         self.server.stop(
             StopMode.FAST,
             deadline=self.after(within),
@@ -266,7 +274,8 @@ class Steps:
     def stop_at_once(self, *, drain: bool = False) -> None:
         """Stops the server in immediate mode.
 
-        That is for a server that serves no client, or whose data are to be replaced.
+        That is for a server that serves no client, or whose data are to be replaced. With `drain`, clients that are just
+        logging in get a second to leave.
         """
         self.server.stop(StopMode.IMMEDIATE, deadline=self.after(10.0), drain=drain)
 
@@ -280,5 +289,5 @@ class Steps:
         try:
             yield
         finally:
-            if pause_outcomes and self.server.is_running():
+            if pause_outcomes and self.server.is_running():  # poolers were paused, but the stop did not happen
                 self.poolers.resume()
