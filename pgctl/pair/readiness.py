@@ -2,6 +2,10 @@
 
 The *partner* is the other cluster of a pair. A `Report` is what one member says about its cluster. A `Link` holds a
 member's own report, the partner's last report, and how long the partner has not answered.
+
+Each change of roles begins a new, numbered *term*. A *hazard* is a reason why a leader would be a bad primary even with all
+WAL. The leaders find hazards by *trials*, which test in advance what a promotion needs, and a report has the results as its
+`findings`.
 """
 
 from collections.abc import Iterable
@@ -129,12 +133,13 @@ def switch_obstacle(pair: Pair, link: Link | None, *, allow_hazard: bool = False
     if lag.seconds > MAX_SWITCH_LAG:
         return f"the standby cluster is {show_duration(lag.seconds)} behind"
     standby = link.partner if pair.is_primary else link.own
-    untried = hazards.why_unknown(_as_status(standby))
+    # Trials that have not finished could hide a hazard, so they are an obstacle too.
+    why_untried = hazards.why_unknown(_as_status(standby))
     if allow_hazard:
         return None
     if hazard := promotion_hazard(pair, link):
         return hazard
-    return f"{standby.member} {untried}" if untried else None
+    return f"{standby.member} {why_untried}" if why_untried else None
 
 
 def promotion_hazard(pair: Pair, link: Link) -> str | None:
@@ -143,6 +148,7 @@ def promotion_hazard(pair: Pair, link: Link) -> str | None:
     standby = link.partner if pair.is_primary else link.own
     if standby is None:
         return None
+    # Clients that connect through proxies would find none at the other site.
     if primary is not None and primary.proxy.hosts and not standby.proxy.hosts:
         return f"{standby.member} {hazards.describe(Hazard.PROXY)}"
     standby_cluster = Cluster(standby.cluster, settings=Settings(proxy=standby.proxy))

@@ -3,6 +3,9 @@
 The *partner* is the other cluster of the pair. The `Link` holds the last reports of both clusters' leaders, and how long
 the partner has not answered. `CHECKS`, at the end, lists the checks. A finding's `follows` names the checks that would
 explain it.
+
+Each change of roles begins a numbered *term*, which is `forced` if an emergency promotion began it. The link is *broken*
+once the partner has not answered for a few seconds.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -18,7 +21,7 @@ from pgctl.model.values import json_values
 from pgctl.pair import readiness
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
 from pgctl.verdict.checks import Check, Extension, Impact, needing_dcs
-from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.reading import Reading
 
 _MAX_LAG = 60.0
@@ -77,6 +80,7 @@ def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[F
         yield Finding(problem, evidence, f"start the member that has it, or restore the link. `{_PROMOTE}` accepts its loss")
     elif reading.known_cluster and readiness.partner_was_promoted(reading.known_cluster, link):
         return  # `_promoted_partner` reports this
+    # Without `cleared_ago`, the member has no recent evidence that its cluster is still the primary one.
     elif pair.is_primary and link.own.cleared_ago is None:
         problem = f"{reading.scope} was out of service, and cannot ask {pair.partner} whether that was promoted meanwhile"
         yield Finding(problem, evidence, remedy)
@@ -98,7 +102,7 @@ def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fi
         remedy = f"`pgctl explain` at {reading.scope if pair.is_primary else pair.partner} says why"
     else:
         return
-    yield Finding(problem, evidence, remedy, follows=(("pair-waits", ""),))
+    yield Finding(problem, evidence, remedy, follows=(("pair-waits", ANY_MEMBER),))
 
 
 def _still_gets_commits(reading: Reading, link: Link) -> bool:
@@ -109,6 +113,7 @@ def _still_gets_commits(reading: Reading, link: Link) -> bool:
     committed_at = json_values.timestamp(link.own.last_commit or None)[0]
     if committed_at is None or not link.own.streams:
         return False
+    # The commit's time is by the other site's clock. It must be later than the break of the link, even with a clock skew.
     max_commit_age = (reading.now - committed_at).total_seconds() + _CLOCK_SKEW
     broken_for = link.silent_for - readiness.LINK_BROKEN_AFTER
     return 0 <= max_commit_age < broken_for
@@ -125,7 +130,7 @@ def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
         f"no member of {pair.partner} has answered for {show_duration(link.silent_for)}",
         link.failure or "no answer in time",
         f"{advice}. {advice_if_lost}",
-        follows=(("pair-waits", ""), ("pair-promoted", "")),
+        follows=(("pair-waits", ANY_MEMBER), ("pair-promoted", ANY_MEMBER)),
     )
 
 
@@ -149,7 +154,7 @@ def _lagging_standby_cluster(reading: Reading, pair: Pair, link: Link) -> Iterat
         evidence = f"it has {show_bytes(lag.size)} to replay, of which {show_bytes(lag.missing_size)} have not arrived"
         remedy = "check the bandwidth between the sites, and the disk of its leader"
         problem = f"the standby cluster {standby_scope} is {show_duration(lag.seconds)} behind"
-        yield Finding(problem, evidence, remedy, follows=(("remote-primary", ""),))
+        yield Finding(problem, evidence, remedy, follows=(("remote-primary", ANY_MEMBER),))
 
 
 def _conflicting_terms(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
@@ -189,7 +194,7 @@ def _leader_not_streaming(cluster: Cluster, reading: Reading) -> Iterator[Findin
             f"its leader {leader.name} does not stream",
             f"`{reading.command('explain', leader.name)}` says why",
             leader.name,
-            follows=(("pair-waits", ""), ("pair-link", ""), ("primary-cluster", "")),
+            follows=(("pair-waits", ANY_MEMBER), ("pair-link", ANY_MEMBER), ("primary-cluster", ANY_MEMBER)),
         )
 
 
@@ -214,6 +219,7 @@ def _status_lines(reading: Reading) -> Iterator[tuple[str, str]]:
     yield partner_label, _partner_line(pair, link)
     if link is not None and (link.own.accepts_writes or not pair.is_primary):
         yield _AT_RISK_LABEL, _describe_commits_at_risk(reading.scope, pair, link)
+    # Warn of a wait after a future outage only while the cluster is in service, which `cleared_ago` shows.
     if link is not None and link.own.cleared_ago is not None and readiness.restart_would_wait(pair, link):
         yield "Restart", readiness.describe_waiting_restart(reading.scope, pair)
     if left_behind := _describe_set_aside_commits(cluster, pair):
@@ -238,6 +244,7 @@ def _describe_commits_at_risk(scope: str, pair: Pair, link: Link) -> str:
     """Returns which commits would be lost if the primary cluster's site were lost now."""
     site = f"the site of {scope if pair.is_primary else pair.partner}"
     lag = readiness.measured_lag(link)
+    # The primary cluster measures the lag. A standby cluster without a current figure can only name its last commit.
     if not pair.is_primary and (readiness.is_broken(link) or lag is None or not link.own.streams):
         return f"losing {site} would lose what it has committed since {_describe_last_commit(link.own)}"
     if lag is None:

@@ -9,7 +9,9 @@ cluster. They judge for themselves again from the first poll at which the sender
 
 An alert is sent at least once. A partition can repeat it, and so can the loss of a sender just after it has sent.
 
-A *trouble* is a finding that needs a person, or the level `down` or `unknown`.
+The verdict's *level* is `healthy`, `degraded`, `down` or `unknown`. A *trouble* is a finding that needs a person, or the
+level `down` or `unknown`. A member is *calm* if it finds the cluster healthy, has nothing to report, and could send an
+alert. `step` is the entry point.
 """
 
 from collections.abc import Iterable, Mapping
@@ -38,8 +40,12 @@ RECOVERY_DELAY_S = 60.0
 """A recovery is reported once it has lasted this many seconds."""
 RELAPSE_WINDOW_S = 900.0
 """If a trouble returns within this many seconds of a recovery, the next recovery must last as long. This stops flapping."""
+_LEVEL_DELAY_S = TROUBLE_DELAY_S / 4
+"""An alert that is due is held back until the level `down` or `unknown` has lasted this many seconds."""
 _BACKOFF = Backoff(5.0, 300.0)
+"""The pause after a failed delivery grows from the first number of seconds to the second."""
 _MAX_FINDINGS = 5
+"""An alert lists at most this many findings."""
 _NEW_CLUSTER_S = 120.0
 """A cluster counts as new for this many seconds: nothing can have been reported before its agents started."""
 
@@ -65,6 +71,7 @@ class Alerting(NamedTuple):
     failure: str = ""
     """If this member's last delivery failed, this says why."""
     retry_at: float = 0.0
+    """After a failed delivery, this member sends nothing before this time."""
     failures: int = 0
     """So many deliveries have failed in a row. Each puts `retry_at` further off."""
     worse_since: float | None = None
@@ -72,6 +79,7 @@ class Alerting(NamedTuple):
     better_since: float | None = None
     """Since then the cluster has been better than the record says."""
     recovered_at: float | None = None
+    """The record last changed to `healthy`, or lost a finding, at this time. It serves to recognize a relapse."""
     recovery_delay_s: float = RECOVERY_DELAY_S
     """The next recovery is reported once it has lasted this many seconds."""
     restarted: bool = False
@@ -103,11 +111,17 @@ class _Trend(Enum):
 
 
 def step(state: Alerting, local_name: str, reading: Reading, now: float) -> tuple[Alerting, Alert | None]:
-    """Returns this member's state after one poll, and the alert that it has to send now, if there is one."""
+    """Returns this member's state after one poll, and the alert that it has to send now, if there is one.
+
+    1. The member adopts the latest record that any member has published.
+    2. It compares its own verdict with that record, and times how long each difference has lasted.
+    3. It works out which member is the sender. Any other member stops here, and so does a sender that waits to retry.
+    4. The sender reports a new failover at once, and any other change when that has lasted long enough.
+    """
     others = _states_of_others(reading, local_name)
     known_records = [state.record, *(other.record for other in others.values())]
     state = _with_record(state, _latest_record(known_records), now)
-    state = _with_baseline(state, reading)
+    state = _with_first_history(state, reading)
 
     verdict = _verdict_to_report(reading)
     trend = _trend(verdict, state.record)
@@ -150,8 +164,9 @@ def confirms_calm(state: Alerting, answer: PeerStatus) -> bool:
 def _is_calm(state: Alerting) -> bool:
     """Returns whether the cluster is healthy, the record says so, and this member could report a change."""
     is_pending = bool(state.troubles) or state.worse_since is not None or state.better_since is not None
-    is_on_record = state.record.level is Level.HEALTHY and state.record.failover is not None
-    return is_on_record and not is_pending and state.reads_dcs and not state.failure
+    has_read_event_history = state.record.failover is not None
+    is_recorded_healthy = state.record.level is Level.HEALTHY and has_read_event_history
+    return is_recorded_healthy and not is_pending and state.reads_dcs and not state.failure
 
 
 def after_delivery(state: Alerting, alert: Alert, now: float) -> Alerting:
@@ -222,7 +237,8 @@ def _first_in_line(members: Mapping[str, Alerting]) -> str:
 def _is_sender(local_name: str, members: Mapping[str, Alerting]) -> bool:
     """Returns whether it is this member's turn to send.
 
-    If no member can deliver, all those that know as much as the first one keep trying.
+    Normally only the first in line sends. If no member can deliver, all keep trying, except a member that cannot read the
+    DCS while the first in line can.
     """
     first = _first_in_line(members)
     all_have_failed = bool(members[first].failure)
@@ -247,7 +263,10 @@ def _latest_record(records: Iterable[Record]) -> Record:
 
 
 def _with_record(state: Alerting, record: Record, now: float) -> Alerting:
-    """Returns the state after any member has reported `record`. A new record starts the timers again."""
+    """Returns the state after this member or another has reported `record`.
+
+    A record with a new serial number gives a fresh `Alerting`: the timers and the count of failed deliveries start again.
+    """
     previous = state.record
     if record.serial == previous.serial:
         return state._replace(record=record)
@@ -256,12 +275,16 @@ def _with_record(state: Alerting, record: Record, now: float) -> Alerting:
     has_only_fewer_findings = record.level is previous.level and record.findings < previous.findings
     if has_only_fewer_findings:  # no alert was sent for that, so a failure to deliver may persist
         return Alerting(record, state.reads_dcs, state.failure, recovered_at=now)
+    # The new record reports a trouble. If that comes soon after a recovery, the next recovery has to last longer.
     is_relapse = state.recovered_at is not None and now - state.recovered_at < RELAPSE_WINDOW_S
     return Alerting(record, state.reads_dcs, recovery_delay_s=RELAPSE_WINDOW_S if is_relapse else state.recovery_delay_s)
 
 
-def _with_baseline(state: Alerting, reading: Reading) -> Alerting:
-    """Completes the record when the event history is first read. A failover from before that time is not reported."""
+def _with_first_history(state: Alerting, reading: Reading) -> Alerting:
+    """Completes the record when the event history is first read.
+
+    The last failover in that history is recorded as if it had been reported, so that an old failover causes no alert.
+    """
     if state.record.failover is not None or reading.known_cluster is None:
         return state
     failover = _last_failover(reading)
@@ -356,7 +379,12 @@ def _timer_start(began: float | None, now: float) -> float:
 
 
 def _has_lasted(state: Alerting, verdict: Verdict, trend: _Trend, now: float) -> bool:
-    """Returns whether the change since the last report has lasted long enough to count."""
+    """Returns whether the change since the last report has lasted long enough to count.
+
+    worse                  an unreported trouble has lasted TROUBLE_DELAY_S, or changing troubles FLAPPING_DELAY_S
+    healthy again          the improvement has lasted `recovery_delay_s`; the same holds for fewer findings
+    better, not healthy    the improvement and a remaining trouble have both lasted TROUBLE_DELAY_S
+    """
     if trend is _Trend.UNCHANGED:
         return False
     lasting_troubles = {trouble for trouble, began in state.troubles.items() if now - began >= TROUBLE_DELAY_S}
@@ -364,7 +392,7 @@ def _has_lasted(state: Alerting, verdict: Verdict, trend: _Trend, now: float) ->
         unreported_troubles = lasting_troubles - state.record.findings
         worse_for = now - _timer_start(state.worse_since, now)
         # An alert about a lasting finding must not say `down` only because a restart is under way at this moment.
-        level_is_new = verdict.level in state.troubles and now - state.troubles[verdict.level] < TROUBLE_DELAY_S / 4
+        level_is_new = verdict.level in state.troubles and now - state.troubles[verdict.level] < _LEVEL_DELAY_S
         return (bool(unreported_troubles) and not level_is_new) or worse_for >= FLAPPING_DELAY_S
     better_for = now - _timer_start(state.better_since, now)
     if verdict.level is Level.HEALTHY or trend is _Trend.FEWER_FINDINGS:
@@ -424,6 +452,7 @@ def _alert_text(verdict: Verdict, local_name: str, failover: str = "") -> str:
 
 def _with_restart_notice(text: str, reported: Record, scope: str) -> str:
     """Puts a line before the text if this is the first alert since all agents have restarted."""
+    # `_with_first_history` leaves such a record: the level is unknown, although nothing has been reported.
     record_was_lost = reported.level is Level.UNKNOWN and reported.serial == 0
     if not record_was_lost:
         return text

@@ -1,4 +1,8 @@
-"""This module says which members are out of service. It imports little, because `pgctl list` needs it in a pipe."""
+"""This module says which members are out of service. It imports little, because `pgctl list` needs it in a pipe.
+
+A member's *key* is what its agent publishes in the DCS. The key expires when the agent stops renewing it. The `Picture`
+combines the keys with what the agents answer.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 
@@ -22,7 +26,10 @@ def problems(picture: Picture, excused: Collection[str] = ()) -> tuple[str, ...]
 
 
 def may_be_absent(picture: Picture, now: float) -> set[str]:
-    """Returns the drained standbys whose announced time has not run out. `now` is in seconds since 1970."""
+    """Returns the standbys that `pgctl drain` has taken out of service, and whose announced time has not run out.
+
+    `now` is in seconds since 1970.
+    """
     return {name for name, drain in picture.cluster.drains.items() if now < drain.until and name != picture.last_leader}
 
 
@@ -78,17 +85,21 @@ def _leader_problems(picture: Picture) -> list[str]:
 
 
 def _standby_problems(picture: Picture, member: Member) -> list[str]:
+    """Returns why a standby is out of service, as one sentence, or else the problems that the standby itself reports."""
     standby = picture.members[member.name]
+    # A member whose data a major upgrade is converting is out of service on purpose.
     if picture.cluster.upgrade.is_converting(member.name):
         return _reported_problems(member)
     if member.state != State.RUNNING:
         return [_with_reported_problems(f"{member.name} {state_phrase(member.state)}", member)]
+    # A delayed standby need not stream or keep up. Patroni reports no delay, so there the tag nofailover may mean one.
     may_be_delayed = standby.expected is Expected.UNKNOWN and member.tags.nofailover
     if standby.expected is Expected.DELAYED or may_be_delayed:
         return _reported_problems(member)
     if standby.lacks_stream:
         return [_with_reported_problems(f"{member.name} does not stream", member)]
     limit = picture.cluster.settings.maximum_lag_on_failover
+    # The positions were read at different times, so only the certain lower bound of the lag counts.
     if standby.lag.at_least > limit:
         behind = f"{member.name} is {show_bytes(max(standby.lag.receive or 0, standby.lag.at_least))} behind"
         return [_with_reported_problems(f"{behind}, more than maximum_lag_on_failover ({show_bytes(limit)})", member)]

@@ -34,7 +34,7 @@ from pgctl.verdict import (
     serving,
     trials,
 )
-from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.reading import Reading
 
 
@@ -257,17 +257,17 @@ def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Fi
     Errors come first, and otherwise the order is that of the table. Accepted findings come last, as advice. They hide no
     other finding, because the operator may have intended the cause but not its consequence.
     """
-    unexpected = list(_unexpected_findings(checks, reading))
-    intended = [finding for _, finding in unexpected if accepted.is_accepted(reading, finding)]
-    unintended = [(check, finding) for check, finding in unexpected if finding not in intended]
+    findings = list(_findings_not_due_to_drain(checks, reading))
+    intended = [finding for _, finding in findings if accepted.is_accepted(reading, finding)]
+    unintended = [(check, finding) for check, finding in findings if finding not in intended]
     causes = [(check.impact, finding) for check, finding in _without_consequences(unintended)]
     causes.sort(key=lambda impact_and_finding: impact_and_finding[1].severity is not Severity.ERROR)
     advice = [(Impact.ADVICE, finding._replace(severity=Severity.ACCEPTED)) for finding in intended]
     return causes + advice
 
 
-def _unexpected_findings(checks: Iterable[Check], reading: Reading) -> Iterator[tuple[Check, Finding]]:
-    """Runs the checks, and yields each finding with its check, unless a drain has announced it."""
+def _findings_not_due_to_drain(checks: Iterable[Check], reading: Reading) -> Iterator[tuple[Check, Finding]]:
+    """Runs the checks, and yields each finding with its check, unless it is expected of a drained member."""
     for check in checks:
         for bare_finding in check.find(reading):
             finding = bare_finding.with_check(check.id, check.severity, check.risk)
@@ -277,9 +277,9 @@ def _unexpected_findings(checks: Iterable[Check], reading: Reading) -> Iterator[
 
 def _without_consequences(findings: list[tuple[Check, Finding]]) -> list[tuple[Check, Finding]]:
     """Drops each finding that `follows` from another one, or whose message an earlier finding quotes already."""
-    present: set[tuple[str, str]] = set()  # as in `Finding.follows`: a check and a member, or "" for any member
+    present: set[tuple[str, str]] = set()  # as in `Finding.follows`: a check's id and a member
     for check, finding in findings:
-        present |= {(check.id, finding.member), (check.id, "")}
+        present |= {(check.id, finding.member), (check.id, ANY_MEMBER)}
     causes: list[tuple[Check, Finding]] = []
     for check, finding in findings:
         is_consequence = not present.isdisjoint(finding.follows)

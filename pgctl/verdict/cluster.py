@@ -28,6 +28,7 @@ def ineligible_standbys(cluster: Cluster, reading: Reading) -> Iterator[Finding]
         # Any standby may become a synchronous one, and the tag nofailover is intended.
         if blocker is None or blocker.reason in (Reason.NOT_SYNCHRONOUS, Reason.NOFAILOVER):
             continue
+        # Another check reports a member that has a problem. A subscriber in a major upgrade is no standby.
         if name in members_with_problems or cluster.upgrade.is_upgrade_subscriber(name):
             continue
         if reading.statuses[name].answered:
@@ -52,12 +53,14 @@ def slots_retaining_wal(cluster: Cluster, reading: Reading) -> Iterator[Finding]
     """Reports slots that retain more WAL than the leader would keep for itself."""
     member_by_slot = {slot_name(member.name): member.name for member in cluster.members}
     for name, position in sorted(cluster.status.slots.items()):
+        # `optime` is the leader's last published WAL position.
         retained_bytes = cluster.status.optime - position
         if retained_bytes <= MUCH_WAL:
             continue
         if name in member_by_slot:
             owner = f"the member {member_by_slot[name]}"
             remedy = reading.explain_command(member_by_slot[name])
+        # The leader retains a member's slot for a while after the member's key has expired.
         elif name in cluster.status.retain_slots:
             owner = "a member that is unreachable"
             program = agent_advice.describe_units(cluster, name, reading.answers)

@@ -44,6 +44,7 @@ def would_wait_without(cluster: Cluster, primary: PeerStatus, *absent: str) -> b
     """
     listed = confirming_standbys(primary, ("sync", "quorum", "potential"))
     remaining = [name for name in listed if name not in absent]
+    # If too few standbys are connected already, only the loss of a further one counts.
     return not cluster.settings.synchronous and len(remaining) < min(len(listed), standbys_needed(cluster, primary))
 
 

@@ -30,7 +30,7 @@ def may_be_absent(reading: Reading) -> set[str]:
 def is_expected(reading: Reading, check: str, finding: Finding) -> bool:
     """Returns whether a finding of that check only says what an operator has announced by a drain."""
     absent = may_be_absent(reading)
-    if absent and check == "successor":
+    if absent and check == "successor":  # this check reports that no standby could be promoted
         return _are_all_candidates_drained(reading.picture.cluster, absent)
     return check in ABSENCE_CHECKS and finding.member in absent
 
@@ -40,6 +40,7 @@ def _are_all_candidates_drained(cluster: Cluster, drained: set[str]) -> bool:
     undrained = (member for member in membership.with_silent(cluster) if member.name not in (cluster.leader_name, *drained))
     if any(not member.tags.nofailover for member in undrained):
         return False
+    # A drain sets the tag nofailover. The drain's own `nofailover` says whether the member had that tag anyway.
     return any(not cluster.drains[name].nofailover for name in drained)
 
 
@@ -82,6 +83,7 @@ def takeover_advice(cluster: Cluster, reading: Reading) -> str | None:
     if best is None or best not in drained_candidates:
         return None
     advice = f"{best} could take over, but is drained: run `{reading.command('undrain', best)}`"
+    # If the member would win an automatic election, ending the drain is enough. Otherwise it needs a manual failover.
     if best in failover_outcome.if_leader_fails(cluster, statuses).candidates:
         return f"{advice}."
     loss = forecast.of_switchover(cluster, FailoverRequest(leader=None, candidate=best), statuses, "failover").loss

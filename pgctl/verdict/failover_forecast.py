@@ -1,4 +1,8 @@
-"""Says whether an automatic failover would work now, who would be promoted, and what could be lost. Pure."""
+"""Says whether an automatic failover would work now, who would be promoted, and what could be lost. Pure.
+
+The forecast is one sentence, made from the conditions in `promises`. Each condition belongs to one of two promises: that a
+failover is ready, or that it loses no data. An example is "ready, to db2 (synchronous: no data loss)".
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -12,6 +16,7 @@ from pgctl.verdict.promises import Promise, Result
 from pgctl.verdict.reading import Reading
 
 _MAX_TOPICS = 2
+"""The forecast names at most this many conditions that were not checked, and only counts the others."""
 
 
 class Failover(NamedTuple):
@@ -31,6 +36,7 @@ def failover(reading: Reading) -> Failover:
     for condition, seen, why in results:
         if seen is Seen.UNKNOWN:
             return Failover(f"unknown: {why}")
+        # A condition has a `denial` if no failover is possible without it. That text is then the whole forecast.
         if seen is Seen.FAILS and condition.denial is not None:
             return Failover(condition.denial.format(why=why, leader=reading.last_leader))
     readiness_results = [result for result in results if result.condition.promise is Promise.READY]
@@ -79,6 +85,7 @@ def _describe_losses(reading: Reading, data_loss_results: Sequence[Result]) -> s
         return (
             "synchronous: no data loss" if all(result.seen is Seen.HOLDS for result in data_loss_results) else "synchronous"
         )
+    # Even if every commit survives, other things may not, such as the rows of unlogged tables.
     keeps_commits = promises.SYNCHRONOUS not in failed and promises.COMMITS_WAIT not in failed
     lost_bytes = _bytes_known_lost(reading, reading.outcome)
     clauses = ", and ".join(

@@ -5,6 +5,8 @@ from typing import NamedTuple
 
 PUBLISHED_FIELDS = ("check", "severity", "member", "problem", "evidence", "risk", "remedy", "cause")
 """The fields of a finding in JSON, YAML and TSV, in their order."""
+ANY_MEMBER = ""
+"""In `Finding.follows`, this stands for a finding of that check about whichever member, or about the whole cluster."""
 
 
 class Severity(StrEnum):
@@ -25,11 +27,11 @@ class Finding(NamedTuple):
     remedy: str
     member: str = ""
     severity: Severity | None = None
-    """A check sets the severity only if it differs from that of the check's row."""
+    """A check sets the severity only if it differs from that of its row in the table `checks.CHECKS`."""
     cause: str = ""
     """PostgreSQL or one of its programs has said this about the problem. It may have several lines."""
     follows: tuple[tuple[str, str], ...] = ()
-    """Any of these findings would explain this one, and so hides it. Each is a check and a member, or "" for any member."""
+    """Any of these findings would explain this one, and so hides it. Each is a check's id, and a member or ANY_MEMBER."""
     quoted: str = ""
     """If the finding only reports a failure, this is its message. An earlier finding with that message hides this one."""
     may_be_lost_writes: bool = False

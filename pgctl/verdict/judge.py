@@ -96,7 +96,13 @@ def extensions() -> tuple[Extension, ...]:
 
 
 def judge(reading: Reading) -> Verdict:
-    """Returns the verdict on the cluster, as far as it was read."""
+    """Returns the verdict on the cluster, as far as it was read.
+
+    The level is decided in this order:
+    1. It is `unknown` if the reading does not show whether writes work.
+    2. It is `down` if writes do not work. But a standby cluster whose leader runs is down only if a check reports an outage.
+    3. It is `degraded` if a finding needs a person, and otherwise `healthy`.
+    """
     feature_extensions = extensions()
     table = checks.with_added_checks(check for extension in feature_extensions for check in extension.checks)
     findings = checks.evaluate(table, reading)
@@ -168,6 +174,7 @@ def _why_leader_unconfirmed(reading: Reading) -> str | None:
         return f"The agent of {leader.name} refuses this command: {leader.problem}."
     if any(answer.answered for answer in reading.answers):
         return None
+    # No agent answers. An access problem that is no refusal by the agent is a certificate that this host does not trust.
     unverified = next((answer for answer in reading.answers if answer.access_problem and not answer.refused), None)
     if unverified is not None:
         return f"This host cannot verify the certificate of {unverified.name} (see ctl.cacert): {unverified.problem}."
@@ -182,6 +189,7 @@ def _why_unknown_without_dcs(reading: Reading, *, leader_runs: bool) -> str | No
         if reading.is_denied:
             return "The DCS denies access, and no agent answers."
         return "Neither the DCS nor any agent answers."
+    # One running leader settles the question. To say that none runs, every member that was last known must have been asked.
     earlier = reading.earlier_cluster
     all_were_asked = earlier is not None and all(member.name in reading.answer_by_name for member in earlier.members)
     return None if leader_runs or all_were_asked else f"The DCS {reading.dcs_trouble}, and the other members were not asked."
@@ -190,9 +198,11 @@ def _why_unknown_without_dcs(reading: Reading, *, leader_runs: bool) -> str | No
 def _sign_of_unseen_primary(reading: Reading) -> str | None:
     """Returns why a primary may run that neither the answers nor the DCS show, or None if nothing points to one."""
     cluster = reading.cluster
+    # `listening` has the members whose server answers although their agent does not.
     if cluster is None and reading.listening:
         return f"the server of {show_list(sorted(reading.listening))} accepts connections"
     leader_answer = reading.leader_answer
+    # A failed probe proves that the leader's server does not serve. Without one, its agent may merely lack fresh news.
     if leader_answer is not None and not leader_answer.probe_failure:
         if pictures.is_unobserved(reading.picture.cluster, leader_answer):
             return f"the agent of {leader_answer.name} has not probed its server lately"
@@ -201,6 +211,7 @@ def _sign_of_unseen_primary(reading: Reading) -> str | None:
     leader = reading.picture.members.get(reading.last_leader)
     is_leader_state_known = leader is not None and leader.source is not Source.NONE
     is_lock_held = cluster is not None and cluster.leader is not None
+    # What remains is a last leader of which nothing is known, and which has lost the leader lock or whose lock is unread.
     if is_leader_state_known or _is_standby_cluster(reading) or is_lock_held:
         return None
     return _sign_of_primary_without_lock(reading, leader)
@@ -218,11 +229,14 @@ def _sign_of_primary_without_lock(reading: Reading, last_leader: MemberPicture |
         return "it has lately asked the standbys to continue in failsafe mode"
     if cluster is not None and settings.pause and not answers:
         return "it needs no leader lock in maintenance mode, and no agent answers"
+    # A primary in failsafe mode must keep asking every member in `/failsafe`. So it is ruled out if its agent has ended, or
+    # if one of those members answers and has not been asked lately.
     failsafe_members = cluster.failsafe if cluster is not None and settings.failsafe_mode else None
     leader_answer = reading.leader_answer
     agent_has_ended = leader_answer is not None and (leader_answer.unserved or leader_answer.other_agent)
     if failsafe_members and not agent_has_ended and not any(answer.name in failsafe_members for answer in answers):
         return "it needs no leader lock in failsafe mode, and no member answers that would know"
+    # The last sign is a standby that is not known to have lost its stream.
     known_members = (member for member in reading.picture.members.values() if member.source is not Source.NONE)
     may_stream = any(member.streams is not False for member in known_members)
     leader_was_not_asked = cluster is None and last_leader is None
@@ -297,6 +311,7 @@ def writes(reading: Reading) -> Writes:
     The members' answers count before the DCS, because the DCS lists a lost leader for a ttl.
     """
     if (primary := _member_running_as(reading, Role.PRIMARY)) is not None:
+        # A running primary accepts writes unless it fails its clients, commits wait, or the proxies do not lead to it.
         obstacle = (
             _why_not_serving(primary) or commits.why_waiting(reading.known_cluster, primary) or proxies.why_blocked(reading)
         )
@@ -306,6 +321,7 @@ def writes(reading: Reading) -> Writes:
     if _is_standby_cluster(reading):
         return Writes(False, "this cluster follows another one")
 
+    # No primary is seen. Unless one runs unseen in failsafe mode, the rest only finds the words for why writes fail.
     leader_name = reading.last_leader
     leader = reading.statuses.get(leader_name)
     # A standby reports failsafe mode only if the leader has just sent it a failsafe request, so the leader still runs.

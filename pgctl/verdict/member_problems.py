@@ -2,6 +2,9 @@
 
 `availability` says which problems there are. This module makes a finding of each: it adds the evidence, the cause and the
 remedy. A member is *in service* if it streams or runs as the leader.
+
+A problem is a sentence. Its `Meaning` is the risk and the fix that `reported` has for that kind of problem. A *hint* is the
+fix that an agent has attached to a failure. A member's *key* is what its agent publishes in the DCS.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,23 +24,26 @@ from pgctl.primitives import quoting
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_duration
 from pgctl.verdict import availability, drained, failures, reported
-from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.reading import Reading
 from pgctl.verdict.reported import Meaning
 
 STALLED_AFTER_S = 60.0
 """A job that has made no progress for this many seconds has stalled."""
 _IDLE_SHOWN_FROM_S = 10.0
+"""A finding mentions that a job makes no progress once that has lasted this many seconds."""
+_NO_LEADER = ""
+"""`availability` lists the problem that there is no leader under this name."""
 _LAG_QUERY = "SELECT application_name, write_lag, flush_lag FROM pg_stat_replication"
 
 
 def leader_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the leader's problems, or that there is no leader, as `list --check` does."""
-    name = cluster.leader_name or ""
+    name = cluster.leader_name or _NO_LEADER
     for problem in _problems_by_member(cluster, reading).get(name, ()):
         finding = _member_finding(cluster, reading, name, problem) if name else _no_leader_finding(cluster, reading, problem)
         # The check's own severity always applies. A standby cluster that waits for its partner has a finding of its own.
-        yield finding._replace(severity=None, follows=(("pair-waits", ""),))
+        yield finding._replace(severity=None, follows=(("pair-waits", ANY_MEMBER),))
 
 
 def standby_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
@@ -46,9 +52,9 @@ def standby_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     A sound standby that only lacks a server to stream from is hidden behind the finding about the leader.
     """
     has_upstream = any(_is_upstream(status) and not status.probe_failure for status in reading.statuses.values())
-    leader_findings = (("leader", ""), ("agent", reading.last_leader), ("probe", reading.last_leader))
+    leader_findings = (("leader", ANY_MEMBER), ("agent", reading.last_leader), ("probe", reading.last_leader))
     for name, problems in _problems_by_member(cluster, reading).items():
-        if name in ("", cluster.leader_name):
+        if name in (_NO_LEADER, cluster.leader_name):
             continue
         member = cluster.member(name)
         is_sound = member is not None and member.state == State.RUNNING and not member.problems
@@ -67,7 +73,7 @@ def _no_leader_finding(cluster: Cluster, reading: Reading, problem: str) -> Find
     has_sign_of_life = cluster.members or reading.listening or any(answer.answered for answer in reading.answers)
     if not has_sign_of_life:
         remedy = f"{remedy.rstrip('.')}. If the cluster is retired, `{reading.command('remove')}` deletes its keys"
-    return Finding(problem, _evidence(cluster, reading, ""), remedy, cause=error_messages.show(errors, reading.now))
+    return Finding(problem, _evidence(cluster, reading, _NO_LEADER), remedy, cause=error_messages.show(errors, reading.now))
 
 
 def _member_finding(cluster: Cluster, reading: Reading, name: str, problem: str) -> Finding:
@@ -89,6 +95,8 @@ def _member_finding(cluster: Cluster, reading: Reading, name: str, problem: str)
     job = answer.report.job if answer is not None else None
     if job is None or not job.progress:
         return finding._replace(cause=_cause(cluster, reading, name))
+    # A job's progress replaces the cause only if the job is likely to fix the problem. That is not so for a young job after
+    # a failure, which may fail in the same way, or for a member that is in service anyway.
     is_retry = has_failed and job.for_s < STALLED_AFTER_S
     if is_retry or _is_in_service(member):
         return finding._replace(cause=_cause(cluster, reading, name))
@@ -176,7 +184,8 @@ def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
         return answer.problem
     log_errors = error_messages.of_last_attempt(answer.report.errors_about(Subject.SERVER, Subject.CRASH))
     if (failure := _blocking_failure(cluster, reading, name)) is not None:
-        # The log has the same message without the agent's explanation, so it says more only by a detail or a hint.
+        # The job's failure may quote the server's log. The log is shown instead only if it has more than that quotation.
+        # A logged message begins with its severity, as in "FATAL: ...", which is cut off for the comparison.
         is_logged = any(error.message.partition(": ")[2] in failure.message for error in log_errors)
         says_more = len(log_errors) > 1 or any(error.detail or error.hint for error in log_errors)
         return error_messages.show(log_errors if is_logged and says_more else [failure], reading.now)
@@ -191,7 +200,12 @@ def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
 
 
 def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
-    """Returns how the cluster gets a leader again, and what that costs."""
+    """Returns how the cluster gets a leader again, and what that costs.
+
+    The first case that applies decides: an upgrade has lost its primary, the bootstrap fails, the cluster is in maintenance
+    mode, a primary still runs without the leader lock, or a standby is about to take over. Otherwise the operator has to
+    choose between bringing back a member that has all commits, and a manual failover.
+    """
     if (upgrade_advice := upgrade_status.lost_primary_advice(cluster)) is not None:
         return upgrade_advice
     for member in cluster.members:
@@ -245,7 +259,11 @@ def _manual_failover_advice(cluster: Cluster, reading: Reading) -> str:
 
 
 def _remedy(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | None) -> str:
-    """Returns what to do about a member with a problem. `meaning` is that of the cause, if the member has reported it."""
+    """Returns what to do about a member with a problem. `meaning` is that of the cause, if the member has reported it.
+
+    The most specific advice wins: to revert settings with which the server did not start, then the agent's own hint, then
+    the fix for that kind of problem, and last what the member's state suggests.
+    """
     member = cluster.member(name)
     has_other_cause = meaning not in (None, reported.FAILED_START, reported.UNKNOWN)
     if member is not None and member.failed_start is not None and not has_other_cause:
@@ -256,7 +274,7 @@ def _remedy(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | No
         return _remedy_for_missing_key(cluster, reading, name)
     if (problem := _problem_with_hint(cluster, reading, member)) is not None:
         return problem.hint
-    if meaning is not None and meaning.fix != reported.SEARCH_LOGS:
+    if meaning is not None and meaning.fix != reported.SEARCH_LOGS:  # the state may suggest more than to search the logs
         return reported.fix(reading, name, meaning)
     return _remedy_from_state(cluster, reading, member)
 
@@ -317,7 +335,7 @@ def _is_upstream(status: PeerStatus) -> bool:
 
 def _evidence(cluster: Cluster, reading: Reading, name: str) -> str:
     """Returns the evidence: what the member's agent answers now, and what the DCS has."""
-    if not name:
+    if name == _NO_LEADER:
         return "no member holds the leader key in the DCS"
     answer = reading.answer_by_name.get(name)
     key_has_expired = "its agent has not reported to the DCS for longer than the ttl" + _slot_retention_note(cluster, name)

@@ -45,8 +45,9 @@ _LARGEST_DATABASES = (
 def unreachable_agents(reading: Reading, *, from_here: bool = False) -> Iterator[Finding]:
     """Reports agents that do not answer. Another check reports those whose key is also gone from the DCS.
 
-    With `from_here` it reports only the members whose key in the DCS is still trusted, because they may be unreachable from
-    this host alone. Otherwise it reports only the remaining ones.
+    The table of checks calls this twice. With `from_here` it reports the members whose key in the DCS still counts as their
+    state: such an agent probably runs, and is unreachable only from this host. Without `from_here` it reports the others,
+    which is the graver finding.
     """
     without_key = membership.silent_members(reading.cluster) if reading.cluster else {}
     for answer in reading.answers:
@@ -72,12 +73,14 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
         return f"check restapi.connect_address of {answer.name}, because {answer.problem}"
     member_picture = reading.picture.members.get(answer.name)
     log = agent_advice.describe_log(reading.picture.cluster, answer.name, reading.answers)
+    # If the member's key is fresh, or its server answers, the host is up. Then a firewall is the likely cause.
     if member_picture is not None and member_picture.source is Source.DCS and member_picture.member.api_url:
         subject = "its server answers, and its agent" if answer.name in reading.listening else "its agent"
         return (
             f"check whether a firewall blocks {member_picture.member.api_url}: {subject} has reported to the DCS "
             f"within the last {show_duration(member_picture.age or 0)}. Otherwise read {log}"
         )
+    # `unserved` means that the host has refused the connection, so that no agent listens there.
     if member_picture is not None and answer.name in reading.listening and not answer.unserved:
         api_url = member_picture.member.api_url
         return f"check whether a firewall blocks {api_url}, because its server answers. Otherwise read {log}"
@@ -97,6 +100,7 @@ def split_brain(reading: Reading) -> Iterator[Finding]:
     """Reports a second server that accepts writes. Only answers count: a key in the DCS may be a former primary's."""
     names = [answer.name for answer in reading.answers if answer.role == Role.PRIMARY and answer.state == State.RUNNING]
     plan = reading.known_cluster.upgrade if reading.known_cluster else UpgradePlan()
+    # In a major upgrade, the subscriber of the logical replication runs as a primary on purpose.
     names = [name for name in names if not plan.is_upgrade_subscriber(name)]
     if len(names) > 1:
         others = " and ".join(name for name in names if name != reading.last_leader)
@@ -137,6 +141,7 @@ def clock_skew(reading: Reading) -> Iterator[Finding]:
     offset_by_host = {"this host": 0.0}
     for answer in reading.answers:
         try:
+            # This is the Date header of the HTTP answer.
             date = parsedate_to_datetime(answer.date)
         except ValueError:
             continue
@@ -258,6 +263,7 @@ def server_versions(reading: Reading) -> Iterator[Finding]:
 
 
 def agent_versions(reading: Reading) -> Iterator[Finding]:
+    # Some members run Patroni, and others pgctl-agent.
     is_mixed = len({answer.patroni for answer in reading.answers if answer.software}) > 1
     remedy = _FINISH_MIGRATION if is_mixed else f"{_INSTALL_NEWEST_AND_THEN} {reading.how_to_update_agents()}"
     return _differing_versions(reading, "agents", lambda answer: answer.software, remedy)

@@ -9,8 +9,8 @@ class Seen(StrEnum):
 
     HOLDS = "holds"
     FAILS = "fails"
-    UNKNOWN = "unknown"  # it was asked for, and the answer is missing: nothing is promised
-    NOT_CHECKED = "not checked"  # there is no way to ask: the promise is qualified
+    UNKNOWN = "unknown"  # an answer is missing, so `pgctl status` says that failover is "unknown"
+    NOT_CHECKED = "not checked"  # there is no way to ask, so `pgctl status` adds "not checked" to its forecast
 
 
 class Observation(NamedTuple):

@@ -16,6 +16,7 @@ from pgctl.verdict.members import CRITICAL_SPACE
 from pgctl.verdict.reading import Reading
 
 REPEATED_CRASHES = 3
+"""A server that has crashed this many times is reported."""
 _NEEDED_FOR_CLONE = {"max_wal_senders": 2, "max_replication_slots": 1}
 """A clone needs this many free WAL senders and slots: it streams WAL beside the files, through a temporary slot."""
 _SLOT_WARNING_FRACTION = 0.8
@@ -34,6 +35,7 @@ def _running_reports(reading: Reading) -> Iterator[tuple[str, MemberReport]]:
 def crashes(reading: Reading) -> Iterator[Finding]:
     """Reports servers that keep crashing. PostgreSQL recovers so quickly that a cycle may never see it."""
     crash_counts = reading.cluster.backend_crash_counts(reading.now.timestamp()) if reading.cluster else {}
+    # The DCS counts the crashes of primaries. If several members have had some, one finding stands for all of them.
     has_hit_several_members = len(crash_counts) > 1
     if has_hit_several_members:
         yield _crashes_follow_primary(reading, crash_counts)
@@ -105,7 +107,7 @@ def _checksum_fix(reading: Reading, name: str, sound_members: list[str]) -> str:
     reinitialize = (
         f"check the disk of {name}, and replace its data with `{reading.command('reinit', name, '--from-leader')}`"
     )
-    if reading.last_leader in sound_members:
+    if reading.last_leader in sound_members:  # the clone comes from the leader, so that must have a sound copy first
         return reinitialize
     return f"`{reading.command('switchover', '--candidate', sound_members[0])}`. Then {reinitialize}"
 
@@ -113,6 +115,7 @@ def _checksum_fix(reading: Reading, name: str, sound_members: list[str]) -> str:
 def obstructing_files(reading: Reading) -> Iterator[Finding]:
     """Reports the first file on each member that would make a clone or a rewind fail."""
     for name, report in _running_reports(reading):
+        # A file that does not stop a clone stops only a rewind, so it matters only where pg_rewind is used.
         files = [file for file in report.obstacles or () if file.stops_clone or report.can_rewind]
         files.sort(key=lambda file: not file.stops_clone)
         if files:
@@ -127,6 +130,7 @@ def exhausted_limits(reading: Reading) -> Iterator[Finding]:
     """Reports slots that are close to max_slot_wal_keep_size, and servers with too few free WAL senders or slots."""
     for name, report in _running_reports(reading):
         for limit in report.limits or ():
+            # `most` is the value of the parameter. Only a limit per slot has a `holder`, which is that slot.
             if limit.holder and limit.used >= _SLOT_WARNING_FRACTION * limit.most:
                 problem = f"the slot {limit.holder} on {name} has nearly used up {limit.parameter}"
                 evidence = f"it holds {show_bytes(limit.used)}, and is lost beyond {show_bytes(limit.most)}"
@@ -180,6 +184,7 @@ def manual_edits(reading: Reading) -> Iterator[Finding]:
 def _how_to_keep_edit(reading: Reading, name: str, edit: Edit) -> str:
     if edit.is_local:
         return f"repeat it under postgresql.{edit.key} in the agent's configuration file on {name}, and reload"
+    # The agent publishes no values if they contain a secret, so no complete command can be given.
     if not edit.values:
         return f"repeat it under postgresql.{edit.key} in `{reading.command('edit-config')}`"
     if edit.key == "parameters":

@@ -19,7 +19,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.verdict import accepted, drained, failures, promotion, quorum
-from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.observation import HOLDS, Observation, Seen, fails, not_checked, unknown
 from pgctl.verdict.reading import Reading
 
@@ -75,7 +75,8 @@ class Result(NamedTuple):
 def _observe_dcs(reading: Reading) -> Observation:
     if reading.cluster is not None:
         return HOLDS
-    # The DCS may be unreachable only from here. A member that reads it knows of a leader.
+    # The DCS may be unreachable only from here. A member that reads it knows of a leader. So it is an outage only if no
+    # agent that answers knows of one, and no server runs (`listening`) whose agent could not be asked.
     knows_no_leader = [answer.report.cluster_unlocked for answer in reading.answers if answer.answered]
     is_outage = bool(knows_no_leader) and all(knows_no_leader) and not reading.listening
     return fails(f"the DCS {reading.dcs_trouble}") if is_outage else unknown("this host cannot read the DCS")
@@ -86,6 +87,7 @@ def _observe_automatic_failover(reading: Reading) -> Observation:
 
 
 def _observe_candidate(reading: Reading) -> Observation:
+    """Observes whether a standby could be promoted. A *blocker* is the reason why a standby could not."""
     outcome = reading.outcome
     if not outcome.blockers:  # every standby has an entry there, even an eligible one
         has_standby = bool(reading.picture.members.keys() - {reading.last_leader})
@@ -114,6 +116,7 @@ def _observe_quorum(reading: Reading) -> Observation:
 
 
 def _observe_hazards(reading: Reading) -> Observation:
+    """Observes whether the best candidate has a *hazard*: a reason why it would be a bad primary even with all WAL."""
     if (candidate := _best_candidate(reading)) is None:
         return _NO_CANDIDATE
     leader = reading.leader_answer
@@ -265,7 +268,7 @@ def no_candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if cluster.leader_name is None or observe(CANDIDATE, reading).seen is not Seen.FAILS:
         return
     problem = f"no member could take over from {cluster.leader_name}"
-    follows = (("standby", ""),)
+    follows = (("standby", ANY_MEMBER),)
     if len(cluster.members) < 2 and not membership.silent_members(cluster):
         remedy = f"{agent_advice.how_to_start(cluster, '', reading.answers)}. {accepted.how_to_accept(reading, 'successor')}"
         yield Finding(problem, "it is the only member", remedy, severity=Severity.WARNING, follows=follows)
@@ -281,7 +284,7 @@ def no_quorum(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     is_due_to_drain = any(server.is_lost_with(drained.may_be_absent(reading)) for server in down_servers)
     if result.seen is Seen.FAILS and reading.outcome.candidates and not is_due_to_drain:
         problem = f"{reading.dcs_servers.product} would not survive the loss of the host of {cluster.leader_name}"
-        yield Finding(problem, result.why, quorum.how_to_add_redundancy(reading), follows=(("vote", ""),))
+        yield Finding(problem, result.why, quorum.how_to_add_redundancy(reading), follows=(("vote", ANY_MEMBER),))
 
 
 def local_commits(cluster: Cluster, reading: Reading) -> Iterator[Finding]:

@@ -37,6 +37,7 @@ def primary_with_only_copy(reading: Reading) -> str | None:
     leader = reading.leader_answer
     if cluster is None or leader is None or not leader.primary or not cluster.settings.synchronous:
         return None
+    # A primary that needs a standby and has none makes commits wait, so it acknowledges nothing that only it has.
     return None if commits.confirming_standbys(leader) or commits.standbys_needed(cluster, leader) else leader.name
 
 

@@ -18,7 +18,10 @@ _PORTS = (WRITE_PORT, POOLER_PORT)
 
 
 def _dead_entries(reading: Reading, port: int) -> Mapping[str, list[str]]:
-    """Returns each address that all probes of the present leader found dead at this port, with the members that probed."""
+    """Returns the addresses that are dead at this port, each with the members that have probed it.
+
+    An address counts only if all of those members found it dead. A probe that was made for a former leader is ignored.
+    """
     probes = {answer.name: answer.report.proxy for answer in reading.answers}
     dead_by_member = {
         name: probe.dead if port == WRITE_PORT else probe.dead_poolers

@@ -15,8 +15,14 @@ _ETCD_WARNING_BYTES = _ETCD_QUOTA_BYTES * 3 // 4
 
 
 def survives_loss_of(reading: Reading, *names: str) -> Observation:
-    """Returns whether the DCS would keep its quorum without the hosts of these members."""
+    """Returns whether the DCS would keep its quorum without the hosts of these members.
+
+    Each server of the DCS is up, down, in doubt (it may have been lost just now) or unchecked (it could not be asked). The
+    quorum fails only if its loss is certain. It is unknown if it depends on a server in doubt, and not checked if it depends
+    on an unchecked one.
+    """
     dcs = reading.dcs_servers
+    # Either the servers could not be listed, and `unknown` says why, or this kind of DCS has no quorum to lose.
     if not dcs.servers:
         return not_checked(dcs.unknown) if dcs.unknown else HOLDS
     if shortfall := reading.quorum_loss_without(*names):
@@ -25,11 +31,13 @@ def survives_loss_of(reading: Reading, *names: str) -> Observation:
         doubt = dcs.with_health(Health.IN_DOUBT)[0].why
         return unknown(f"it needs {dcs.product} on {' and '.join(reading.dcs_hosts_in_doubt)}, and {doubt}")
     down = dcs.with_health(Health.DOWN)
+    # By this poll the DCS has no quorum even now, whichever host is lost.
     if len(dcs.servers) - len(down) < dcs.quorum:
         return unknown(f"too few members of {dcs.product} answer for a quorum")
     up = dcs.with_health(Health.UP, without=names)
     if len(up) < dcs.quorum and (unchecked := dcs.with_health(Health.UNCHECKED)):
         return not_checked(unchecked[0].why)
+    # Servers are matched with members' hosts by address. If none has matched, one may run there all the same.
     has_none_to_spare = bool(down) and len(up) == dcs.quorum
     is_any_on_a_member_host = any(server.members for server in dcs.servers)
     if has_none_to_spare and not is_any_on_a_member_host:

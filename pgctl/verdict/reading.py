@@ -172,8 +172,11 @@ class Reading:
     def in_doubt(self) -> Mapping[str, str]:
         """The standbys of which it is unknown whether they could take part in an election, each with the reason.
 
-        A refused connection comes from a firewall, or from an agent that has ended. A standby needs no open port to take
-        over, but with quorum commit it needs one to vote.
+        A standby is in doubt if its agent has stopped running cycles, or cannot read the DCS.
+
+        If its server answers and its agent does not, a firewall may only block the REST port, and a standby needs no open
+        port to take over. Such a standby is in doubt in three cases: the connection was refused (`unserved`), so its agent
+        may have ended; quorum commit is on, where it needs the port to vote; or its key shows too much lag.
         """
         if self.cluster is None:
             return {}
@@ -201,11 +204,13 @@ class Reading:
 
     def cannot_read_dcs(self, answer: PeerStatus) -> bool:
         """Returns whether that member fails to read the DCS, although this process has read it."""
+        # A member that cannot read the DCS reports that it knows of no leader (`cluster_unlocked`).
         if self.cluster is None or not answer.report.cluster_unlocked:
             return False
         settings = self.cluster.settings
         if self.cluster.leader is None:  # the member rightly reports no leader, so only the age of its last read counts
             return answer.dcs_unseen_for >= settings.loop_wait + settings.retry_timeout
+        # There is a leader. The member may merely not have read that yet, unless its last read is over a cycle old.
         return answer.dcs_unseen_for > settings.loop_wait
 
     @cached_property

@@ -45,6 +45,7 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         reasons += _leader_blockers(reading, cluster, failover)
     else:
         reasons += _standby_blockers(reading, cluster, name)
+    # Files with which the server or agent could not start again matter only if the member is in service, drained or not.
     if is_leader or name in _streaming_standbys(reading, cluster._replace(drains={})):
         for error in reading.failures(name, Subject.FILES):
             reasons.append(f"its {error.work} would stay down: {error.message}")
@@ -80,11 +81,14 @@ def _further_drain_blockers(reading: Reading, cluster: Cluster, name: str) -> It
     if is_new_drain and cluster.leader_name in others_drained:
         yield f"the leader {cluster.leader_name} is being drained"
         return
+    # One standby becomes the new leader, so a second one has to stream. A cluster that has no second one is exempt.
     if is_leader and len(others_streaming) < 2:
         missing = sorted(set(_other_expected_standbys(cluster, name)) - others_streaming)
         if missing:
             yield f"the new leader would have no standby: wait for {', '.join(missing)}"
             return
+    # If a drain has taken away a candidate for promotion already, this one must not use up the last. A drain's `nofailover`
+    # says that the member was no candidate before the drain either.
     is_candidate_drained = any(not cluster.drains[other].nofailover for other in others_drained)
     if is_new_drain and is_candidate_drained:
         candidates = {standby for standby in streaming if not reading.statuses[standby].tags.nofailover}
@@ -117,6 +121,7 @@ def _commits_would_wait(reading: Reading, cluster: Cluster, *absent: str) -> boo
 
 
 def _leader_blockers(reading: Reading, cluster: Cluster, failover: Failover) -> Iterator[str]:
+    """Yields why the leader's host must stay up: the failover that would follow is impossible, delayed or harmful."""
     leader = reading.statuses.get(reading.last_leader)
     if not failover.candidates:
         yield f"it is the leader, and failover is {failover.text}"
@@ -124,7 +129,7 @@ def _leader_blockers(reading: Reading, cluster: Cluster, failover: Failover) -> 
     best = failover.candidates[0]
     if not reading.statuses[best].answered:
         yield f"{best} would have to take over, and its agent does not answer"
-    if wait_s := reading.statuses[best].may_lead_in:  # only a leader whose agent still answers can end this wait
+    if wait_s := reading.statuses[best].may_lead_in:  # only the leader's agent could cut this wait short
         yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait_s)} s"
     best_status = reading.statuses[best]
     if hazard := hazards.of_promotion(cluster, best_status, leader) or hazards.why_unknown(best_status):
@@ -136,6 +141,7 @@ def _leader_blockers(reading: Reading, cluster: Cluster, failover: Failover) -> 
 
 
 def _standby_blockers(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
+    """Yields the first reason, if any, why the cluster cannot do without this standby now."""
     streaming = _streaming_standbys(reading, cluster)
     status = reading.statuses.get(name)
     leader = reading.statuses.get(cluster.leader_name or "")
@@ -145,7 +151,7 @@ def _standby_blockers(reading: Reading, cluster: Cluster, name: str) -> Iterator
     elif leader.failsafe is True and reading.cannot_read_dcs(leader):
         yield f"{leader.name} continues in failsafe mode, and needs every member"
     elif not _may_stream(reading, cluster, name):
-        return
+        return  # the remaining reasons are about its stream, which the cluster does without already
     elif _commits_would_wait(reading, cluster, name):
         yield "no other standby can be synchronous, and with synchronous_mode_strict commits would wait"
     elif commits.would_wait_without(cluster, leader, name):

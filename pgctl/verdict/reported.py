@@ -23,6 +23,7 @@ class Meaning(NamedTuple):
 
 SEARCH_LOGS = "look for the cause in the server's log and in {log}"
 FAILED_START = Meaning("The new settings are not in effect there.", "correct them with `{edit_config}`")
+# This is for a problem without a known kind. Since it could be anything, it may be lost writes too.
 UNKNOWN = Meaning("Its agent cannot put this right by itself.", SEARCH_LOGS, may_be_lost_writes=True)
 _MEANINGS: Mapping[str, Meaning] = {
     ProblemKind.NOT_SERVING: Meaning(
@@ -86,6 +87,7 @@ _MEANINGS: Mapping[str, Meaning] = {
     ),
 }
 _CAUSES_OF_ABSENCE = (ProblemKind.RESTORED, ProblemKind.NEEDS_DECISION, ProblemKind.HELD_REPLAY, ProblemKind.FULL_DISK)
+"""These kinds of problem can explain why a member is out of service: why it neither streams nor runs as the leader."""
 _REPLAY_WAIT = "SELECT wait_event_type, wait_event FROM pg_stat_activity WHERE backend_type = $$startup$$"
 
 

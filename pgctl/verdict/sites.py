@@ -120,6 +120,7 @@ def _copies_outside(cluster: Cluster, lost_hosts: Set[str]) -> int:
 
     With `ANY n` the lost standbys may have been the first to confirm, so each of them takes the place of one copy.
     """
+    # `quorum` is the number of synchronous standbys that need not confirm a commit, so this is the n of `ANY n`.
     confirmations = len(cluster.sync.standbys) - cluster.sync.quorum
     return confirmations - sum(cluster.sync.is_standby(name) for name in lost_hosts)
 

@@ -5,6 +5,9 @@ its `Contact`, which goes into the next cycle's view.
 
 The two leaders exchange reports every few seconds. Any other member asks only while its cluster has no leader, or while it
 lacks *clearance*: recent evidence that its cluster is still the primary one (see `ha.superseded`).
+
+The *urgent state* is the part of a report whose change the partner should learn at once, such as the term or the leader. In
+the contact, `asked_since` is the time of the first unanswered request. Any answer of the partner resets it to None.
 """
 
 import logging
@@ -60,6 +63,7 @@ def build_current_report(services: SharedServices, view: View, pair: Pair) -> Re
             view = replace(view, server=view.server.with_positions(services.server.positions(_POSITIONS_WITHIN)))
     report = reports.own_report(view, pair, services.published_state.read().scope)
     report = report._replace(findings=report_document.write_pgctl_fields(services.published_state.observations))
+    # Only a primary measures the lag, after each exchange. Its last figure is carried over into the new report.
     last_report = services.published_state.contact.own
     return report._replace(lag=last_report.lag if last_report is not None and report.accepts_writes else None)
 
@@ -127,8 +131,10 @@ class ReportExchanger:
         return began + interval - self._services.clock.now()
 
     def _has_to_ask(self, view: View, pair: Pair, *, at_once: bool) -> bool:
+        """Returns whether this member sends its report now. With `at_once`, a standby cluster does not wait to be asked."""
         if _lacks_clearance(view, pair):
             return True
+        # Leave the exchange to the leader. Without the DCS, only a member that still holds its lease goes on with it.
         if view.another_leads or (view.cluster is None and not view.lease.held):
             return False
         heard_at = self._services.published_state.contact.heard_at
@@ -152,7 +158,8 @@ class ReportExchanger:
             if not contact.failure:
                 log.warning("no member of %s answers: %s", pair.partner, problems[0])
             change_contact(self._services, pair, lambda contact: contact._replace(failure=problems[0]))
-        # An exchange that was cut short without an answer measures nothing: the partner's position is an old one.
+        # Only a primary measures the lag. An exchange that was cut short, with neither an answer nor a problem, measures
+        # nothing, because the partner's position is an old one.
         if not own_report.accepts_writes:
             self._samples = ()
         elif problems or has_partner_answered:
@@ -197,6 +204,7 @@ class ReportExchanger:
             was_answered = self._services.published_state.contact.asked_since is None
             if self._services.tasks.is_due(_TASK) or (was_answered and roles_are_changing):
                 return []
+            # This only waits a moment. The loop below collects whichever answers have arrived.
             pending[0].answer(_POLL_INTERVAL)
             for call in list(pending):
                 if (result := call.answer(Seconds(0))) is not None:

@@ -72,9 +72,11 @@ def _hazard_and_losses(services: SharedServices, cluster: Cluster) -> tuple[str 
 
     The checks compare this member with the primary, which has no agent to ask. So they assume that the primary passes every
     trial, and has the versions of the collations that are recorded in the catalogs.
+
+    A *trial* tests in advance what a promotion needs, such as that each database can be opened.
     """
     published = services.published_state
-    published.repeat_trials(False)  # in all databases
+    published.repeat_trials(False)  # not a routine request, so all databases are tried
     cluster_hazard = hazards.of_standby_cluster(cluster) or ""
     own_status = PeerStatus(services.name, reachable=True, hazard=cluster_hazard, report=published.observations)
     try:
@@ -95,7 +97,10 @@ def _recorded_collations(instance: Instance) -> dict[str, str]:
 
 
 def _probe_server(instance: Instance, server: Upstream) -> tuple[RemoteState, Lsn]:
-    """Returns a server's state and WAL position, which it asks for over a replication connection."""
+    """Returns a server's state and WAL position, which it asks for over a replication connection.
+
+    The position is 0 if the server gave none.
+    """
     try:
         socket.create_connection((server.host, server.port), _CONNECT_WITHIN).close()
         deadline = instance.after(_CONNECT_WITHIN)

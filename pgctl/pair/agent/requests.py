@@ -94,7 +94,10 @@ def _config_admitting_both_sites(services: SharedServices, cluster: Cluster, com
 
 
 def switch(services: SharedServices, command: Command[Switch]) -> NewTerm:
-    """Requests a planned switch, if both clusters are ready for it."""
+    """Requests a planned switch, if both clusters are ready for it.
+
+    With `allow_hazard` the results of the trials would be ignored, so the trials are not repeated.
+    """
     allow_hazard = command.body.allow_hazard
     statuses = () if allow_hazard else _repeat_trials(services)
     view, cluster, pair = _read_as_leader(services)
@@ -123,6 +126,7 @@ def promote(services: SharedServices, command: Command[None]) -> NewTerm:
     """Promotes this cluster without its partner's consent."""
     view, cluster, pair = _read_as_leader(services, any_member_in_pause=True)
     new_pair = protocol.with_emergency_promotion(view, pair)
+    # A new term means a real promotion. With the same term, a primary cluster only declares its partner lost.
     if new_pair.term != pair.term:
         if cluster.settings.pause:
             raise RequestRefused(f"{cluster.scope} is in maintenance mode", hint="Use `pgctl resume` first.")
@@ -131,6 +135,7 @@ def promote(services: SharedServices, command: Command[None]) -> NewTerm:
     if new_pair != pair:
         _store_pair(services, cluster, new_pair, command)
     log.warning("an operator lets this cluster accept writes without %s  by=%s", pair.partner, command.requested_by)
+    # The operator's request counts as evidence that this is the primary cluster, so the server may open for writes.
     link.change_contact(services, pair, lambda contact: contact._replace(vouched_at=services.clock.now()))
     services.wakeup.set()
     return NewTerm(new_pair.term.number)

@@ -126,6 +126,7 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     warn_of_promoted_partner(context, cluster, pair, link)
     if pair.is_primary and link is not None and link.own.accepts_writes:
         if readiness.restart_would_wait(pair, link) and not dry_run:
+            # Nothing is left to promote, but the command also frees a restart from waiting for the partner.
             _declare_lost(context, pair, link.own, force=force)
         return _print_result(context, "promotion", cluster.scope, "already so", f"{link.own.member} is the primary")
     if link is None or (cluster.leader is None and not cluster.settings.pause):
@@ -147,6 +148,7 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
         return _print_result(context, "promotion", cluster.scope, "done", "it may accept writes; run `pgctl start`")
     leader = readiness.reporting_member(link.own)
     new_term = request(context, leader, operations.PROMOTE, None)
+    # The agent may wait twice the ttl for the partner's primary to stop. The further minute is for the promotion itself.
     new_primary = _await_primary(context, cluster, cluster.scope, new_term, 2 * cluster.settings.ttl + 60)
     detail = (
         f"{new_primary.member} is the primary on timeline {new_primary.timeline} after {context.clock.now() - began:.1f} s"
@@ -224,6 +226,7 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
             f"`pgctl switchover --to-cluster {scope}` loses nothing.",
         ]
     silence = f"No member of {pair.partner} has answered for {show_duration(link.silent_for)}."
+    # This was the primary cluster before an outage, and waits to learn whether the partner was promoted meanwhile.
     if pair.is_primary and pair.step is not Step.TAKING_OVER:
         return [
             f"{silence} If it was promoted meanwhile, both clusters will accept writes.",
@@ -234,6 +237,7 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
             f"{silence} {scope} has handed over to it, so it may be accepting writes.",
             f"Once they are in contact {pair.partner} then stops, and sets aside what it has committed.",
         ]
+    # This is the usual case: a standby cluster whose primary cluster has stopped answering.
     committed_at = json_values.timestamp(link.own.last_commit or None)[0]
     commit_time = "is not known" if committed_at is None else f"was made at {show_moment(committed_at)}"
     has_backups = bool(cluster.settings.postgresql.get("backup_repository"))
@@ -277,10 +281,12 @@ def _await_primary(context: CommandContext, cluster: Cluster, target: str, new_t
     term = new_term.term
 
     def is_promoted(pair: Pair, link: Link) -> bool:
+        # A term beyond the requested one means that the target has declined, or was overtaken by another promotion.
         if pair.term.number > term:
             why = pair.term.declined or "another promotion came in between"
             raise PgctlError(f"{target} has not taken over", detail=why, hint="`pgctl status` shows both clusters.")
         for report in filter(None, (link.own, link.partner)):
+            # `requests` numbers the requests for a switch, so the withdrawal of an earlier one is not taken for ours.
             if report.withdrawn and report.cluster != target and report.requests == new_term.requests:
                 raise PgctlError("the switchover was given up, and nothing was handed over", detail=report.withdrawn)
         replay_progress = link.own.from_repository if pair.step is Step.FENCING else ""
@@ -309,7 +315,8 @@ def _poll_link(
         if pair is not None and link is not None:
             if is_done(pair, link):
                 return link
-            if pair.step is Step.FENCING and link.own.from_repository:  # the agent ends a replay that makes no progress
+            # A replay from the backup repository may take any time. The agent itself ends one that makes no progress.
+            if pair.step is Step.FENCING and link.own.from_repository:
                 deadline = context.deadline(within)
             if not pair.is_primary and link.silent_for > _FOLLOWS_WITHIN:
                 return None

@@ -86,6 +86,7 @@ def take(context: CommandContext, setup_options: dict[str, Any]) -> Origin | Non
     all_options = click.get_current_context().params
     excluded_options = {"adopt": "--adopt", "database": "--database", "version": "--version", "from_backup": "--from-backup"}
     if token:
+        # A partner gets these settings from the primary cluster.
         excluded_options |= {"networks": "--network", "asynchronous": "--async", "fast_failover": "--fast-failover"}
     for name, option in excluded_options.items():
         if all_options.get(name):
@@ -114,10 +115,12 @@ def _bin_dir(version: int) -> str:
 
 
 class _StandbyOrigin(Origin):
-    """This is what both kinds of source share.
+    """This is what both kinds of source share. `pgctl setup` calls these methods, among others, in this order:
 
-    A subclass asks its source in `member`, which only a first run calls, and keeps the answers in `_config_entries`.
-    `configure` then writes them into the agent's configuration file.
+    `choose`      checks that this host may become a standby cluster, and picks the source's major version
+    `member`      asks the source, and keeps the answers in `_config_entries`; only a first run calls it
+    `configure`   writes those entries into the agent's configuration file
+    `finish`      waits until the new member streams
     """
 
     brings_data = True
@@ -129,6 +132,7 @@ class _StandbyOrigin(Origin):
         self._config_entries: dict[tuple[str, ...], object] = {}
         """The values for the agent's configuration file, by their paths of YAML keys."""
         self._earlier_config: str | None = None
+        """The agent's configuration from an earlier run, if this host is a member already."""
 
     def choose(self, wanted: dict[str, Any], text: str | None) -> None:
         """Adds the source's major version to the options in `wanted`, if this is the first run on this host.
@@ -187,6 +191,10 @@ class ClusterOrigin(_StandbyOrigin):
         return needs.major if needs else 0
 
     def member(self, member: Member) -> Member:
+        """Pairs the new cluster with the source, and returns the member with binaries of the source's version.
+
+        It also stores the source's CA on this host, and keeps the source's settings and passwords for `configure`.
+        """
         if self._dry_run:
             return member
         source_config = self._fetch_certificates(member)
@@ -206,7 +214,7 @@ class ClusterOrigin(_StandbyOrigin):
         return member._replace(bin_dir=_bin_dir(primary.version))
 
     def finish(self) -> None:
-        if self._earlier_config:
+        if self._earlier_config:  # the cluster exists already, and may have to be paired again
             _, name = configuration.scope_and_name(self._earlier_config)
             hosts.wait_until_up(self._context, name)
             pair_again.run(self._context, self._source, self._token)
@@ -275,6 +283,7 @@ class PlainServerOrigin(_StandbyOrigin):
         return 0
 
     def member(self, member: Member) -> Member:
+        """Creates a replication slot on the source, and returns the member with binaries and parameters that suit it."""
         if self._dry_run:
             return member
         slot = pair_setting.SLOT

@@ -30,6 +30,7 @@ def config_to_write(view: ReadView) -> Document | None:
     if pair is None or stored_config is None:
         return None
     next_pair = protocol.next_record(view, pair)
+    # Any member may store a change of the record. Only the leader writes merely to update the other two parts.
     if next_pair == pair and not view.leads:
         return None
     document = dict(stored_config)
@@ -58,7 +59,12 @@ def with_shared_settings(own_config: Document, primary_config: Document) -> dict
 
 
 def _standby_cluster_section(view: ReadView, pair: Pair, stored_section: Document) -> Document:
-    """Returns the section `standby_cluster`, which is empty for a cluster that follows nobody."""
+    """Returns the section `standby_cluster`, which is empty for a cluster that follows nobody.
+
+    A cluster follows its partner while it is the standby cluster. After the term has made it the primary cluster, it still
+    does in two steps: FENCING, in which an emergency promotion waits for the partner to stop, and TAKING_OVER, until the
+    leader has the partner's last WAL. Removing the section is what promotes the leader.
+    """
     if not pair.is_primary:
         # The operator's own keys stay. Those that the agents have set are removed, and added again if still needed.
         section = {key: value for key, value in stored_section.items() if value not in (RESTORE_COMMAND, pair_setting.SLOT)}
@@ -70,6 +76,7 @@ def _standby_cluster_section(view: ReadView, pair: Pair, stored_section: Documen
         return stored_section
     if pair.step is not Step.TAKING_OVER:
         return {}
+    # Only a leader whose server runs can tell whether the last WAL has arrived.
     if not (view.leads and server_facts.up(view)):
         return stored_section
     # Follow the partner until its last WAL is here. It is a standby cluster by now, and keeps no slot.

@@ -16,6 +16,7 @@ class ReplayAttempt(NamedTuple):
     """This member has tried a replay in the pair's `term`. `outcome` says which WAL it gained, and which is missing."""
 
     term: int = 0
+    """Each change of roles begins a new term. They are numbered from 1, so 0 means that no replay was tried."""
     outcome: str = ""
 
 

@@ -9,6 +9,25 @@ A term never changes, and of two different terms one is the higher (`Term.rank`)
 while the stored term names its cluster, and stops it once it hears of a higher term (`ha.superseded`). A cluster adopts any
 higher term that it hears of. So once two clusters have been in contact, one term remains.
 
+These are the steps, and the functions that lead to them:
+
+    SETTLED       no change of roles is under way
+    STOPPING      a planned switch is requested, and the primary shuts down (`with_switch_request`)
+    HANDED_OVER   this cluster has begun a term that names the partner, which has yet to confirm it: by a handover
+                  (`_while_stopping`, way 1 of the proof) or by declining one (`_after_higher_term`, way 2)
+    FENCING       an emergency promotion waits for the partner's primary to stop (`with_emergency_promotion`)
+    TAKING_OVER   the term names this cluster, whose leader is not promoted yet (`_after_higher_term`, `_next_step`)
+
+In a planned switch the old primary cluster goes through STOPPING and HANDED_OVER, and the new one through TAKING_OVER. An
+emergency promotion goes through FENCING and TAKING_OVER. All end in SETTLED.
+
+Two fields of a term say how it began:
+
+    neither        by a handover
+    `declined`     by declining a handover; the field has the reason
+    `forced`       by an emergency promotion
+    both           by the withdrawal of an emergency promotion (`Term.is_withdrawal`)
+
 Invariant: without an emergency promotion, at most one cluster accepts writes, and a switch loses no commit.
 
 Proof. Only the cluster that term N names begins term N + 1, in one of two ways.
@@ -134,15 +153,21 @@ def _after_higher_term(view: ReadView, pair: Pair, term: Term) -> Pair:
     that has not happened within `ACCEPT_WITHIN`, the cluster declines, by a further term that names the partner again.
     """
     if not pair.is_named_by(term):
-        return _step_down(view.cluster, pair, term)
+        return _step_down(view.cluster, pair, term)  # the term names the partner; in all cases below it names this cluster
     if superseded.stays_primary(pair, term):
+        # The partner has withdrawn a promotion for which this cluster never stepped down. So this cluster continues, and
+        # only drops a request for a switch.
         return _enter_term(pair, term, Step.SETTLED if pair.step is Step.STOPPING else pair.step)
     if term.is_withdrawal:
+        # This cluster has stepped down for the withdrawn promotion, so the partner's primary may still run.
         return _enter_term(pair, term, Step.FENCING)
     if term.declined or term.forced:
+        # Only a handover can be declined. Any other term, such as one that gives a handover back, is adopted at once.
         return _enter_term(pair, term, Step.TAKING_OVER)
+    # The term is a handover. The leader accepts it once it has replayed the partner's shutdown checkpoint.
     if view.leads and not view.settings.pause and superseded.has_handed_over_wal(view, term):
         return _enter_term(pair, term, Step.TAKING_OVER)
+    # Until then the record stays. When the time is up the leader declines, or any member if there is no leader.
     if view.another_leads or view.since(superseded.partner_contact(view).highest_at) < ACCEPT_WITHIN:
         return pair
     declining_term = Term(term.number + 1, term.timeline, term.lsn, declined=_why_declined(view, term), since=view.wall)
@@ -170,11 +195,15 @@ def _while_stopping(view: ReadView, pair: Pair) -> Pair:
 
 
 def why_withdraw(view: ReadView, pair: Pair) -> str | None:
-    """Returns why the requested switch cannot continue, or None if it can as far as this member knows."""
+    """Returns why the requested switch cannot continue, or None if it can as far as this member knows.
+
+    The reasons uphold way 1 of the proof: the member in `pair.stopping` must have run as the primary, kept the leader lock,
+    and shut its server down cleanly. A switch is also given up in maintenance mode, and if the partner does not answer.
+    """
     if view.cluster.leader_name != pair.stopping:
         return f"{pair.stopping} has lost the leader lock"
     if not view.leads:
-        return None
+        return None  # only the leader can judge the rest
     if view.settings.pause:
         return f"{view.cluster.scope} is in maintenance mode"
     if view.ended is not None and isinstance(view.ended.job, Stop) and not view.ended.ok:
@@ -207,7 +236,7 @@ def awaits_fencing(view: View) -> bool:
     """
     contact = superseded.partner_contact(view)
     step_began_at = view.began(view.recall(StepProgress).since)
-    if contact.report is None or contact.heard_at is None or contact.heard_at < step_began_at:
+    if contact.report is None or contact.heard_at is None or contact.heard_at < step_began_at:  # no answer in this step
         return view.now - step_began_at < ANSWER_WITHIN
     return not contact.report.is_fenced and view.now - step_began_at < 2 * view.settings.ttl
 
@@ -240,7 +269,8 @@ def with_emergency_promotion(view: View, pair: Pair) -> Pair:
     is_in_planned_takeover = pair.step is Step.TAKING_OVER and not pair.term.forced
     if superseded.stays_primary(pair, latest_term) and not is_in_planned_takeover:
         return pair._replace(partner_lost=True)
-    # This is the first number that names this cluster after N + 1, which an unknown handover may have taken.
+    # With N as the latest term, N + 1 may have been taken by a handover that this cluster has not heard of. The next number
+    # that names this cluster is N + 2 if N does, and otherwise N + 3.
     number = latest_term.number + (2 if pair.is_named_by(latest_term) else 3)
     term = Term(number, view.server.timeline or 0, view.server.lsn or lsns.Lsn(0), forced=True, since=view.wall)
     return _enter_term(pair, term, Step.FENCING)._replace(partner_lost=True, revocable=True)
@@ -251,5 +281,6 @@ def with_promotion_withdrawn(view: View, cluster: Cluster, pair: Pair) -> Pair |
     partner_term = superseded.partner_contact(view).highest
     if not pair.revocable or (partner_term is not None and partner_term.rank >= pair.term.rank):
         return None
+    # The term keeps `forced`. Together with `declined`, that marks it as a withdrawal.
     term = pair.term._replace(number=pair.term.number + 1, declined="its promotion was withdrawn", since=view.wall)
     return _step_down(cluster, pair, term)

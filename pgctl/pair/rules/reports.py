@@ -2,6 +2,9 @@
 
 A received report may *vouch* for this cluster: it is evidence that this is still the primary cluster. A member needs such
 evidence before it opens its server for writes after an outage (see `ha.superseded`).
+
+A *term* is a numbered period in which one of the two clusters may accept writes, and it *names* that cluster. A member that
+has recent evidence is *cleared*. A cluster is *superseded* once the latest term names its partner.
 """
 
 from pgctl.ha import superseded
@@ -77,6 +80,7 @@ def _is_fenced(view: View) -> bool:
     primary either. Without the DCS that key is unknown, so only the last known leader can then say yes.
     """
     server = view.server
+    # A server that is still starting counts as a standby if it has standby.signal, and its data was not last a primary's.
     is_standby = server.phase is Phase.STANDBY or (server.standby_signal and not divergence.was_primary(server.control))
     may_become_writable = view.running is not None and view.running.job.makes_writable
     if not superseded.is_superseded(view) or may_become_writable or (server.running and not is_standby):
@@ -125,6 +129,7 @@ def with_partner_report(contact: Contact, pair: Pair, report: Report, now: Insta
     if report.reads_dcs and report.term == contact.highest and pair.is_named_by(max(report.term, pair.term)):
         contact = contact._replace(vouched_at=now)
     last_report = contact.report
+    # Only the leader's report has the positions that count, so another member's does not replace a recent one.
     if last_report is not None and last_report.leads:
         is_recent = now - (contact.heard_at or 0) < _LEADER_REPORT_PREFERRED_FOR
         if is_recent and not report.leads and report.member != last_report.member:

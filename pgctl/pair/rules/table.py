@@ -1,6 +1,9 @@
 """This module has the rules that a pair of clusters adds to the agent's tables. `protocol` proves that they are safe.
 
 `EXTENSION`, at the end, lists each rule with its conditions and its action.
+
+The *record* is the setting `pair` in `/config`. Its *term* is a numbered period that *names* the cluster which may accept
+writes, and its *step* says how far a change of roles has come.
 """
 
 from collections.abc import Mapping
@@ -47,8 +50,11 @@ def observe_write(view: View) -> ConfigWrite:
         return ConfigWrite()
     last_write = view.recall(ConfigWrite)
     revision = view.cluster.revision("config")
+    # If `/config` still has the revision of the last attempt, that attempt has failed. The next one then waits for at least
+    # one cycle, and for `_RETRY_WRITE_AFTER`.
     was_tried = last_write.at is not None and last_write.revision == revision
     just_tried = was_tried and (last_write.document is not None or view.since(last_write.at) < _RETRY_WRITE_AFTER)
+    # If the partner has taken over, stopping the primary here is more urgent than a write, which may be slow.
     must_stop_first = superseded.is_superseded(view) and view.server.phase is Phase.PRIMARY and view.running is None
     if just_tried or must_stop_first:
         return last_write._replace(document=None)
