@@ -1,4 +1,4 @@
-"""Reads and writes the cluster's documents. Reading is lenient; writing gives exact, compact JSON.
+"""Reads and writes the cluster's documents: the values of its DCS keys. Reading is lenient; writing gives compact JSON.
 
 No function here raises on any text. `dcs.cluster_store` knows which key holds which document. The functions for members are
 in `member_document`, and are exported here too.
@@ -43,7 +43,7 @@ def write_config(config: Mapping[str, object]) -> str:
 
 
 def read_status(text: str) -> Status:
-    """Reads `/status`, which may be a bare position. A field of a wrong type is absent; such a slot position is 0."""
+    """Reads `/status`, which may be a bare position. A field of a wrong type is absent; an unusable slot position is 0."""
     value = json_values.load(text)
     if isinstance(value, int):
         return Status(optime=json_values.position(value) or Lsn(0))
@@ -131,6 +131,7 @@ def write_promotion(history: History) -> dict[str, object]:
 
 
 def _read_history_line(row: object) -> HistoryLine | None:
+    """Reads `[timeline, lsn, reason, timestamp, leader]`, of which the last two may be missing."""
     if not isinstance(row, list) or not 3 <= len(row) <= 5:
         return None
     timeline = json_values.timeline(row[0])
@@ -138,20 +139,21 @@ def _read_history_line(row: object) -> HistoryLine | None:
     if timeline is None or lsn is None:
         return None
     texts = [value if isinstance(value, str) else "" for value in row[2:]]
-    reason, timestamp, leader = [*texts, "", ""][:3]  # the last two may be missing
+    reason, timestamp, leader = [*texts, "", ""][:3]
     return HistoryLine(timeline, lsn, reason, timestamp, leader, fields=len(row))
 
 
 def _write_history_line(line: HistoryLine) -> list[object]:
     """Returns the fields of a line: as many as it was stored with, or more if later ones have a value."""
     row: list[object] = [line.timeline, line.lsn, line.reason, line.timestamp, line.leader]
-    min_length = max(3, line.fields)
+    min_length = max(3, line.fields)  # the timeline, the LSN and the reason are always written
     while len(row) > min_length and not row[-1]:
         row.pop()
     return row
 
 
 def read_timeline_claim(text: str) -> TimelineClaim:
+    """Reads the key `promotion`: the highest timeline that a member was about to open."""
     document = json_values.fields(json_values.load(text))
     return json_codec.read_stored(TimelineClaim, document, timeline=json_values.timeline(document.get("timeline")) or 0)
 
@@ -216,7 +218,7 @@ def read_upgrade(text: str) -> UpgradePlan:
     document = json_values.fields(json_values.load(text))
     by_field = {name: document.get(_UPGRADE_KEYS.get(name, name)) for name in UpgradePlan._fields}
     plan = json_codec.read_stored(UpgradePlan, by_field)
-    return plan if plan.to else UpgradePlan()
+    return plan if plan.to else UpgradePlan()  # a document without a target version is no plan
 
 
 def write_upgrade(plan: UpgradePlan) -> str:
@@ -258,7 +260,7 @@ def is_failover_request(text: str) -> bool:
 
 
 def is_identifier(text: str) -> bool:
-    """Returns whether the text has ten digits or more, or is empty as during the bootstrap."""
+    """Returns whether the text can be a system identifier: ten digits or more, or empty as during the bootstrap."""
     value = read_initialize(text)
     return not value or (value.isdigit() and len(value) >= 10)
 

@@ -1,4 +1,8 @@
-"""Writes and reads a member's explanation as the body of `/explain`. Reading never raises."""
+"""Writes and reads a member's explanation as the body of `/explain`. Reading never raises.
+
+The explanation says why the member's agent does what it does. A `Form` converts one type to JSON and back. The field
+`answered` is not published: the reader sets it if there is a body.
+"""
 
 from collections.abc import Mapping
 from functools import cache
@@ -18,7 +22,10 @@ def write(explanation: Explanation) -> dict[str, object]:
 
 
 def read(body: Mapping[str, object]) -> Explanation:
-    """Returns the explanation in a body of any release of pgctl, or what fits in the status that Patroni sends instead."""
+    """Returns the explanation in a body of any release of pgctl.
+
+    Patroni answers with its status instead. Then only the fields that the two bodies share are read.
+    """
     if not body:
         return NO_EXPLANATION
     fields = {name: body.get(_KEYS.get(name, name)) for name in Explanation._fields}

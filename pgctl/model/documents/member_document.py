@@ -32,13 +32,13 @@ OURS = "pgctl"
 @lru_cache(maxsize=32)  # every cycle reads all members, and most of them are as before
 def read_member(name: str, text: str) -> Member:
     """Reads `members/<name>`. An unusable text gives a member that has only its name."""
-    if text.startswith("postgres"):
+    if text.startswith("postgres"):  # a connection URL instead of JSON
         return _read_legacy_member(name, text)
     return from_mapping(name, json_values.fields(json_values.load(text)))
 
 
 def from_mapping(name: str, document: Mapping[str, object]) -> Member:
-    """Builds a member from its parsed document."""
+    """Builds a member from its parsed document. A field that is not named below is read from the key of the same name."""
     pgctl_fields = json_values.fields(document.get(OURS))
     problems = json_values.texts(pgctl_fields.get("problems"))
     # Earlier releases have no flag `unanswered`, and report this only among their problems.
@@ -59,7 +59,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         pending_restart_reason=read_reasons(document.get("pending_restart_reason")),
         failed_start=_read_failed_start(pgctl_fields.get("failed_start")),
         scheduled_restart=read_restart(document.get("scheduled_restart")),
-        checkpoint_pending="checkpoint_after_promote" in document,
+        checkpoint_pending="checkpoint_after_promote" in document,  # the key is written only as false, while it is pending
         delayed_by=json_values.seconds(pgctl_fields.get("delayed_by")) or 0.0,
         replay_hangs=json_values.flag(pgctl_fields.get("replay_hangs")),
         recent_events=events.read_list(pgctl_fields.get("deeds")),
@@ -163,6 +163,7 @@ def write_restart(restart: ScheduledRestart | None) -> dict[str, object] | None:
     required_keys = ("schedule", "postmaster_start_time")
     stage = restart.stage.value if restart.stage else None
     fields = restart._asdict() | {"by": restart.by or None, "stage": stage}
+    # A timeout of 0 is set, so the test is not for truth.
     unset_keys = {key for key, value in fields.items() if value is None or value is False}
     return {key: value for key, value in fields.items() if key in required_keys or key not in unset_keys}
 

@@ -1,7 +1,11 @@
 """Writes and reads a member's report as the body of `/patroni`. No other file knows the keys of that body.
 
-The body is Patroni's, and has pgctl's fields in the object `pgctl`. A field is converted by its type, and is left out if
-it is unknown. The tables below list the exceptions. Reading never raises: a value of a wrong type is unknown.
+The body is Patroni's, and has pgctl's fields in the object `pgctl`. Each field of `MemberReport` is converted by the *form*
+of its type: a pair of functions that read and write JSON. A field that is None is *unknown*, and is left out. The tables
+below list the exceptions. Reading never raises: a value of a wrong type is unknown.
+
+The order of the fields in `MemberReport` matters. Patroni's come first, then pgctl's, and last pgctl's *details*, which only
+a detailed report has.
 """
 
 from collections.abc import Callable, Mapping
@@ -39,7 +43,7 @@ _FIRST_DETAIL_FIELD = MemberReport._fields.index("lag")
 _NULL_IF_OTHER_IS_KNOWN = {"timeline": "wal", "rule": "looked_age_s"}
 """Field → another field. An unknown field is left out, but these are written as null if that other field is known."""
 _SPARSE = (DiskSpace, ProbeTrouble, Wraparound)
-"""These values leave out their unknown fields and empty texts."""
+"""These named tuples are written without their unknown fields and empty texts."""
 
 _Values = Mapping[str, Any]
 """The known fields of a report, by their names in `MemberReport`."""
@@ -53,21 +57,28 @@ def _reports_replication_state(values: _Values) -> bool:
 
 
 _LEFT_OUT_IF_EMPTY: tuple[tuple[Callable[[_Values], bool], _Values], ...] = (
+    # Every member knows these fields.
     (lambda values: True,
      {"sync_standby": False, "quorum_standby": False, "pause": False, "cluster_unlocked": False, "watchdog_failed": False,
       "failsafe_mode_is_active": False, "tags": empty_mapping(), "site": "", "pending_restart": False}),
+    # Without a pending restart there is no reason for one.
     (lambda values: not values.get("pending_restart"), {"pending_restart_reason": ()}),
+    # The member has queried its server.
     (lambda values: "wal" in values, {"replication": ()}),
     (_reports_replication_state, {"replication_state": ""}),
+    # The member runs pgctl.
     (lambda values: "pgctl_version" in values,
      {"archive_failure": "", "kept_data": (), "holdups": (), "final_lsn": False, "unbound": False, "replay_delayed": False,
       "checkpointer_busy": False, "replay_hangs": False, "withdrawn": "", "unready_slots": (), "restored_to": "",
       "may_lead_in_s": 0.0, "current_lsn": False, "installed": "", "new_binaries": False, "hazard": "",
       "holds_address": False, "trials_under_way": False, "trials_left": 0}),
+    # The report is detailed.
     (lambda values: "lag" in values, {"errors": ()}),
+    # The member reports its trials: the tests of what must work after a promotion.
     (lambda values: "failed_trials" in values,
      {"async_subscriptions": (), "collations": empty_mapping(), "unlogged_tables": (), "damaged_pages": (),
       "untried_databases": 0}),
+    # The member reports its trials, and the report is detailed.
     (lambda values: "failed_trials" in values and "lag" in values,
      {"checksum_failures": (), "sound_pages": (), "obstacles": (), "limits": (), "volumes": (), "edits": ()}),
 )  # fmt: skip
@@ -77,7 +88,7 @@ So a missing field may be empty or unknown, and the rest of the body shows which
 were sent, and the empty values that missing fields get if it holds. For example, a member that sends `wal` has queried its
 server, so a missing `replication` means that no client streams from it.
 
-Add no field here: an earlier release would seem to report it.
+Add no field here: an earlier release, which does not know the field, would seem to report it as empty.
 """
 
 
@@ -101,21 +112,24 @@ def _is_left_out(field: "_Field", value: object, report: MemberReport) -> bool:
 
 
 def read(body: Mapping[str, object]) -> MemberReport:
-    """Returns the report in a body of Patroni, or of any release of pgctl."""
+    """Returns the report in a body of Patroni, or of any release of pgctl.
+
+    It reads the fields that were sent, and then fills in those that were left out only because they are empty.
+    """
     if not body:
         return NO_REPORT
     sent_values = _read_sent_fields(body)
-    values = {name: value for name, value in sent_values.items() if value is not None}
+    known_values = {name: value for name, value in sent_values.items() if value is not None}
     if wal := json_values.mapping(body.get("wal")):  # this key is accepted in place of `xlog`
-        values["wal"] = _read_positions(wal)
+        known_values["wal"] = _read_positions(wal)
     if _PGCTL in body:
-        values.setdefault("pgctl_version", "")  # the section alone shows that the member runs pgctl
+        known_values.setdefault("pgctl_version", "")  # the section alone shows that the member runs pgctl
     implied_values: dict[str, Any] = {}
     for applies, empty_values in _LEFT_OUT_IF_EMPTY:
-        if applies(values):
+        if applies(known_values):
             implied_values |= empty_values
-    # A field that was sent with an unusable value is unknown, and not empty.
-    all_values = implied_values | sent_values | values
+    # `sent_values` has None for a field with an unusable value. That overrides the implied value: it is unknown, not empty.
+    all_values = implied_values | sent_values | known_values
     return MemberReport._make(all_values.get(name) for name in MemberReport._fields)
 
 
@@ -138,7 +152,7 @@ def read_identity(body: Mapping[str, object]) -> AgentId:
 
 
 def write_pgctl_fields(report: MemberReport) -> Mapping[str, object]:
-    """Returns only pgctl's fields, as the clusters of a pair exchange them."""
+    """Returns only pgctl's fields, as a cluster and its partner at a second site exchange them."""
     return json_values.fields(write(report).get(_PGCTL))
 
 
@@ -168,6 +182,7 @@ class _Field(NamedTuple):
 
 @cache
 def _fields() -> tuple[_Field, ...]:
+    """Returns how each field of `MemberReport` is published, in the order of the fields."""
     left_out = {name for _, empty_values in _LEFT_OUT_IF_EMPTY for name in empty_values}
     fields = []
     for index, (name, kind) in enumerate(MemberReport.__annotations__.items()):
@@ -187,6 +202,7 @@ def _fields_by_section_and_key() -> Mapping[str, Mapping[str, _Field]]:
 
 
 def _read_positions(raw: object) -> WalPositions | None:
+    """Reads `xlog`. `hidden` names a position that was sent as null, which must not be mistaken for zero."""
     if not isinstance(raw, dict):
         return None
     null_positions = (key for key, value in raw.items() if value is None and key.endswith("_location"))
@@ -201,7 +217,7 @@ def _read_positions(raw: object) -> WalPositions | None:
 
 
 def _write_positions(wal: WalPositions) -> object:
-    if wal.location is not None:
+    if wal.location is not None:  # only a primary has this position
         return {"location": wal.location}
     return {name: getattr(wal, name) for name in ("received_location", "replayed_location", "replayed_timestamp", "paused")}
 

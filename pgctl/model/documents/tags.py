@@ -1,4 +1,8 @@
-"""Interprets a member's tags. Reads no file."""
+"""Interprets a member's tags as they are `written` in its configuration or its key. Reads no file.
+
+A *flag* is a tag that is true or false. Two flags have a *priority* that can say the same: `failover_priority: 0` means
+`nofailover: true`, and `sync_priority: 0` means `nosync: true`.
+"""
 
 from collections.abc import Iterator, Mapping
 
@@ -69,12 +73,14 @@ def _flag_and_priority(written: Mapping[str, object], flag: str) -> tuple[bool, 
     except (ValueError, OverflowError):
         priority = 1
     is_set = _flag(written[flag]) if written.get(flag) is not None else priority <= 0
-    return is_set, 0 if is_set else max(priority, 1)
+    priority_in_effect = 0 if is_set else max(priority, 1)
+    return is_set, priority_in_effect
 
 
 def _is_published(key: str, value: object, written: Mapping[str, object]) -> bool:
     """Returns whether a tag goes into the member's key. A null tag never does, because Patroni fails on it."""
     if value is None:
         return False
+    # A flag that is off is left out, unless it overrides a priority, which a reader would otherwise go by.
     has_priority = written.get(_PRIORITY_TAGS.get(key, "")) is not None
     return key not in _FLAGS or _flag(value) or has_priority

@@ -1,7 +1,8 @@
 """The events of the event history as sentences for people. The terminal, the status page and the alerts show them. Pure.
 
 The sentences are chosen when an event is shown, by its kind and the id of its rule. So the events that an earlier release
-stored read like new ones, and the sentence of a rule, which the field `why` often holds, is not shown.
+stored read like new ones. The stored field `why` often only repeats the rule's description, so it is shown only where a
+template asks for it.
 """
 
 from collections.abc import Mapping
@@ -182,7 +183,8 @@ def document(event_history: EventHistory, event: Event) -> dict[str, object]:
 def show_time(event: Event) -> str:
     """Returns the time of the event in UTC, or as it is stored if it cannot be read."""
     time = leader_change.time_of(event)
-    return show_moment(time) if time.year > 1 else event.at
+    is_readable = time.year > 1  # `time_of` gives the year 1 otherwise
+    return show_moment(time) if is_readable else event.at
 
 
 def side_effects(event: Event) -> list[str]:
@@ -196,6 +198,7 @@ def side_effects(event: Event) -> list[str]:
 
 
 def _what_happened(event_history: EventHistory, event: Event) -> str:
+    """Returns the event's main sentence: its failure, or else the first template whose placeholders all have a value."""
     wording = WORDINGS.get(event.what, _OF_LATER_RELEASE)
     values = _placeholder_values(event_history, event)
     if event.failed:
@@ -211,6 +214,7 @@ def _what_happened(event_history: EventHistory, event: Event) -> str:
 def _placeholder_values(event_history: EventHistory, event: Event) -> Mapping[str, str | None]:
     """Returns the value of each placeholder. None means unknown, and rules out the sentences that have the placeholder."""
     target = event.target or event.member or "a member"
+    # If the member's agent had stopped the server itself, a later start follows no crash, and a restart only starts it.
     may_follow_stop = event.crashed or event.what == EventKind.RESTART
     previous = leader_change.previous_event(event_history, event.member, event) if may_follow_stop else None
     was_stopped = previous is not None and previous.what in STOPS and not previous.failed
@@ -251,7 +255,7 @@ def _failover_cause(event_history: EventHistory, event: Event) -> str | None:
         return None
     cause = leader_change.cause(event_history, event)
     begins_with_name = bool(event.source) and cause.startswith(event.source)
-    return cause if begins_with_name else cause[:1].upper() + cause[1:]
+    return cause if begins_with_name else cause[:1].upper() + cause[1:]  # a member's name keeps its case
 
 
 def _can_fill(sentence: str, values: Mapping[str, str | None]) -> bool:
@@ -268,8 +272,8 @@ def _requester_sentence(event: Event) -> str | None:
         return f"Requested by {event.by}."
     changes_settings = event.what in (EventKind.SETTINGS, EventKind.PAUSE, EventKind.RESUME)
     is_requested_leader_change = bool(event.request) and event.what in events.LEADER_CHANGES
-    has_author = changes_settings or is_requested_leader_change
-    return "It is not known who requested this." if has_author else None
+    must_have_been_requested = changes_settings or is_requested_leader_change
+    return "It is not known who requested this." if must_have_been_requested else None
 
 
 def _downtime_sentence(event: Event) -> str | None:
@@ -289,7 +293,11 @@ def _show_downtime(refused: WriteDowntime) -> str:
 
 
 def _loss_sentence(event: Event) -> str | None:
-    """Returns what was lost. A failover always says so, and any other event only if WAL was given up."""
+    """Returns what was lost. A failover always says so, and any other event only if WAL was given up.
+
+    `event.lost` is None if nothing was measured. Otherwise it has the `size` of the WAL that was given up, and the number of
+    `commits` in it. Until those are counted, `commits` is None and `size` is only a lower bound, so 0 proves nothing.
+    """
     lost = event.lost
     if lost is not None and lost.size and event.what not in events.LEADER_CHANGES:
         # This WAL need not hold commits of the cluster. If it did, the event of the failover says so.

@@ -91,7 +91,10 @@ BY_AGENT_EXIT = "the end of its agent"
 AT_AGENT_EXIT = "shutdown"
 """The stored value of `rule` for the stop of a server whose agent shuts down."""
 AFTER_LEASE = "fence"
-"""The stored value of `rule` for a primary that its agent found stopped when the lease had run out."""
+"""The stored value of `rule` for a primary that its agent found stopped when the lease had run out.
+
+The *fence* is the guard that stops a primary whose agent does not renew its lease.
+"""
 
 
 class WriteDowntime(NamedTuple):
@@ -184,7 +187,7 @@ class Reported(NamedTuple):
     """A digest of the settings."""
     members: Mapping[str, str] = MappingProxyType({})
     unit: str = ""
-    """The leader's `Member.unit`. Hints need it when no member has a key any more."""
+    """The systemd unit of the leader's agent. Advice on how to start an agent needs it when no member has a key any more."""
 
 
 class EventHistory(NamedTuple):
@@ -228,6 +231,7 @@ def changed_settings(before: Mapping[str, object], after: Mapping[str, object], 
         if isinstance(old, Mapping) or isinstance(new, Mapping):
             old_section = old if isinstance(old, Mapping) else {}
             new_section = new if isinstance(new, Mapping) else {}
+            # If no key inside differs, as when an empty section is added, the section itself is named.
             names += changed_settings(old_section, new_section, f"{name}.") or (name,)
         elif all(isinstance(value, int | float | None) for value in (old, new)) and not quoting.is_secret_name(key):
             names.append(f"{name} {_show_setting(old)} -> {_show_setting(new)}")
@@ -243,7 +247,7 @@ def _show_setting(value: object) -> str:
 def trimmed(events: Sequence[Event], max_events: int = MAX_EVENTS, max_bytes: int = MAX_BYTES) -> tuple[Event, ...]:
     """Drops the oldest events until the others fit. While more than half are `MINOR`, the oldest of those goes first."""
     remaining = list(events)
-    sizes = [len(json_values.dump(to_mapping(event))) + 1 for event in remaining]
+    sizes = [len(json_values.dump(to_mapping(event))) + 1 for event in remaining]  # 1 for the comma
     minor_count = sum(event.what in MINOR for event in remaining)
     total_bytes = sum(sizes)
     while remaining and (len(remaining) > max_events or total_bytes > max_bytes):

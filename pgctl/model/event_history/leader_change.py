@@ -76,8 +76,9 @@ def lost_host_cause(member: str) -> str:
 def _stop_of_former_leader(event_history: EventHistory, failover: Event) -> Event | None:
     """Returns the stop that ended the former leader's time as the primary, if that member has reported one.
 
-    This is its first stop since it last began to accept writes. A stop after the failover is no cause, except for one by the
-    fence, which its agent notices only later. Nor is a stop that came before the write downtime began.
+    This is its first stop since it last began to accept writes. A stop after the failover is no cause, unless the lease had
+    run out (`AFTER_LEASE`): the fence then stops the server, and the agent reports that only later. Nor is a stop the cause
+    if it came before the write downtime began, because clients still committed after it.
     """
     promoted_at = time_of(failover)
     max_downtime_s = failover.refused.max_s if failover.refused else None
@@ -85,15 +86,17 @@ def _stop_of_former_leader(event_history: EventHistory, failover: Event) -> Even
     stop = None
     for event in sorted(of_former_leader, key=time_of):
         before_promotion_s = (promoted_at - time_of(event)).total_seconds()
+        is_after_failover = before_promotion_s < 0
+        # A write downtime (`refused`) is recorded by the event that ends it.
         resumes_writes = event.what in LEADER_CHANGES or event.refused is not None
-        if resumes_writes and before_promotion_s < 0:
-            break
-        may_be_cause = event.what in STOPS and (before_promotion_s >= 0 or event.rule == AFTER_LEASE)
+        if resumes_writes and is_after_failover:
+            break  # the member is the primary again, so later stops belong to that time
+        may_be_cause = event.what in STOPS and (not is_after_failover or event.rule == AFTER_LEASE)
         if resumes_writes:
-            stop = None
+            stop = None  # an earlier stop did not end its time as the primary
         elif stop is None and may_be_cause:
-            commits_followed = max_downtime_s is not None and before_promotion_s > max_downtime_s + MAX_CLOCK_DRIFT_S
-            stop = None if commits_followed else event
+            precedes_downtime = max_downtime_s is not None and before_promotion_s > max_downtime_s + MAX_CLOCK_DRIFT_S
+            stop = None if precedes_downtime else event
     return stop
 
 
@@ -148,7 +151,8 @@ def show_loss(event: Event) -> str:
     """Returns what was lost, in short.
 
     A session may commit without waiting for a standby. So WAL that a synchronous failover left behind is named, and counts
-    as uncommitted only once it is known to have no commit.
+    as uncommitted only once it is known to have no commit. Until the commits are counted, `lost.commits` is None and
+    `lost.size` is only a lower bound.
     """
     lost = event.lost
     if lost is None:

@@ -1,7 +1,10 @@
 """Applies the setting `synchronous_cross_site`: which standbys it rules out, and in which order it wants the others. Pure.
 
-The modes follow the manual of Patroni after 4.1. They only shape the goal of `ha.sync.planner`, whose proof holds for
-any goal.
+A *site* is a member's rack, room or availability zone, or None if it has none. If the primary has no site, every mode acts
+as `any`.
+
+The modes follow the manual of Patroni after 4.1. They only choose which standbys are to be synchronous. `ha.sync.planner`
+then makes that change safely, whatever the choice.
 """
 
 from collections import Counter
@@ -19,7 +22,9 @@ def allows(mode: CrossSite | None, primary_site: Site, site: Site) -> bool:
         return True
     if mode is CrossSite.LOCAL_ONLY:
         return site == primary_site
-    return mode is not CrossSite.REMOTE_ONLY or site not in (primary_site, None)
+    if mode is CrossSite.REMOTE_ONLY:
+        return site not in (primary_site, None)  # a standby without a site may be next to the primary
+    return True
 
 
 def sort_keys(mode: CrossSite, primary_site: Site, sites: Sequence[Site]) -> list[int]:
@@ -51,15 +56,18 @@ def _balanced_order(primary_site: str, sites: Sequence[Site]) -> list[int]:
         round_number = len(sites) if site is None else standbys_per_site[site]
         standbys_per_site[site] += 1
         position_in_round = 1 if site == primary_site else 0
-        keys.append(2 * round_number + position_in_round)
+        keys.append(2 * round_number + position_in_round)  # each round has two positions
     return keys
 
 
 def is_first_choice(mode: CrossSite, primary_site: Site, site: Site) -> bool:
     """Returns whether the mode prefers a standby in `site`.
 
-    With quorum commit such a standby is listed even if the others are enough for `synchronous_node_count`.
+    With quorum commit a preferred standby is always made synchronous, even beyond `synchronous_node_count`. Only
+    `prefer_local` and `prefer_remote` have standbys that they do not prefer.
     """
     if mode is CrossSite.PREFER_LOCAL:
         return allows(CrossSite.LOCAL_ONLY, primary_site, site)
-    return mode is not CrossSite.PREFER_REMOTE or allows(CrossSite.REMOTE_ONLY, primary_site, site)
+    if mode is CrossSite.PREFER_REMOTE:
+        return allows(CrossSite.REMOTE_ONLY, primary_site, site)
+    return True

@@ -41,6 +41,7 @@ def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None
     """Returns the assessment of that member's data. The status of a running `leader` is more recent than the DCS."""
     reported_lsn = leader.lsn if leader else None
     leader_lsn = reported_lsn or cluster.status.optime
+    # `lacks` is 0 if the missing bytes complete no WAL record. Such a difference is no lag.
     may_be_behind = not member.reachable or member.lacks(leader_lsn)
     lag = lsns.lag(leader_lsn, received_lsn(member, leader)) if may_be_behind else 0
     leader_timeline = leader.timeline if leader else None
@@ -87,7 +88,8 @@ def received_lsn(member: PeerStatus, leader: PeerStatus | None) -> Lsn:
 def lost_wal_bytes(cluster: Cluster, member: PeerStatus) -> int:
     """Returns the bytes that a synchronous standby had confirmed to the last leader, and no longer has.
 
-    This is 0 until that leader is gone, because until then the DCS may simply be more recent than the member's answer.
+    The last position of the standby's replication slot, which the leader wrote into the DCS, shows what it had confirmed.
+    The result is 0 until that leader is gone, because until then the DCS may be more recent than the member's answer.
     """
     if cluster.leader is not None or not cluster.synchronous or not cluster.sync.is_standby(member.name):
         return 0

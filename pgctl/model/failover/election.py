@@ -3,7 +3,15 @@
 A *blocker* is a reason why a member cannot be promoted; a member without one is *eligible*. `rank` gives their order.
 A switchover and its dry run use only these two. An automatic failover also needs votes: see `failover_outcome`.
 
+An election has one of three causes. A *switchover* is requested, and must lose nothing. A *manual failover* is requested
+too, and may lose commits. An *automatic failover* has no request, and may lose only what the settings allow.
+
+In synchronous mode the DCS key `/sync` *lists* the leader and its synchronous standbys. If its `quorum` is 0, each listed
+standby has every synchronous commit. With quorum commit only the most advanced of any `quorum` + 1 is sure to have them.
+
 In failsafe mode a leader without the DCS stays the primary as long as all members *promise* it not to take over for a while.
+The key `/failsafe` lists the members that it asks for that promise.
+
 A *hazard* makes a standby a bad primary although it has all WAL: see `hazards`.
 """
 
@@ -49,7 +57,7 @@ class Election(NamedTuple):
     remembered_voters: tuple[str, ...] = ()
     """If the DCS has lost its keys: the members that `/sync` had named. A candidate then needs the votes of all of them."""
     sources: tuple[PeerStatus, ...] = ()
-    """These standbys may not be promoted, but a candidate can fetch their WAL. `failover_outcome` finds them."""
+    """A *source* is a standby that may not be promoted, but whose WAL a candidate can fetch."""
 
 
 class Reason(Enum):
@@ -76,11 +84,13 @@ class Reason(Enum):
     NO_STANDBY = auto()  # as the primary it would have no synchronous standby, which strict mode needs
 
 
-# These groups of reasons make up the values of `Assume`.
+# These groups of reasons make up the values of `Assume`. `_CATCHING_UP` ends by itself while the primary runs, `_LESS_WAL`
+# says that the member may lack commits, and `_TEMPORARY` can end even without a leader.
 _CATCHING_UP = {Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING, Reason.SLOT_NOT_READY}
 _LESS_WAL = {Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG}
 _TEMPORARY = {*_LESS_WAL, Reason.UNREACHABLE, Reason.PROMISED}
 
+# These reasons forbid a promotion, but cast no doubt on the member's WAL.
 _AGAINST_PROMOTION_ONLY = {
     Reason.NOFAILOVER,
     Reason.WATCHDOG,
@@ -141,12 +151,12 @@ def worth_waiting_for(election: Election, member: PeerStatus) -> bool:
 
 
 def is_wal_donor(election: Election, member: PeerStatus) -> bool:
-    """Returns whether that member may not be promoted, although its WAL is sound."""
+    """Returns whether that member may not be promoted, as with the tag nofailover, although others may use its WAL."""
     return blocker(election, member, Assume.STAYS_STANDBY) is None and not worth_waiting_for(election, member)
 
 
 def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
-    """Returns the member's rank. The member with the highest one goes first.
+    """Returns the member's rank as a tuple, which is compared from left to right. The highest rank goes first.
 
     Three groups of criteria are compared: its WAL, its readiness, and the operator's preference by site and
     failover_priority. Readiness means no hazard, few logical slots that are not ready, and little WAL left to replay. It
@@ -160,7 +170,8 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     replay_backlog = replay.backlog_steps(member.lsn, member.replayed)
     readiness = (not member.hazard, -unready_slot_count, -replay_backlog)
     # The former leader lets the others go first after a switchover, so they must not wait for its site or its priority.
-    preference = (0, 0) if member.name == election.former_leader else _preference(cluster, member)
+    no_preference = (0, 0)
+    preference = no_preference if member.name == election.former_leader else _preference(cluster, member)
     # A leader that stops on request sends the rest of its WAL to every candidate.
     gets_all_wal = election.request is not None and _has_other_leader(election, member)
     return (*readiness, *wal, *preference) if gets_all_wal else (*wal, *readiness, *preference)
@@ -175,9 +186,9 @@ def _preference(cluster: Cluster, member: PeerStatus) -> tuple[int, int]:
 
 
 def _replaces_standby_with_hazard(cluster: Cluster, member: PeerStatus) -> bool:
-    """Returns whether the member goes before a synchronous standby that has a hazard, even if that one has more WAL.
+    """Returns whether the member goes before a synchronous standby that has a hazard, even if that standby has more WAL.
 
-    It may do so if `/sync` says that both have every commit.
+    That is safe if `/sync` says that both have every commit. `local_commits` means that some commits wait for no standby.
     """
     sync = cluster.sync
     each_standby_has_every_commit = cluster.synchronous and not sync.quorum and not cluster.local_commits
@@ -192,6 +203,7 @@ def ranked(election: Election, members: Iterable[PeerStatus]) -> tuple[PeerStatu
     requested_name = election.request.candidate if election.request else None
     standbys = (member for member in members if member.name != election.cluster.leader_name)
     contenders = (member for member in standbys if not requested_name or member.name == requested_name)
+    # The second sort is stable, so the name decides between equal ranks.
     by_name = sorted(contenders, key=lambda member: member.name)
     return tuple(sorted(by_name, key=lambda member: rank(election, member), reverse=True))
 
@@ -221,9 +233,9 @@ def _missing_quorum(election: Election, members: Collection[PeerStatus]) -> Bloc
     needs_votes = election.cluster.synchronous and sync.quorum > 0
     if not needs_votes or election.made_synchronous or _accepts_losses(election):
         return None
-    voters = sum(member.reachable and not member.primary and sync.is_standby(member.name) for member in members)
-    text = f"only {voters} of the {sync.quorum + 1} quorum standbys that are needed can be reached"
-    return None if voters > sync.quorum else Blocker(Reason.NOT_SYNCHRONOUS, text)
+    answering_count = sum(member.reachable and not member.primary and sync.is_standby(member.name) for member in members)
+    text = f"only {answering_count} of the {sync.quorum + 1} quorum standbys that are needed can be reached"
+    return None if answering_count > sync.quorum else Blocker(Reason.NOT_SYNCHRONOUS, text)
 
 
 def from_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: FailoverRequest | None = None) -> Election:
@@ -251,7 +263,7 @@ def after_waiting(election: Election) -> Election:
 
 
 def with_leader(cluster: Cluster, name: str) -> Cluster:
-    """Returns the cluster as if that member held the leader lock."""
+    """Returns the cluster as if that member held the leader lock. The lock is not in the DCS, so its revision is 0."""
     return cluster._replace(leader=Leader(MemberName(name), Revision(0)))
 
 
@@ -310,11 +322,11 @@ def _member_blockers(election: Election, member: PeerStatus, data: Assessment) -
         yield Blocker(Reason.WATCHDOG, "has no working watchdog, which it requires")
     if member.replay_hangs is True and not _accepts_losses(election):
         yield Blocker(Reason.REPLAY_HANGS, "has a replay that hangs, so its promotion would not end")
-    if member.dcs_unseen_for > cluster.settings.ttl:
+    if member.dcs_unseen_for > cluster.settings.ttl:  # it could not acquire the leader lock
         yield Blocker(Reason.PARTITIONED, "cannot reach the DCS")
     if (leader := _leader_in_failsafe_mode(election)) is not None:
         yield from _failsafe_handover_blockers(election, leader, member)
-    elif member.failsafe is True and not election.promises_over:
+    elif member.failsafe is True and not election.promises_over:  # on a standby, `failsafe` means a promise
         yield Blocker(Reason.PROMISED, "has promised a leader in failsafe mode not to take over for a while")
     if member.primary:
         yield Blocker(Reason.IS_PRIMARY, "is not a standby")
@@ -367,13 +379,15 @@ def _commit_loss_blockers(election: Election, member: PeerStatus, data: Assessme
     """Yields the blockers that only a manual failover overrides."""
     cluster = election.cluster
     settings = cluster.settings
+    # A leader that hands over can make sure that the candidate has every commit: it makes the candidate synchronous first,
+    # or in failsafe mode it resigns only once the candidate has all of its WAL.
     leader_ensures_commits = election.made_synchronous or _leader_in_failsafe_mode(election) is not None
     counts_as_listed = leader_ensures_commits or cluster.sync.lists(member.name) or _has_wal_of_source(election, member)
     # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
     must_be_listed = _has_other_leader(election, member) or settings.synchronous_mode is SyncMode.ON
     if cluster.synchronous and must_be_listed and not counts_as_listed:
-        is_ruled_out = not sync_eligibility.site_allows(cluster, member.name)
-        because = f", because synchronous_cross_site is {settings.synchronous_cross_site}" if is_ruled_out else ""
+        is_in_excluded_site = not sync_eligibility.site_allows(cluster, member.name)
+        because = f", because synchronous_cross_site is {settings.synchronous_cross_site}" if is_in_excluded_site else ""
         yield Blocker(Reason.NOT_SYNCHRONOUS, f"is not synchronous{because}")
     member_key = cluster.member(member.name)
     is_strict = settings.synchronous and settings.synchronous_mode_strict
@@ -419,8 +433,11 @@ def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
     sync = cluster.sync
     is_requested = election.request is not None
     if is_requested and _has_other_leader(election, member):
-        return cluster.settings.maximum_lag_on_failover  # writes wait until it has the rest
+        # The leader sends the remaining WAL as it stops. Writes wait meanwhile, so the lag is limited all the same.
+        return cluster.settings.maximum_lag_on_failover
     if is_requested or election.follows_switchover:
+        # No leader is left to send the remaining WAL, so a switchover allows no lag. A standby cluster has no writes of its
+        # own to lose.
         may_lose_wal = _accepts_losses(election) or cluster.settings.standby_cluster is not None
         return None if may_lose_wal else 0
     # If a member has every synchronous commit, it lacks only unacknowledged WAL, unless some commits do not wait.
@@ -430,17 +447,19 @@ def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
 
 
 def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
-    """Returns whether the member has all WAL of a standby that has every synchronous commit, and so has them too.
+    """Returns whether the member has every synchronous commit, because it has all WAL of a source that has them.
 
-    Each standby in `/sync` has those commits if its quorum is 0 (`ha.sync.planner`). The source's position must be
-    the end of its WAL, and be read after the leader was gone. Positions on different timelines say nothing.
+    Each standby in `/sync` has those commits if the quorum is 0 (`ha.sync.planner`). The source's position must be `final`:
+    the end of its WAL, read after the leader was gone. Positions on different timelines cannot be compared.
     """
     cluster = election.cluster
     if not cluster.synchronous or cluster.sync.quorum or cluster.leader is not None or member.timeline is None:
         return False
-    synchronous = (source for source in election.sources if source.final and cluster.sync.is_standby(source.name))
-    complete = (source for source in synchronous if not data_assessment.lost_wal_bytes(cluster, source))
-    return any(source.timeline == member.timeline and source.lsn and source.lsn <= member.position for source in complete)
+    listed_sources = (source for source in election.sources if source.final and cluster.sync.is_standby(source.name))
+    intact_sources = (source for source in listed_sources if not data_assessment.lost_wal_bytes(cluster, source))
+    return any(
+        source.timeline == member.timeline and source.lsn and source.lsn <= member.position for source in intact_sources
+    )
 
 
 def _streaming_blockers(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
@@ -451,7 +470,7 @@ def _streaming_blockers(cluster: Cluster, leader: PeerStatus, member: PeerStatus
     if member_key is not None and member_key.tags.replicatefrom not in (None, leader.name):
         return  # a cascading standby is not meant to stream from the leader
     if leader.senders is None:
-        # The primary cannot be asked, so the standby's own key must do until the final positions are compared.
+        # The primary's pg_stat_replication is unknown, so the standby's key must do until the last positions are compared.
         is_connected = membership.is_streaming(member_key)
     else:
         is_connected = any(sender.state == "streaming" for sender in leader.senders_to(member.name))

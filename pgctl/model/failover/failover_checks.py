@@ -2,6 +2,10 @@
 
 `text` and `status` are those of the REST API; `hint` says more, in whole sentences. Nothing here asks a member: the caller
 gives what the members answered.
+
+There are three rounds of checks: those for any request, those for an immediate one, and then a trial election among the
+members. A scheduled request gets only the first round until it is due. `/sync` is the DCS key that lists the synchronous
+standbys.
 """
 
 from collections.abc import Iterator, Mapping
@@ -79,12 +83,15 @@ def rejections(
     """Returns all reasons to refuse `request`, the most basic first.
 
     `now` has a time zone. `statuses` are the members' answers by name; if it is None, they were not asked and only the DCS
-    counts. `failover` says whether a failover was requested; if it is None, the request decides. A leader waits a moment for
-    a candidate that is catching up, so that is a reason only if the answer is to be `final`.
+    counts. `failover` says whether a failover was requested; if it is None, a request without a leader is one.
+
+    A leader waits a moment for a candidate that is catching up. With `final` no such wait is expected, and the candidate is
+    judged as it is now.
     """
     leader = (statuses or {}).get(cluster.leader_name or "")
     patroni_leads = leader is not None and leader.reachable and leader.patroni
     if request.scheduled_at is None and not failover:
+        # A switchover to a site gets its candidate now. A scheduled one gets it when it is due.
         request = sites.with_candidate(cluster, request, statuses or {})
     if failover is None:
         failover = not request.switchover
@@ -104,7 +111,10 @@ def rejections_when_due(cluster: Cluster, now: datetime, statuses: Mapping[str, 
 
 
 def hazard_warnings(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
-    """Returns a sentence for each member with a hazard, published or not, that the request could make the leader."""
+    """Returns a warning for each member that the request could promote, and that has a hazard or may have one.
+
+    A *hazard* makes a standby a bad primary although it has all WAL, as a missing library does.
+    """
     trial_election = election.from_answers(cluster, statuses, request)
     members = election.candidates(cluster, statuses)
     names = (request.candidate,) if request.candidate else election.eligible(trial_election, members)
@@ -120,23 +130,26 @@ def hazard_warnings(cluster: Cluster, request: FailoverRequest, statuses: Mappin
 def _against_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Rejection]:
     """Yields a rejection if no member could win the election that the request would cause.
 
-    It holds that election as a trial. Unless the answer is to be `final`, blockers that the agents wait out are ignored.
+    It holds that election as a trial. Without `final` it ignores the blockers that the agents would wait out. `assume` says
+    which blockers of the members are ignored.
     """
     assume = Assume.NOTHING
     if statuses is None:
+        # Only the members' keys are known. They may be outdated, so lag and a server that is down do not count.
         statuses = {member.name: election.stored_status(member) for member in case.others}
         assume = Assume.RETURNS
     elif final and case.request.switchover:
         statuses = _answers_that_leader_gets(case.cluster, statuses)
     trial_election = election.from_answers(case.cluster, statuses, case.request)
     members = election.candidates(case.cluster, statuses)
-    if not case.patroni_leads:
+    if not case.patroni_leads:  # a leader that runs pgctl first makes its candidate synchronous
         trial_election = election.after_waiting(trial_election)
     if not final and trial_election.cluster.leader is None:
         # The request stays open until the members' promises to a leader in failsafe mode have ended.
         trial_election = trial_election._replace(promises_over=True)
     elif not final and assume is Assume.NOTHING and not all(status.live for status in statuses.values()):
-        # Only pgctl waits for a candidate to catch up. A status that is not `live` cannot be from Patroni.
+        # Only pgctl waits for a candidate to catch up. Patroni queries its server for each answer, which makes the status
+        # `live`. So any other status shows that pgctl runs here.
         assume = Assume.CATCHES_UP
     if not election.eligible(trial_election, members, assume):
         reasons = election.explain(trial_election, members, assume) or (f"{case.request.candidate} is the leader already",)

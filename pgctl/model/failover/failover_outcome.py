@@ -6,20 +6,22 @@ candidate acts on its own standing, while a failing leader and every display rea
 long a candidate waits is decided elsewhere (`ha.failover`).
 
 A member *votes* for a candidate if it has no WAL that the candidate lacks. A *source* is a standby that may not be promoted,
-but from which a candidate can fetch WAL.
+but from which a candidate can fetch WAL. In synchronous mode the DCS key `/sync` lists the leader and its synchronous
+standbys, and its `quorum` is the number of votes that a candidate needs from the other listed members.
 
 Invariant. A member that answers, has more WAL and is eligible is never passed over, unless `/sync` says otherwise. That also
-holds while its server recovers. Two equal members may both try, and one of them acquires the leader lock. An unreachable
-member holds no other back: with asynchronous replication maximum_lag_on_failover limits the loss.
+holds while its server recovers. Two equal members may both try, and one of them acquires the leader lock. No candidate waits
+for an unreachable member: with asynchronous replication maximum_lag_on_failover limits the loss.
 
-With synchronous replication the invariant of `ha.sync.planner` holds instead. The winner and its voters are `quorum` + 1
-members of `/sync`, and the winner is behind none of them; without quorum commit `quorum` is 0. The leader that `/sync`
-names needs no votes. A member that `/sync` does not name may win once it has the WAL of a source that `/sync` names.
+With synchronous replication the winner must have every acknowledged commit. Among any `quorum` + 1 listed members at least
+one has each such commit (`ha.sync.planner`); without quorum commit `quorum` is 0. The winner and its voters are that many,
+and the winner is behind none of them, so it has those commits. The leader that `/sync` names needs no votes. A member that
+is not listed may win once it has the WAL of a listed source.
 
-A position proves this only if it is final. A former primary may be frozen rather than dead, and commit again later. So a
-standby's position counts once it has stopped receiving from the former primary, or once that member reports that it is no
-primary any more. The winner stops receiving by its promotion. So in every set of standbys that could confirm a commit, at
-least one no longer does.
+A vote counts only if the voter's WAL position is *final*. A former primary may be frozen rather than dead, and commit again
+later. So a position is final once the standby has stopped receiving from the former primary, or once the former primary
+reports that it is no primary any more. The winner stops receiving by its promotion. So in every set of standbys that could
+confirm a commit of the former primary, at least one no longer does.
 """
 
 from collections.abc import Collection, Mapping
@@ -47,7 +49,7 @@ class Standing(NamedTuple):
     votes: int
     """Each other member in `/sync` that has no more WAL gives a vote. A member that is not listed itself loses one."""
     missing_voters: tuple[str, ...]
-    """These members of `Election.remembered_voters` do not vote for the member."""
+    """If the DCS has lost `/sync`, all members that it had listed must vote. These have not voted for the member."""
     elected: bool
     """The member has the votes that it needs."""
     rivals: tuple[str, ...]
@@ -85,7 +87,11 @@ def if_leader_fails(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Out
 
 
 def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
-    """Returns the result of the automatic election among `members`, once they have all noticed that the leader is gone."""
+    """Returns the result of the automatic election among `members`, once they have all noticed that the leader is gone.
+
+    The election is played through as if the leader lock had expired. Each standby first gets the WAL of its source, if it
+    has one. The winner is then the first in rank that has no blocker and has the votes that it needs.
+    """
     cluster = election.cluster
     leader = election.leader
     reported_lsn = leader.lsn if leader else None
@@ -105,6 +111,7 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
     sources = _sources(leaderless, [standby for standby in standbys if standby is not winner.member])
     winner_lacked_wal = before_fetching[after_fetching.index(winner)].source is not None
     is_unlisted = cluster.synchronous and not cluster.sync.lists(name)
+    # An unlisted winner may rely on a listed source to prove that it has every commit, even if it lacks no WAL.
     fetches_from_source = bool(sources) and (winner_lacked_wal or is_unlisted)
     runners_up = (other for other, blocker in blockers.items() if blocker is None and other != name)
     return Outcome(
@@ -113,6 +120,7 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
         source=max(sources, key=_wal_end).name if fetches_from_source else "",
         awaited=tuple(member.name for member in winner.awaited),
         behind=lsns.lag(leader_position, winner.member.position),
+        # `local_commits` means that some commits wait for no standby.
         lossless=cluster.synchronous and bool(cluster.sync.standbys) and not cluster.local_commits,
     )
 
@@ -125,15 +133,16 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     election = election._replace(sources=_sources(election, others))
 
     voters = {other.name.lower() for other in others if _gives_vote(cluster, other, member)}
-    listed_voters = sum(sync.lists(voter) for voter in voters)
-    votes = listed_voters if sync.lists(member.name) else listed_voters - 1
+    listed_voter_count = sum(sync.lists(voter) for voter in voters)
+    # An unlisted member is not itself one of the `quorum` + 1, so it needs one more voter.
+    votes = listed_voter_count if sync.lists(member.name) else listed_voter_count - 1
     # A member without data has no commit to lose.
     without_data = {other.name.lower() for other in others if other.role == Role.UNINITIALIZED}
     missing_voters = tuple(name for name in election.remembered_voters if name.lower() not in voters | without_data)
     has_quorum = votes >= sync.quorum or sync.leads(member.name)
 
     contenders = [other for other in others if elections.worth_waiting_for(election, other)]
-    answering = (other for other in contenders if _answers_and_counts(cluster, other))
+    answering = (other for other in contenders if _is_reachable_and_listed(cluster, other))
     rivals = (other for other in answering if elections.rank(election, other) > elections.rank(election, member))
     awaited = (other for other in contenders if _may_be_ahead(election, other, member))
     return Standing(
@@ -144,12 +153,13 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
         elected=has_quorum if cluster.synchronous else not missing_voters,
         rivals=tuple(rival.name for rival in rivals),
         source=_source_for(election, member, others),
+        # In synchronous mode the votes prove that the member has every synchronous commit, so it waits for nobody.
         awaited=() if cluster.synchronous else tuple(awaited),
     )
 
 
-def _answers_and_counts(cluster: Cluster, member: PeerStatus) -> bool:
-    """Returns whether the member answers, and with synchronous replication also whether `/sync` names it."""
+def _is_reachable_and_listed(cluster: Cluster, member: PeerStatus) -> bool:
+    """Returns whether the member answers and `/sync` lists it. With asynchronous replication any member counts as listed."""
     return member.reachable and (not cluster.synchronous or cluster.sync.lists(member.name))
 
 
@@ -158,7 +168,8 @@ def _blocker_of_loser(election: Election, standing: Standing) -> Blocker:
     if standing.blocker:
         return standing.blocker
     sync = election.cluster.sync
-    extra_vote = 0 if sync.lists(standing.member.name) else 1  # it needs one more in place of its own
+    # `Standing.votes` has deducted one vote from an unlisted member. The text shows that as one more vote needed instead.
+    extra_vote = 0 if sync.lists(standing.member.name) else 1
     text = f"has {standing.votes + extra_vote} of the {sync.quorum + extra_vote} votes that confirm that it has every commit"
     return Blocker(Reason.NOT_SYNCHRONOUS, text)
 
@@ -173,7 +184,8 @@ def is_primary_retired(cluster: Cluster, members: Collection[PeerStatus]) -> boo
 def _status_at_election(election: Election, member: PeerStatus) -> PeerStatus:
     """Returns the status that a member will have in the election.
 
-    A standby that streams from a leader has at least the WAL that the leader knows it to have flushed.
+    A standby that streams from a leader has at least the WAL that the leader knows it to have flushed. By the time of the
+    election it has stopped receiving (`detached`), so its position is final.
     """
     if not member.reachable:
         return member
@@ -190,7 +202,10 @@ def _status_at_election(election: Election, member: PeerStatus) -> PeerStatus:
 
 
 def _as_voter(election: Election, member: PeerStatus, members: Collection[PeerStatus]) -> PeerStatus:
-    """Returns the member's status, marked as not final while the member may still confirm the former primary's commits."""
+    """Returns the member's status, marked as not final while the member may still confirm the former primary's commits.
+
+    `detached` is False if the member still has an upstream, and None if it does not say, as with Patroni.
+    """
     cluster = election.cluster
     may_still_confirm = member.detached is False and cluster.synchronous and not is_primary_retired(cluster, members)
     return replace(member, up_to_date=False, final=False) if may_still_confirm else member
@@ -202,9 +217,9 @@ def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool
     A voter that has lost what it confirmed proves nothing by having little WAL. A later timeline is ahead of any position on
     an earlier one, and an unknown timeline counts as equal.
     """
-    has_answered = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
+    has_current_position = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
     is_foreign = data_assessment.is_foreign(cluster, voter.identifier)
-    if not has_answered or is_foreign or data_assessment.lost_wal_bytes(cluster, voter):
+    if not has_current_position or is_foreign or data_assessment.lost_wal_bytes(cluster, voter):
         return False
     if voter.timeline is None or member.timeline is None:
         return voter.position <= member.position
@@ -215,15 +230,16 @@ def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool
 
 
 def _sources(election: Election, others: Collection[PeerStatus]) -> tuple[PeerStatus, ...]:
-    """Returns the standbys that may not be promoted, although their WAL is the cluster's.
+    """Returns the sources among `others`: the standbys that may not be promoted, but whose WAL a candidate can fetch.
 
     In synchronous mode a source must be listed in `/sync`. If each listed standby has every commit, no source is needed
     as long as one of them can be promoted.
     """
     cluster = election.cluster
+    # A failover_catchup_timeout of 0 turns fetching off.
     if not cluster.settings.failover_catchup_timeout or cluster.settings.standby_cluster is not None:
         return ()
-    standbys = [other for other in others if _answers_and_counts(cluster, other)]
+    standbys = [other for other in others if _is_reachable_and_listed(cluster, other)]
     after_promises = election._replace(promises_over=True)
     each_has_every_commit = cluster.synchronous and not cluster.sync.quorum
     if each_has_every_commit and any(elections.blocker(after_promises, standby) is None for standby in standbys):
@@ -232,7 +248,11 @@ def _sources(election: Election, others: Collection[PeerStatus]) -> tuple[PeerSt
 
 
 def _source_for(election: Election, member: PeerStatus, others: Collection[PeerStatus]) -> PeerStatus | None:
-    """Returns the most advanced source, if the member could take over with its WAL, and no other member has that already."""
+    """Returns the most advanced source, if the member should fetch WAL from it.
+
+    That is pointless if the member is not behind the source, or would be ineligible even with that WAL. It is needless if
+    another member is a primary already, or is eligible and as advanced as the source.
+    """
     source = max(election.sources, key=_wal_end, default=None)
     if source is None or not member.reachable or _wal_end(source) <= _wal_end(member):
         return None
@@ -255,10 +275,13 @@ def _after_fetching(election: Election, before: Standing, members: Collection[Pe
 def _may_be_ahead(election: Election, other: PeerStatus, member: PeerStatus) -> bool:
     """Returns whether the server of `other` is not up yet, and may have more WAL than `member`.
 
-    While the end of its WAL is unknown, that is assumed only of the last leader, or of all if that is unknown too.
+    A member whose server is not up reports the end of its WAL on disk as `wal_end`. There are three cases:
 
-    The last leader is also expected while its host is up and its agent is not, if no leader was seen yet. Then all members
-    have just started, as after a power cut.
+    1. There is no such report. The member is awaited only if it was the last leader, its host is up without an agent
+       (`unserved`), and no leader was seen yet. Then all members have just started, as after a power cut.
+    2. The report has a position, which is compared.
+    3. The report says that the end is unknown. Only the last leader is then assumed to be ahead, or every member if the
+       last leader is unknown too.
     """
     history = election.cluster.history.lines
     last_promoted = history[-1].leader if history else ""
@@ -269,7 +292,8 @@ def _may_be_ahead(election: Election, other: PeerStatus, member: PeerStatus) -> 
     if other.wal_end != UNKNOWN_END:
         return other.wal_end.lsn > member.position
     last_leader = election.seen_leader or last_promoted
-    return last_leader in ("", other.name)
+    is_last_leader_unknown = last_leader == ""
+    return is_last_leader_unknown or last_leader == other.name
 
 
 def _wal_end(member: PeerStatus) -> WalEnd:

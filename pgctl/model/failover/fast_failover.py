@@ -1,4 +1,8 @@
-"""Whether fast failover is in effect. Pure, over the DCS; `ha.sync.host_loss` has the protocol and its proof."""
+"""Decides from the DCS whether fast failover is in effect. Pure.
+
+With fast failover a synchronous standby replaces a primary whose host is lost, without waiting for its lease to end.
+`ha.sync.host_loss` has the protocol and its proof.
+"""
 
 from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored.cluster import Cluster
@@ -10,6 +14,7 @@ PROVEN_ON = frozenset({"etcd3"})
 def obstacle(cluster: Cluster) -> str | None:
     """Returns why a lost primary is replaced only when its lease has ended; None if fast failover is in effect."""
     settings = cluster.settings
+    # `fast_failover_on` is the kind of the member's DCS. It is empty unless the member's agent applies fast failover.
     unready_members = ", ".join(member.name for member in cluster.members if not member.fast_failover_on)
     unproven_dcs = ", ".join(sorted({member.fast_failover_on for member in cluster.members} - {"", *PROVEN_ON}))
     reasons = (

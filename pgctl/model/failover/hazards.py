@@ -48,7 +48,7 @@ def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Haz
     if no_proxy_reaches(cluster, member, leader):
         return Hazard.PROXY
     if failures := _failed_unlike_primary(member, leader):
-        return Hazard(failures[0].trial)
+        return Hazard(failures[0].trial)  # a trial and its hazard have the same value
     if _refused_replication(member, leader):
         return Hazard.REPLICATION
     return Hazard.COLLATION if collation_difference(member, leader) else None
@@ -71,12 +71,18 @@ def of_standby_cluster(cluster: Cluster) -> Hazard | None:
 
 
 def no_proxy_reaches(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> bool:
-    """Returns whether the cluster's proxies do not lead to the member, by the settings or by its or the leader's probe."""
+    """Returns whether the cluster has proxies, and they would not send clients to the member.
+
+    Either the member is missing from the proxies' `hosts` in the settings, or a probe through the proxies did not reach it.
+    Both the member and the leader report such probes.
+    """
     proxy = cluster.settings.proxy
     probes = (status.report.proxy for status in (member, leader) if status is not None)
     fails_probe = any(probe is not None and member.name in probe.unreached for probe in probes)
     is_unreached = member.hazard == Hazard.PROXY or fails_probe
-    return proxy is not None and bool(proxy.hosts) and (member.name not in proxy.hosts or is_unreached)
+    if proxy is None or not proxy.hosts:
+        return False
+    return member.name not in proxy.hosts or is_unreached
 
 
 def collation_difference(member: PeerStatus, leader: PeerStatus | None) -> str | None:
@@ -91,7 +97,10 @@ def collation_difference(member: PeerStatus, leader: PeerStatus | None) -> str |
 
 
 def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> str | None:
-    """Describes the hazard that the answers show, or else the published one, in words that follow the member's name."""
+    """Describes the hazard of promoting the member, with its evidence, in words that follow the member's name.
+
+    A hazard that the two answers show counts first, and then the one that the member has published.
+    """
     hazard = find(cluster, member, leader) or member.hazard
     if not hazard:
         return None

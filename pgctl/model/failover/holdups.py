@@ -1,7 +1,8 @@
 """The time limits for the steps of a planned stop, and its holdups: the clients that would delay it. Pure.
 
-Slow steps, such as a checkpoint, come first, while clients still write. If such a step does not end, nothing is stopped. A
-holdup of the stop itself is disconnected within seconds, by `postgresql.process.holdups`.
+A stop is *prepared* first: slow steps, such as a checkpoint, run while clients still write, in several *rounds* if that
+helps. If such a step does not end, nothing is stopped. A client that delays the stop itself is disconnected within seconds,
+by `postgresql.process.holdups`.
 """
 
 from collections.abc import Sequence
@@ -26,6 +27,10 @@ SESSIONS_END_WITHIN = 5.0
 """Seconds for a terminated session to end."""
 _SHORT_STEPS = 30.0
 """Seconds for open transactions and the poolers before a stop, and for forcing it."""
+_USEFUL_ROUND_RATIO = 0.8
+"""A round of preparation counts as shorter if it takes at most this share of the round before."""
+_DEFAULT_START_TIMEOUT_S = 300
+"""Seconds that a start may take if its timeout is 0."""
 _MAX_CLIENTS_SHOWN = 3
 
 
@@ -35,19 +40,22 @@ def is_worth_repeating(durations: Sequence[float]) -> bool:
     A round deals with what clients wrote during the one before. That helps until a round is brief, or no shorter.
     """
     is_brief = bool(durations) and durations[-1] < BRIEF_ROUND_S
-    is_no_shorter = len(durations) > 1 and durations[-1] > 0.8 * durations[-2]
+    is_no_shorter = len(durations) > 1 and durations[-1] > _USEFUL_ROUND_RATIO * durations[-2]
     return not is_brief and not is_no_shorter
 
 
 def longest_stop(settings: Settings) -> float:
-    """Returns the seconds from the request of a switchover until the primary is down. Steps that progress add to it."""
+    """Returns the seconds from the request of a switchover until the primary is down, at most.
+
+    A step that keeps making progress, such as a long checkpoint, may exceed this.
+    """
     return CHECKPOINT_WITHIN + _SHORT_STEPS + settings.stop_timeout
 
 
 def longest_restart(settings: Settings, start_timeout: float) -> float:
-    """Returns the seconds that a restart may take. A longer `start_timeout` also counts for the checkpoint."""
+    """Returns the seconds that a restart may take. A `start_timeout` above `CHECKPOINT_WITHIN` extends that limit too."""
     longer_checkpoint_s = max(0.0, start_timeout - CHECKPOINT_WITHIN)
-    start_s = max(start_timeout or 300, settings.ttl)
+    start_s = max(start_timeout or _DEFAULT_START_TIMEOUT_S, settings.ttl)
     return longest_stop(settings) + longer_checkpoint_s + start_s
 
 

@@ -11,11 +11,13 @@ from pgctl.model.reports.peer_status import PeerStatus
 
 
 class Kind(Enum):
+    """What a promotion can lose."""
+
     COMMITS = auto()
-    SUBSCRIBED_ROWS = auto()
-    UNREADY_SLOTS = auto()
-    UNMANAGED_SLOTS = auto()
-    UNLOGGED_ROWS = auto()
+    SUBSCRIBED_ROWS = auto()  # rows that a logical subscription applied without waiting for a standby
+    UNREADY_SLOTS = auto()  # logical slots whose consumers could not continue on the candidate
+    UNMANAGED_SLOTS = auto()  # slots that the agents do not copy to the standbys
+    UNLOGGED_ROWS = auto()  # unlogged tables are not replicated
 
 
 class Wal(Enum):
@@ -33,6 +35,7 @@ class Loss(NamedTuple):
 
     @property
     def survives_crash_recovery(self) -> bool:
+        """Whether a crashed primary would keep this by recovering instead. Crash recovery empties unlogged tables."""
         return self.kind is not Kind.UNLOGGED_ROWS
 
 

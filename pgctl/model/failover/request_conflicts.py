@@ -21,6 +21,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 
 UNCONFIRMED = "the request is deleted, but no leader has confirmed that this was in time"
+"""The result of cancelling a request, if the leader may have begun to carry it out."""
 
 
 def under_way(cluster: Cluster, now: datetime) -> FailoverRequest | None:
@@ -41,6 +42,7 @@ def outstanding(cluster: Cluster, now: datetime) -> FailoverRequest | None:
 
 
 def _is_for_later(request: FailoverRequest, now: datetime) -> bool:
+    """Returns whether the request is scheduled and not due. One whose time cannot be read is never due."""
     return bool(request.schedule_error) or (request.scheduled_at is not None and request.scheduled_at > now)
 
 
@@ -49,6 +51,7 @@ def is_already_under_way(cluster: Cluster, request: FailoverRequest, now: dateti
     open_request = under_way(cluster, now)
     if open_request is None or not request.switchover or request.scheduled_at is not None:
         return False
+    # `restored_to` is the recovery target, if the request completes a point-in-time recovery.
     is_same_kind = (open_request.leader, open_request.restored_to) == (request.leader, request.restored_to)
     if request.site is not None:
         candidate = cluster.member(open_request.candidate or "")
@@ -71,17 +74,22 @@ def against_stop_of(cluster: Cluster, name: str, now: datetime) -> str | None:
     the candidate needs.
     """
     open_request = under_way(cluster, now)
-    if open_request is None or cluster.leader_name in (None, name) or open_request.candidate not in (None, name):
+    if open_request is None:
         return None
-    return _describe(open_request)
+    has_other_leader = cluster.leader_name not in (None, name)
+    may_be_candidate = open_request.candidate in (None, name)
+    return _describe(open_request) if has_other_leader and may_be_candidate else None
 
 
 def against_withdrawal(cluster: Cluster, now: datetime) -> str | None:
-    """Returns why the DCS shows that the open request is past its point of no return, or None. The leader knows more."""
+    """Returns why it is too late to cancel the open request, or None.
+
+    This is only what the DCS shows. The leader may have begun to stop before its key says so.
+    """
     request = cluster.failover_request
     if request is None or _is_for_later(request, now):
         return None
-    if under_way(cluster, now) is None:
+    if under_way(cluster, now) is None:  # it is due and not under way, so it is fulfilled
         return f"it is too late: {cluster.leader_name} has the leader lock"
     leader = cluster.leader_member
     if leader is not None and leader.state == State.STOPPING:

@@ -50,7 +50,11 @@ def with_candidate(cluster: Cluster, request: FailoverRequest, statuses: Mapping
         return request._replace(candidate=standby.name, site=None)
 
     def preference(standby: PeerStatus) -> tuple[bool, ...]:
-        """Prefers a standby that is eligible now, then after catching up, then by its key; and then a synchronous one."""
+        """Returns a sort key, in which each criterion decides only between standbys that are equal in those before.
+
+        The standby is eligible now. It is eligible once it has caught up. It is eligible by its key in the DCS, once it is
+        back and has caught up. It is synchronous already.
+        """
         request_with_candidate = request_for(standby)
         switchover = election.from_answers(cluster, statuses, request_with_candidate)
         switchover = switchover._replace(made_synchronous=sync_candidate.is_pending(cluster, request_with_candidate))

@@ -1,8 +1,9 @@
 """Decides whether the leader makes the candidate of a switchover synchronous first. Pure.
 
-Only a member that `/sync` names may take over. So the leader adds the candidate to its synchronous standbys for as long as
-the request is open (`ha.sync.candidates`), and stops its server once `/sync` names the candidate. Nothing is stored for
-that: when the request is removed, for whatever reason, the synchronous standbys are chosen as usual again.
+In synchronous mode only a member that the DCS key `/sync` names may take over. So the leader adds the candidate to its
+synchronous standbys for as long as the request is open (`ha.sync.candidates`), and stops its server once `/sync` names the
+candidate. Nothing is stored for that: when the request is removed, for whatever reason, the synchronous standbys are chosen
+as usual again.
 """
 
 from pgctl.model.event_history.events import BY_AGENT_EXIT
@@ -29,7 +30,8 @@ def is_pending(cluster: Cluster, request: FailoverRequest | None) -> bool:
 def is_awaited(cluster: Cluster, request: FailoverRequest | None) -> bool:
     """Returns whether the leader waits for a standby to become synchronous, before it refuses the request.
 
-    An agent that shuts down names no candidate, and its server stops in any case. So any standby will do for it.
+    Usually it waits for the request's candidate. But a leader's agent that shuts down requests a switchover itself
+    (`BY_AGENT_EXIT`), and names no candidate. Its server stops in any case, so any standby will do.
     """
     if request is None or request.by != BY_AGENT_EXIT or not cluster.synchronous:
         return is_pending(cluster, request)

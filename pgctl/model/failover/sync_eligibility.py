@@ -28,9 +28,9 @@ def may_be_synchronous(member: Configured) -> bool:
 
 
 def may_confirm(cluster: Cluster, member: Configured, primary: str | None = None) -> bool:
-    """Returns whether that `primary`, or else the present one, may choose the member as a synchronous standby.
+    """Returns whether the member's tags, name and also its site let it be synchronous for `primary`, or else the leader.
 
-    The candidate of a switchover need only pass `may_be_synchronous`, so that the primary can move to any site.
+    The site of a switchover's candidate is not checked, so that the primary can move to any site.
     """
     return may_be_synchronous(member) and site_allows(cluster, member.name, primary)
 
@@ -48,7 +48,7 @@ def why_sites_leave_no_standby(cluster: Cluster, primary: str) -> str | None:
     running = (member for member in cluster.members if member.name != primary and member.state == State.RUNNING)
     possible_standbys = [member for member in running if may_be_synchronous(member)]
     is_strict = settings.synchronous and settings.synchronous_mode_strict
-    if not is_strict or not possible_standbys:
+    if not is_strict or not possible_standbys:  # without any possible standby, the sites are not the cause
         return None
     if any(site_allows(cluster, member.name, primary) for member in possible_standbys):
         return None
@@ -63,7 +63,7 @@ def obstacle(cluster: Cluster, member: Member) -> str | None:
 
     The text follows the member's name.
     """
-    if member.tags.nosync:
+    if member.tags.nosync:  # the cluster can say more than the tag does, such as that the member is drained
         return cluster.why_tagged(member.name, "nosync")
     if member_obstacle := _obstacle_in_tags_or_name(member):
         return member_obstacle

@@ -18,6 +18,7 @@ RESTORE_TEST = "restore test"
 """The kinds of a run."""
 
 PROBLEM_KINDS = ("repository", "archiving", "hole", "backup", "restore_test", "overdue")
+"""The kinds of a `Problem`, in the order in which `RepositoryState.problems` lists their texts."""
 
 READ_ONLY_MARK = "read-only/all.stop"
 """The file in `<data_dir>.pgbackrest` that keeps a member from writing to the repository. pgBackRest obeys it."""
@@ -83,7 +84,7 @@ class RepositoryState(NamedTuple):
     last_full: float = 0
     """When the last full backup began."""
     hole: str = ""
-    """What is missing between the last backup and the newest WAL."""
+    """Describes the WAL that is missing between the last backup and the newest WAL; empty if none is."""
     gaps: tuple[str, ...] = ()
     """The holes before the last backup. They do not affect a restore from that backup."""
     repository_error: str = ""
@@ -126,7 +127,7 @@ class RepositoryState(NamedTuple):
     displaced_by: str = ""
     """Which other cluster is the owner. This one then writes nothing to the repository."""
     partner_term: int = 0
-    """If the repository shows that the other cluster of a pair was promoted: the number of its `pair_setting.Term`."""
+    """If the repository shows that the partner cluster at a second site was promoted: the term number of that promotion."""
     restore_set: str = ""
     """The backup that `pgbackrest restore` must be given, if its default would be one from another timeline history."""
     restore_timeline: int = 0
@@ -227,6 +228,7 @@ def to_mapping(value: BackupState | RepositoryState | Run) -> dict[str, object]:
 
 def pgbackrest_needed(installed: str, major: int) -> str | None:
     """Returns the version of pgBackRest that this PostgreSQL needs, or None if the `installed` one is recent enough."""
+    # A PostgreSQL that is newer than the table needs at least what the table's newest one does.
     needed = _FIRST_PGBACKREST.get(min(major, max(_FIRST_PGBACKREST)))
     return needed if needed is not None and is_older(installed, needed) else None
 

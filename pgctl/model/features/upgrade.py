@@ -3,6 +3,9 @@
 An upgrade *in place* stops the leader and runs pg_upgrade. In a *live* upgrade a standby, the `new_primary`, gets the new
 version and follows by logical replication, until the leader stops for it: that is the *handover*. Afterwards one member,
 the `keeper`, may follow with the former version, so that the cluster can roll back.
+
+A *rollback* is a live upgrade in reverse: its plan has the two versions and the two leaders exchanged, so the keeper is its
+`new_primary`. A *fallback* reverses the plan in the same way, if the new primary is lost after the handover.
 """
 
 from enum import StrEnum
@@ -19,12 +22,14 @@ SLOT_PREFIX = "pgctl_upgrade_"
 """The prefix of the names of a live upgrade's slots."""
 
 FORMAT = 2
-"""The version of a live upgrade's plan. From 2 on `new_primary` sets `claimed` before it acquires the leader lock, and
-a server that follows another version admits clients read-only.
+"""The version of a live upgrade's plan.
+
+From version 2 on, `new_primary` sets `claimed` before it acquires the leader lock. So a plan without `claimed` proves that
+it has accepted no write. Also, a server that follows another major version admits clients read-only.
 """
 AUTOMATIC = "automatic"
 FORCED = "forced"
-"""Kinds of fallback: the lost primary never accepted a write, or an operator gives up those that only it has."""
+"""Kinds of fallback. AUTOMATIC: the lost primary never accepted a write. FORCED: an operator gives up its writes."""
 
 _LONGEST_REASON = 600
 """Characters of a reason that are stored. Every cycle reads them, and the log has the whole text."""
@@ -86,6 +91,7 @@ class UpgradePlan(NamedTuple):
     old: str = ""
     new: str = ""
     by: str = ""
+    """Who requested the upgrade."""
     fault: str = ""
     """Why the upgrade was given up, or why a live one is about to be."""
     new_primary: str = ""
@@ -105,7 +111,10 @@ class UpgradePlan(NamedTuple):
     claimed: bool = False
     """Live: `new_primary` may have accepted writes."""
     fallback: str = ""
-    """Live: AUTOMATIC or FORCED if `new_primary` takes the cluster back, because `leader` was lost after the handover."""
+    """Live: AUTOMATIC or FORCED in the plan of a fallback.
+
+    That plan is reversed: `leader` is the lost primary, and `new_primary` is the former leader, which takes over again.
+    """
     timeline: int = 0
     """The old version's last timeline, from UPGRADED on; 0 if it was not recorded."""
 
@@ -164,7 +173,10 @@ class UpgradePlan(NamedTuple):
         return self.method == LIVE and self.step == Step.PUBLISHED and self.new_primary == member and not self.fault
 
     def is_own_data(self, identifier: str | None, upgraded_from: str) -> bool:
-        """Whether data with this system identifier is the cluster's, before or after an upgrade, even an abandoned one."""
+        """Whether data with this system identifier is the cluster's, before or after an upgrade, even an abandoned one.
+
+        `upgraded_from` is the system identifier of the data from which a live upgrade has made this data, if one has.
+        """
         return identifier in (self.old, self.new) or (self.old != "" and upgraded_from == self.old)
 
     def is_closed_to_clients(self, member: str, identifier: str | None, upgraded_from: str, leader: str | None) -> bool:
@@ -177,8 +189,9 @@ class UpgradePlan(NamedTuple):
             return True
         if not self.open or self.method != LIVE or self.new_primary != member:
             return False
-        if self.revocable:
-            return not self.fault and self.old != "" and upgraded_from == self.old
+        if self.revocable:  # before the handover it is closed once its data has been converted
+            was_converted = self.old != "" and upgraded_from == self.old
+            return not self.fault and was_converted
         return identifier == self.new and leader == self.leader  # the old leader is about to release the lock
 
     def stops_for_pg_upgrade(self, member: str) -> bool:
@@ -186,7 +199,7 @@ class UpgradePlan(NamedTuple):
         return self.open and self.method == IN_PLACE and self.leader == member and self.step != Step.ORDERED
 
     def awaits_commit(self, identifier: str | None) -> bool:
-        """Returns whether such data was upgraded in place, and is about to become the cluster's."""
+        """Returns whether data with this system identifier comes from pg_upgrade, and awaits the step UPGRADED."""
         return self.open and self.method == IN_PLACE and self.step == Step.UPGRADING and self.new == identifier
 
     def keeps_slot(self, slot: str) -> bool:

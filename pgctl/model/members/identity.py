@@ -32,7 +32,7 @@ def mismatch(name: str, cluster: ClusterId, agent: AgentId) -> str | None:
 
     An empty `name` stands for any member. Patroni 3.0.2 does not report the member's name.
     """
-    if not cluster.scope:
+    if not cluster.scope:  # the caller expects no particular cluster
         return None
     scope = agent.scope
     if scope is None:
@@ -48,6 +48,9 @@ def mismatch(name: str, cluster: ClusterId, agent: AgentId) -> str | None:
 
 
 def _is_same_scope(one: str, other: str) -> bool:
-    """Compares two scopes from their ends, because `team/shop` in `/service` is also `shop` in `/service/team`."""
+    """Returns whether one scope ends with the other.
+
+    The scope `team/shop` in the namespace `/service` has the same keys in the DCS as `shop` in `/service/team`.
+    """
     shorter, longer = sorted((f"/{scope.strip('/')}" for scope in (one, other)), key=len)
     return longer.endswith(shorter)

@@ -145,7 +145,7 @@ class Tags(NamedTuple):
         )
 
     def drained(self) -> "Tags":
-        """Returns the tags of a drained member, which only streams."""
+        """Returns the tags of a drained member: one that is taken out of service, and only keeps streaming."""
         forced_flags = {"nofailover": True, "nosync": True, "noloadbalance": True}
         other_tags = {
             key: value for key, value in self.published.items() if key not in ("failover_priority", "sync_priority")
@@ -220,7 +220,7 @@ class Stage(StrEnum):
     """How far a member is in a restart that is scheduled for several members, which take turns."""
 
     WAITING = "waiting"
-    CLAIMED = "claimed"
+    CLAIMED = "claimed"  # it has announced that it restarts next
     RESTARTING = "restarting"
     FAILED = "failed"
 
@@ -268,7 +268,7 @@ class BackendCrashes(NamedTuple):
     last: float = 0.0
 
     def is_recent(self, wall: float) -> bool:
-        """Returns whether the last crash keeps the series going. One far in the future has the time of a wrong clock."""
+        """Returns whether the last crash keeps the series going. A time far in the future is wrong, and does not count."""
         return abs(wall - self.last) < _CRASH_SERIES_OVER_AFTER_S
 
 
@@ -315,7 +315,7 @@ class Member(NamedTuple):
     unready_slots: tuple[str, ...] = ()
     """Logical slots whose consumers could not continue if this standby were promoted now."""
     hazard: str = ""
-    """The `hazards.Hazard` why this standby would be a bad primary even with all WAL."""
+    """The `hazards.Hazard` that says why this standby would be a bad primary even with all WAL."""
     backend_crashes: BackendCrashes = BackendCrashes()
     """This member's part of the cluster's present series of crashes."""
     archive_problems: tuple[str, ...] = ()
@@ -359,4 +359,4 @@ def slot_name(member: str) -> str:
             characters.append(char)
         else:
             characters.append(f"u{ord(char):04d}")
-    return "".join(characters)[:63]
+    return "".join(characters)[:63]  # the longest name that PostgreSQL allows

@@ -1,6 +1,7 @@
 """Words the advice on how to start a member's agent, or to read its log. Pure.
 
 The agent's *program* is pgctl-agent or Patroni. On a host a systemd *unit* runs it, and for a Pod the advice uses kubectl.
+`name` is the member that the advice is about, and `answers` are the members' statuses, if they were asked.
 """
 
 from __future__ import annotations
@@ -25,7 +26,10 @@ _SHELL_SAFE_UNIT = r"\w[\w:.@-]*"
 
 
 def programs(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> tuple[str, ...]:
-    """Returns the program that a member runs. If the member does not show that, it returns those of its cluster."""
+    """Returns the program that a member runs, by its answer or else by the version in its key.
+
+    If neither shows it, the result has the programs that the other members and the cluster's DCS keys point to.
+    """
     members = cluster.members if cluster is not None else ()
     by_member = {str(member.name): PATRONI for member in members if member.version not in (None, _SHARED_VERSION)}
     by_member |= {answer.name: PATRONI if answer.patroni else AGENT for answer in answers if answer.answered}
@@ -34,7 +38,7 @@ def programs(cluster: Cluster | None, name: str = "", answers: Collection[PeerSt
     cluster_programs = set(by_member.values())
     if cluster is not None and "events" in cluster.revisions:  # every leader that runs pgctl writes this key
         cluster_programs.add(AGENT)
-    elif cluster is not None and "initialize" in cluster.revisions:
+    elif cluster is not None and "initialize" in cluster.revisions:  # the cluster exists, and pgctl has never led it
         cluster_programs.add(PATRONI)
     return tuple(sorted(cluster_programs)) or (AGENT,)
 
@@ -62,7 +66,8 @@ def unit(cluster: Cluster | None, name: str = "", program: str = AGENT) -> str:
     if cluster is None:
         return program
     member = cluster.member(name)
-    # An agent leaves `unit` empty if it is pgctl-agent. So an empty one answers for the agent, but not for Patroni.
+    # An agent publishes its `unit` only if that is not pgctl-agent. So an empty `unit` shows that the agent has the default
+    # unit, but says nothing about the unit of Patroni on that host.
     if member is not None and member.version == _SHARED_VERSION and (member.unit or program == AGENT):
         published_units: tuple[str, ...] = (member.unit,)
     else:

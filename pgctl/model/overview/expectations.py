@@ -25,7 +25,7 @@ class Expected(Enum):
     PRIMARY = auto()
     STREAMS = auto()
     DRAINED = auto()
-    """It streams for as long as its host is up, and its host may go down."""
+    """It is taken out of service. It streams for as long as its host is up, and its host may go down."""
     DELAYED = auto()
     """It holds WAL back on purpose, and streams again once it has replayed that."""
     FOLLOWS_ARCHIVE = auto()
@@ -50,6 +50,7 @@ def of_member(cluster: Cluster, member: Member, answer: PeerStatus | None = None
     runs_without_stream = member.state == State.RUNNING and not membership.is_streaming(member)
     if runs_without_stream and member.delayed_by > 0:
         return Expected.DELAYED
+    # The leader of a standby cluster without a host or port to stream from can only read the archive.
     has_no_remote_server = is_leader and remote_primary is not None and not (remote_primary.host or remote_primary.port)
     if member.tags.nostream or has_no_remote_server:
         return Expected.FOLLOWS_ARCHIVE
@@ -65,9 +66,12 @@ def _runs_patroni(cluster: Cluster, member: Member, answer: PeerStatus | None) -
 def _may_have_wal_to_replay(cluster: Cluster, member: Member, answer: PeerStatus | None) -> bool:
     """Returns whether a standby of Patroni may not have needed its upstream yet.
 
-    A server has no receive position until it first asks its upstream for WAL. Only the member key of Patroni 4.1 shows that:
-    its REST answers repeat the replay position instead, and the keys of earlier releases have only one position. So the last
-    resort is a guess, from the tag nofailover, or from WAL that the standby has confirmed and not replayed.
+    A standby whose replay is known to be paused or delayed does not count. For any other, the first evidence decides:
+
+    1. Its receive and replay positions differ. It has WAL to replay if it has received more.
+    2. Its key has a replay position, as from Patroni 4.1 on. A server has no receive position until it first asks its
+       upstream for WAL, and only that key shows this: a REST answer repeats the replay position instead.
+    3. A guess. The tag nofailover suggests a delayed standby, and so does WAL that it has confirmed and not replayed.
     """
     if answer is not None and answer.replay_held:
         return False

@@ -68,7 +68,7 @@ def measured_downtime(event_history: EventHistory, what: EventKind) -> WritesWai
         if event.what != what or event.failed or downtime is None or downtime.max_s is None:
             continue
         if downtime.max_s - downtime.min_s <= _MAX_UNCERTAINTY_S:
-            day = event.at[:10]
+            day = event.at[:10]  # YYYY-MM-DD
             downtimes.append((downtime.max_s, day))
     if not downtimes:
         return WritesWait(f"Writes will pause. It is not known for how long, because no {what} has been measured here yet.")
@@ -100,7 +100,10 @@ def of_switchover(
 
 
 def _wal_loss_of_failover(cluster: Cluster, statuses: Mapping[str, PeerStatus], candidate: str) -> str:
-    """Returns the sentences on the WAL that a manual failover to the candidate would lose."""
+    """Returns the sentences on the WAL that a manual failover to the candidate would lose.
+
+    `lag.receive` is the exact lag, or None if that is unknown. `lag.at_least` is a lower bound.
+    """
     status = statuses.get(candidate)
     if status is None or not status.reachable or status.lsn is None:
         return f"An unknown amount of WAL may be lost, because {candidate} has not reported its position."
@@ -136,7 +139,7 @@ def _downtime_without_leader(candidate: str) -> WritesWait:
 def _losses_besides_commits(
     cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]
 ) -> tuple[str, ...]:
-    """Returns what is lost besides commits. A switchover waits for slots to be ready, unless their loss is allowed."""
+    """Returns what is lost besides commits. Logical slots that are not ready count only if no switchover waits for them."""
     best_candidate = next(iter(_candidates(cluster, request, statuses)), None)
     leader = statuses.get(cluster.leader_name or "")
     received_wal = Wal.ALL if request.switchover else Wal.SOME
@@ -151,12 +154,15 @@ def _downtime_until_promoted(cluster: Cluster, request: FailoverRequest, statuse
     best_candidate = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", reachable=False))
     backlog_bytes = replay.backlog(best_candidate.lsn, best_candidate.replayed)
     name = best_candidate.name
+    # Before a switchover the candidate replays while writes continue, unless its replay is paused or delayed.
     replays_beforehand = request.switchover and not best_candidate.replay_held
-    if backlog_bytes < replay.BACKLOG_STEP or replays_beforehand:
+    is_small_backlog = backlog_bytes < replay.BACKLOG_STEP
+    if is_small_backlog or replays_beforehand:
         return measured_downtime(cluster.event_history, EventKind.SWITCHOVER)
     duration = replay.forecast(backlog_bytes)
     text = f"Writes will pause for {duration}, because {name} must replay {show_bytes(backlog_bytes)} of WAL first."
-    return WritesWait(text, backlog_bytes / replay.SLOW_REPLAY)
+    longest_replay_s = backlog_bytes / replay.SLOW_REPLAY
+    return WritesWait(text, longest_replay_s)
 
 
 def of_restart(
@@ -170,7 +176,8 @@ def of_restart(
 ) -> Forecast:
     """Returns the forecast of restarting `members` in this order. Those in `unready` are skipped, for the reason given.
 
-    `when` and `condition` are phrases that follow a verb, or are empty. With `moves` the leader switches over first.
+    `when` says for when the restart is scheduled, and `condition` on which condition it is made. Each is empty, or a phrase
+    that begins with a blank and follows a verb. With `moves` the leader switches over first.
     """
     steps = [f"The agents will restart these servers one at a time, beginning{when}:"] if when else []
     writes = WritesWait(NO_WAIT)
@@ -195,7 +202,7 @@ def _restart_of_standby(cluster: Cluster, member: Member, condition: str) -> str
     expected = picture.members[member.name].expected if member.name in picture.members else Expected.STREAMS
     if expected is Expected.FOLLOWS_ARCHIVE:
         afterwards = "follow the archive again"
-    elif member.delayed_by or expected is Expected.UNKNOWN:
+    elif member.delayed_by or expected is Expected.UNKNOWN:  # UNKNOWN is a standby of Patroni that may be delayed
         afterwards = "stream again once it has replayed its WAL"
     else:
         afterwards = "stream again"
@@ -288,7 +295,11 @@ def _end_of_rollback_step(cluster: Cluster) -> tuple[str, ...]:
 
 
 def reinit_step(name: str, why_data_go_first: str | None, *, sets_aside: bool = False) -> str:
-    """Says what a reinitialization does with the data of that member."""
+    """Says what a reinitialization does with the data of that member.
+
+    Usually the data is deleted after the clone. `why_data_go_first` is a reason to delete it before the clone, and with
+    `sets_aside` it is not deleted at all.
+    """
     if why_data_go_first is not None:
         return (
             f"{name} will be stopped, and its data will be deleted BEFORE it is cloned again, because {why_data_go_first}."
@@ -320,6 +331,7 @@ def of_reinit(
         for standby in cluster.members
         if standby.name in other_standbys and is_streaming(standby)
     ]
+    # Any streaming standby is counted as if the leader had made it synchronous.
     eligible = election.eligible(Election(cluster, made_synchronous=True), statuses)
     steps.append(
         f"Until then {', '.join(eligible) or 'no member'} could take over from {cluster.leader_name or 'a leader'}."

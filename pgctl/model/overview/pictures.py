@@ -1,12 +1,12 @@
 """Draws the picture of a cluster: the state and lag of each member, which every view and check then reads. Pure.
 
-There are two sources. A member's answer is as old as its last cycle, and its WAL positions are current. Its key in the DCS
-outlives the member by a `ttl`. So an answer takes precedence over a key, and a key is not trusted if its member was asked
-and gives no sign of life. What no source shows is None.
+There are two sources. A member's *answer* to a status request is as old as its last cycle, and its WAL positions are
+current. Its *key* in the DCS outlives the member by a `ttl`. So an answer takes precedence over a key, and a key is not
+trusted if its member was asked and gives no sign of life. What no source shows is None.
 
 Keys are written at different moments, and the difference between their positions is mostly the WAL of the time between. So a
-lag is known only from two positions of the same moment: those of two answers, those in one key, or the leader's own and that
-of a slot in `/status`.
+lag is known only from two positions of the same moment: those of two answers, those in one key, or those in the DCS key
+`/status`, where the leader writes its own position (`optime`) together with that of each replication slot.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class Picture(NamedTuple):
     def dependents(self, name: str) -> list[str]:
         """Returns the standbys that stream from this member, directly or through others."""
         chain = [name]
-        for upstream in chain:  # it grows meanwhile
+        for upstream in chain:  # the loop also visits the followers that it appends
             followers = (standby.name for standby in self.standbys if standby.upstream == upstream)
             chain += [follower for follower in followers if follower not in chain]
         return sorted(chain[1:])
@@ -125,7 +125,8 @@ def draw(
     def is_key_trusted(name: str) -> bool:
         was_not_asked = name not in statuses
         caller_may_be_partitioned = not answers  # that no agent answers says little about the members
-        may_be_alive = was_not_asked or statuses[name].refused or name in listening or caller_may_be_partitioned
+        rejects_credentials = not was_not_asked and statuses[name].refused  # so its agent runs
+        may_be_alive = was_not_asked or rejects_credentials or name in listening or caller_may_be_partitioned
         return dcs_answers and name in member_keys and may_be_alive
 
     members: dict[str, MemberPicture] = {}
@@ -141,6 +142,7 @@ def draw(
         expected = expectations.of_member(cluster, with_stored_positions, answers.get(member.name))
         members[member.name] = picture._replace(expected=expected, upstream=expectations.upstream(cluster, member))
     updated_cluster = cluster._replace(members=tuple(members[name].member for name in member_keys))
+    # Without the DCS only the leader's own answer shows that it still leads.
     is_led = cluster.leader is not None and (dcs_answers or cluster.leader_name in answers)
     return Picture(updated_cluster, members, cluster.leader_name or last_leader, is_led)
 
@@ -156,16 +158,18 @@ def role(cluster: Cluster, name: str) -> str:
 
 def is_overdue(cluster: Cluster, answer: PeerStatus) -> bool:
     """Returns whether an answer is older than a cycle may take, as when the agent's loop hangs."""
-    return (answer.report.looked_age_s or 0.0) > cluster.settings.loop_wait + cluster.settings.retry_timeout
+    probe_age_s = answer.report.looked_age_s or 0.0
+    return probe_age_s > cluster.settings.loop_wait + cluster.settings.retry_timeout
 
 
 def is_unobserved(cluster: Cluster, answer: PeerStatus) -> bool:
-    """Returns whether the state in an answer rests neither on a recent cycle nor on a query.
+    """Returns whether the state in an answer cannot be trusted, because it rests neither on a recent cycle nor on a query.
 
-    An agent that has found its server hanging has slow cycles, so its answer may be older, up to twice the `ttl`.
+    An agent that has found its server hanging reports the state "unknown" and has slow cycles. So its last probe may be
+    older than usual, up to twice the `ttl`.
     """
     report = answer.report
-    if answer.state and not answer.has_probed:
+    if answer.state and not answer.has_probed:  # the agent has not finished its first cycle
         return True
     server_hangs = answer.state == UNKNOWN and (report.looked_age_s or 0.0) <= 2 * cluster.settings.ttl
     was_just_queried = bool(report.current_lsn) and answer.state == State.RUNNING
@@ -173,11 +177,14 @@ def is_unobserved(cluster: Cluster, answer: PeerStatus) -> bool:
 
 
 def _with_leader_from_answers(last_reading: Cluster, answers: Answers) -> Cluster:
-    """Returns the last reading with the leader that the answers show. The former leader stays unless they contradict it."""
+    """Returns the last reading with the leader that the answers show. The former leader stays unless they contradict it.
+
+    The WAL positions in `/status` are dropped, because their age is unknown.
+    """
     leader_names = [name for name, answer in answers.items() if answer.primary or answer.role == Role.STANDBY_LEADER]
     leader = last_reading.leader
     if leader_names and last_reading.leader_name not in leader_names:
-        leader = Leader(MemberName(leader_names[0]), Revision(0))
+        leader = Leader(MemberName(leader_names[0]), Revision(0))  # not read from the DCS, so it has no revision
     elif not leader_names and last_reading.leader_name in answers:
         leader = None
     identifier = last_reading.initialize or next((answer.identifier for answer in answers.values() if answer.identifier), "")
@@ -217,7 +224,11 @@ def _picture_from_key(cluster: Cluster, member: Member, answers: Answers) -> Mem
 
 
 def _streams(cluster: Cluster, member: Member, answers: Answers, *, reports_stream: bool) -> bool | None:
-    """Returns whether a member streams, by its own report or else by its upstream's pg_stat_replication."""
+    """Returns whether a member streams, or None if that is unknown.
+
+    `reports_stream` says that the member's own `replication_state` tells. Otherwise the others' pg_stat_replication decides:
+    a row in any of them proves a stream, but only the member's upstream can show that there is none.
+    """
     if reports_stream or member.state != State.RUNNING or member.role == Role.PRIMARY:
         return membership.is_streaming(member)
     if member.name == cluster.leader_name:
@@ -244,6 +255,7 @@ def _lag_from_answers(cluster: Cluster, standby: PeerStatus, answers: Answers) -
     if standby.name == cluster.leader_name or standby.primary or not standby.lsn:
         return WalLag()
     leader = answers.get(cluster.leader_name or "") or next((answer for answer in answers.values() if answer.primary), None)
+    # The leader's pg_stat_replication may show more than the standby's own answer.
     flushed = (sender.flush_lsn or Lsn(0) for sender in leader.senders_to(standby.name)) if leader else ()
     received = max((standby.lsn, *flushed))
     at_least = lsns.lag(cluster.status.optime, received)
@@ -270,13 +282,14 @@ def _lag_from_dcs(cluster: Cluster, member: Member) -> WalLag:
     # The leader's slot follows only a standby that streams from the leader itself.
     uses_slot = membership.is_streaming(member) and member.tags.replicatefrom in (None, cluster.leader_name)
     confirmed = cluster.status.slots.get(slot_name(member.name)) if uses_slot else None
-    if confirmed is None and received < leader_lsn:
+    if confirmed is None and received < leader_lsn:  # the standby may lag, or only its key may be old
         return WalLag()
     receive = lsns.lag(leader_lsn, max(received, confirmed or 0))
     if not membership.is_leading(cluster.leader_member):  # the last primary may have written more than it has published
         return WalLag(at_least=receive)
     if not member.replay_lsn:
         return WalLag(receive=receive, at_least=receive)
+    # The replay lag is the receive lag plus the backlog in the standby's key, but no more than its replay position allows.
     unreplayed = received - member.replay_lsn
     replay = min(receive + unreplayed, lsns.lag(leader_lsn, member.replay_lsn))
     return WalLag(receive=receive, replay=replay, at_least=receive)

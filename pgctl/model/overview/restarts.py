@@ -1,8 +1,9 @@
 """Decides which pending restarts may be done, and in which order, for the command line and the agents alike. Pure.
 
 A *limit* is a parameter such as max_connections, which must not be lower on a standby than on its primary. So a limit is
-raised on the standbys first, and lowered on the leader first. A standby's change is *blocked* until it has replayed that.
-Any other change is *testable*: a standby restarts with it first, which shows whether a server starts with it.
+raised on the standbys first, and lowered on the leader first. On a standby a lowered limit is *blocked* (`waits`) until
+the standby has replayed the same change of its primary. Any other change is *testable*: a standby restarts with it first,
+which shows whether a server starts with it.
 
 Members that are scheduled to restart at the same time take *turns*, one after the other.
 """
@@ -28,7 +29,7 @@ REPLAY_WITHIN = 30.0
 """Seconds for a standby to replay the leader's lowered limits. It reports that within another `loop_wait`."""
 LOWER_THERE_FIRST = "set the remote primary's value here with `pgctl edit-config`, or lower it there first"
 UNNAMED_CHANGE = ("", "")
-"""This stands for a change that a member does not name, as Patroni 3.0 never does."""
+"""The name and value of a pending change that a member does not name. Patroni 3.0 only says that a restart is pending."""
 IN_THE_PAST = "Cannot schedule restart in the past"
 _VERSION = r"\d{1,9}\.\d+(\.\d+)?"
 """A version such as `16.4` or `9.6.24`."""
@@ -70,6 +71,7 @@ def blocker(cluster: Cluster, except_member: str | None = None) -> str | None:
 def revert_advice(cluster: Cluster, failure: FailedStart) -> str:
     """Returns the advice on how to revert the settings with which a server failed to start."""
     stored_names = _stored_parameters(cluster)
+    # An empty new value means that the parameter was removed, so it cannot be among the stored ones any more.
     in_dcs = [change for change in failure.parameters if change.name in stored_names or not change.new]
     set_locally = [change.name for change in failure.parameters if change not in in_dcs]
     instructions = []
@@ -88,8 +90,10 @@ def _stored_parameters(cluster: Cluster) -> set[str]:
 
 
 def _former_value(parameter: PendingParameter) -> str:
-    """Returns the value that takes a change back. A secret is not known here."""
-    return "FORMER_VALUE" if quoting.has_placeholder(parameter.old) else parameter.old or "null"
+    """Returns the value that reverts a change in `pgctl edit-config`, where `null` removes the parameter."""
+    if quoting.has_placeholder(parameter.old):  # a secret was hidden, so the operator must fill it in
+        return "FORMER_VALUE"
+    return parameter.old or "null"
 
 
 def shell_word(word: str) -> str:
@@ -123,7 +127,11 @@ def blocked_limits(member: Member | None) -> tuple[str, ...]:
 
 
 def is_due(cluster: Cluster, member: Member) -> bool:
-    """Returns whether a restart is pending that would apply a change, now or after the leader's restart."""
+    """Returns whether a restart is pending that would apply a change, now or after the leader's restart.
+
+    A blocked limit stays blocked if the leader's own is blocked too, as in a standby cluster, or if the member does not
+    replay the leader's change: it has stopped at a recovery target, or is delayed.
+    """
     leader_is_blocked = bool(blocked_limits(cluster.leader_member))
     replay_is_held = member.state == State.RESTORED or member.delayed_by > 0
     stays_blocked = (leader_is_blocked or replay_is_held) and are_all_blocked(member.pending_restart_reason)
@@ -193,9 +201,11 @@ def is_serving(answer: PeerStatus) -> bool:
 def longest_start(cluster: Cluster) -> float:
     """Returns the seconds to wait for a server that somebody else starts.
 
-    Patroni tries a server that does not start once in each cycle, and reports "starting" nearly all the time.
+    Patroni tries a server that does not start once in each cycle, and reports "starting" nearly all the time. So its
+    state does not show that it has failed, and the wait ends after a few cycles.
     """
-    return 6 * cluster.settings.loop_wait
+    cycles_to_wait = 6
+    return cycles_to_wait * cluster.settings.loop_wait
 
 
 def testable_changes(member: Member) -> frozenset[tuple[str, str]]:
@@ -214,7 +224,7 @@ def awaits_shared_change(cluster: Cluster, member: Member) -> bool:
 def share_a_parameter(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]]) -> bool:
     """Returns whether two sets of changes, each a name and a value, may concern the same parameter.
 
-    The values are not compared, because members may give them in different units.
+    The values are not compared, because members may give them in different units. An unnamed change may be any parameter.
     """
     if not some or not others:
         return False
@@ -292,6 +302,7 @@ def scheduled_turns(cluster: Cluster) -> tuple[str, ...]:
         return ()
     earliest = min(schedules.values(), key=due_at)
     turns = [member.name for member in restart_order(cluster, participants(cluster, earliest))]
+    # A standby that restarts before and after the leader is in `turns` twice. `remove` drops the first occurrence.
     for name, restart in schedules.items():
         if restart.second_turn and turns.count(name) > 1:
             turns.remove(name)  # its first turn is over
