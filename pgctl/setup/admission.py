@@ -3,6 +3,10 @@
 The host gets a certificate for its own key. A server also gets the CA's key and this member's configuration with its
 passwords, so that the next host can ask any member. A witness gets neither. A host without a valid token learns only why it
 is refused.
+
+A *token* lets one host join. The DCS has a hash of its secret and, once it is used, a hash of that host's certificate
+request. So the same host can repeat its request, and no other host can use the token. A *witness* is a host that runs etcd
+and no server.
 """
 
 import ipaddress
@@ -129,6 +133,7 @@ class Admission:
         layout = layout_of(config)
         ca_key, config_text = _read_own_files(config, witness=request.witness)
         self._use_token(request)
+        # The first host of a standby cluster gets a certificate here, but does not join this cluster's etcd.
         if not request.other_cluster:
             self._add_to_etcd_hosts(config.source, request.address, layout)
         ca_certificate = host.required_text(layout.ca_certificate)
@@ -200,6 +205,7 @@ class Admission:
         if abs(skew) > _MAX_CLOCK_SKEW:
             raise RequestRefused(_describe_clock_skew(request.name, skew))
         cluster = self._store.read(budget=_DCS_TIMEOUT, event_history=False)
+        # An unknown token, and one that another host has used, were refused above.
         if token is None or token.used_by:
             return  # the same host asks again, because the first answer did not reach it
         if cluster.member(request.name) is not None:
@@ -209,7 +215,8 @@ class Admission:
             )
         pair = cluster.settings.pair
         if pair is not None and request.name.lower() in map(str.lower, pair.members):
-            # PostgreSQL would take one for the other as a synchronous standby.
+            # The paired cluster at the other site has this name. PostgreSQL ignores case in the names of synchronous
+            # standbys, and would take one member for the other.
             raise RequestRefused(f"{pair.partner} has a member {request.name}", hint="Give this host another name: --name.")
         used_token = JoinToken(token.secret, token.expires, used_by=request.name, request=request_hash)
         outcome = self._store.write_tokens(
@@ -220,6 +227,7 @@ class Admission:
 
     def _add_to_etcd_hosts(self, path: str, address: str, layout: Layout) -> None:
         """Adds the new host's etcd to this member's file, so that a restarted agent does not depend on one etcd."""
+        # An agent that runs with another file than the one that the setup wrote is left alone.
         if path == layout.configuration:
             with suppress(PgctlError):
                 change_file(layout, lambda text: configuration.with_store_host(text, address, layout))
@@ -284,7 +292,10 @@ def _describe_clock_skew(name: str, skew: float) -> str:
 
 
 def new_token(store: ClusterStore, certificate: str, secret: str, now: Wall) -> str:
-    """Stores a new token in the DCS, and returns its text. `certificate` is that of the CA. Raises PgctlError."""
+    """Stores a new token in the DCS, and returns its text. `certificate` is that of the CA. Raises PgctlError.
+
+    The text has the fingerprint of the CA, by which the joining host recognizes the cluster, and the `secret`.
+    """
     tokens, revision = store.read_tokens(budget=_DCS_TIMEOUT)
     token = JoinToken(ca.digest(secret), Wall(now + join_tokens.LIFETIME))
     outcome = store.write_tokens(join_tokens.with_token(tokens, token, now), expect=revision, budget=_DCS_TIMEOUT)

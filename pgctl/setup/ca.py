@@ -119,7 +119,10 @@ def request_for(key: str, name: str) -> str:
 @lru_cache(maxsize=_CACHE_SIZE)
 @offloaded
 def mark(certificate: str) -> str:
-    """Returns a hash that identifies a CA, and is the same for its cross-signed certificates. Raises PgctlError."""
+    """Returns the *mark* of the CA that has this certificate: a hash by which hosts compare their CAs.
+
+    The CA's certificate has the same mark when another CA has cross-signed it. Raises PgctlError.
+    """
     from pgctl.setup import x509
 
     return digest(x509.identity(certificate))
@@ -134,7 +137,10 @@ def is_issued_by(certificate: str, issuer: str) -> bool:
 
 
 def certify(layout: Layout, name: str, address: str, also: Sequence[str] = ()) -> tuple[Step, ...]:
-    """Returns the steps that create the key and the certificate of the host that has the CA. `also` is as for `sign`."""
+    """Returns the steps that create the key and the certificate of the host that has the CA.
+
+    `also` are more addresses or names of the host, for which the certificate is valid too.
+    """
 
     def make(now: Wall, request: str, ca_certificate: str, ca_key: str) -> tuple[str]:
         return (sign(request, ca_certificate, ca_key, name=name, address=address, now=now, also=also),)

@@ -44,12 +44,15 @@ def release(data_dir: Path, config_dir: Path, debian: Path = Path(DEBIAN_CONFIG_
             continue  # another user's server
         forwarding_text = f"{_MOVED_NOTICE}include {config_text.quoted(str(data_dir / _MAIN_CONF))}\n"
         configured_data_dir = own_file.values(entry_conf).get("data_directory")
+        # An earlier call may have moved the configuration. The entry then names no data directory, and only includes the
+        # moved file.
         is_forwarding = files.read_text(entry_conf) == forwarding_text
         if not is_forwarding and not _is_same_directory(configured_data_dir, data_dir):
             continue
         if config_dir.resolve() == entry_conf.parent.resolve():
             raise ServerError(f"{entry_conf} names the data directory, and stays while postgresql.config_dir is set")
         with files.writing(entry_conf.parent):
+            # If the server was last started with the entry's files, and they have not moved yet, they move now.
             if configured_data_dir and str(entry_conf) in _read_last_command_line(data_dir):
                 _move_configuration(entry_conf, data_dir)
                 _link_to_empty_directory(entry_conf.parent)
@@ -87,17 +90,21 @@ def _move_configuration(entry_conf: Path, data_dir: Path) -> None:
         if old_file.parent == entry_conf.parent:
             dropped_parameters.add(f"{kind}_file")
             files.write(new_file, files.read_text(old_file) or "")
+            # The link is made under another name and then renamed, so that a reload never finds the file missing.
             link = old_file.with_name(f"{old_file.name}.link")
             link.unlink(missing_ok=True)
             link.symlink_to(new_file)
             link.replace(old_file)
-    if text.startswith(config_text.HEADER):  # an agent has put its own file in front of the operator's
+    # Under an agent, postgresql.conf has the agent's settings, and includes the operator's as postgresql.base.conf.
+    is_written_by_agent = text.startswith(config_text.HEADER)
+    if is_written_by_agent:
         files.write(
             data_dir / _BASE_CONF, _comment_out(own_file.lines(entry_conf.with_name(_BASE_CONF)), dropped_parameters)
         )
         files.write(data_dir / _MAIN_CONF, config_text.without_settings(text, dropped_parameters)[0])
     else:
         files.write(data_dir / _BASE_CONF, _comment_out(own_file.lines(entry_conf), dropped_parameters))
+        # This keeps the original text, since the caller is about to replace the entry's postgresql.conf.
         files.write(entry_conf.with_name(_BASE_CONF), text)
         files.write(data_dir / _MAIN_CONF, config_text.main_file(_BASE_CONF, None, {}))
 

@@ -46,8 +46,10 @@ def adopted_parameters(server_parameters: Mapping[str, str], data_dir: str, scop
     excluded = f"{_HOST_SPECIFIC_PARAMETER}|{_SECRET_PARAMETER}"
     inherited = {name: value for name, value in server_parameters.items() if not re.fullmatch(excluded, name)}
     for managed in (*managed_parameters.COMMAND_LINE, managed_parameters.WAL_KEEP_SIZE):
+        # The agent manages these parameters. Its default applies instead of a value that it does not accept (None), such
+        # as one that is too low for a cluster, and instead of "off".
         if managed.name in inherited and managed.accept(inherited[managed.name]) in (None, "off"):
-            del inherited[managed.name]  # too low for a cluster
+            del inherited[managed.name]
     if PurePosixPath(data_dir, server_parameters.get("log_directory", "log")).is_relative_to(data_dir):
         inherited["log_directory"] = LOG_DIR
     archive_mode = server_parameters.get("archive_mode")
@@ -73,13 +75,13 @@ def _size_parameters(memory: int, disk_space: int) -> dict[str, str]:
     """
     if not memory:
         return {}
-    connections = _clamp(memory // _GB // 4 * 50, 100, 500)
+    connections = _clamp(memory // _GB // 4 * 50, 100, 500)  # 50 for each 4 GB of memory
     sizes = {
         "shared_buffers": max(memory // 4, 32 * _MB),
         "effective_cache_size": memory * 3 // 4,
         "maintenance_work_mem": _clamp(memory // 32, 64 * _MB, _GB),
         "work_mem": _clamp(memory // 4 // connections, 4 * _MB, 64 * _MB),
-        "max_wal_size": _clamp(disk_space // 20 // _GB, 1, 16) * _GB,
+        "max_wal_size": _clamp(disk_space // 20 // _GB, 1, 16) * _GB,  # 5% of the free space, in whole GB
     }
     return {"max_connections": str(connections)} | {name: f"{size // _MB}MB" for name, size in sizes.items()}
 
@@ -130,6 +132,9 @@ def with_application_rules(lines: Sequence[str], database: str | None, networks:
     """Adds the pg_hba rules by which a role reaches the database of its own name from these networks, with TLS.
 
     `database` names that role and its database. If it is None, the rules apply to every role.
+
+    `samenet`, which stands for the host's own networks, is added for that role unless a rule already admits every role from
+    there.
     """
     if database is None:
         new_rules = [_OWN_DATABASE_RULE.format(network) for network in networks]

@@ -28,7 +28,8 @@ _MIN_MEMBERS = 3
 def _cost_of_losing(cluster: Cluster, name: str) -> int:
     """Ranks how bad this host is as a place for etcd's leader; 0 if commits do not depend on it.
 
-    A drained host ranks above even the primary's, because it is about to be shut down.
+    A synchronous standby's host has rank 1, and the primary's has 2. A host that an operator has drained for maintenance
+    has 3, because it is about to be shut down.
     """
     if name in cluster.drains:
         return 3
@@ -52,12 +53,13 @@ def move_if_better(cluster: Cluster, etcd: EtcdMembers, options: Mapping[str, ob
     """Moves etcd's leader if there is a better host. If that fails, the next call tries again."""
     with suppress(StoreUnreachable, OutcomeUnknown):
         leader = etcd.leader()
-        if leader is None or not _cost_of_losing(cluster, leader.name):
+        if leader is None or _cost_of_losing(cluster, leader.name) == 0:  # no leader, or no host can be better
             return
         members = {member.name: member for member in etcd.list()}
         leader = members.get(leader.name, leader)  # its address may have changed
         target = better_host(cluster, etcd_members.read_voting_members(options, clock, _POLL_TIMEOUT))
         if target in members:
+            # Only etcd's present leader can hand its role over, so the request goes to that member.
             with closing(EtcdMembers({**options, "hosts": [leader.host]}, clock)) as leader_client:
                 leader_client.hand_over(members[target])
             log.info("moved etcd's leader to a host that commits do not need  from=%s to=%s", leader.name, target)

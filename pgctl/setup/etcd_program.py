@@ -1,6 +1,9 @@
 """Checks which version of etcd this host has installed, and restarts etcd to run it.
 
 An agent may not control systemd. But etcd runs as the same user, so the agent stops it and systemd starts it again.
+
+The running etcd is *outdated* if another version is installed, or if its configuration has changed since it started. Whoever
+changes the configuration notes that by creating the file `layout.etcd_changed`.
 """
 
 import os
@@ -24,8 +27,9 @@ _POLL_INTERVAL = Seconds(0.3)
 
 def _probe(config: Configuration, clock: Clock) -> EtcdHost:
     """Returns the state of this host's etcd, or an empty report if the cluster uses another DCS."""
-    if config.store.options.get("cacert") != config.rest.cafile:
-        return EtcdHost()  # the cluster's own etcd would have the same CA as the REST API
+    has_own_etcd = config.store.options.get("cacert") == config.rest.cafile  # that shares its CA with the REST API
+    if not has_own_etcd:
+        return EtcdHost()
     layout = admission.layout_of(config)
     voters = etcd_members.read_voting_members(config.store.options, clock, _REQUEST_TIMEOUT)
     has_snapshot = any(Path(layout.etcd_data).glob("member/snap/*.snap"))
@@ -69,7 +73,7 @@ def restart(config: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
     while clock.now() < deadline:
         clock.sleep(_POLL_INTERVAL)
         with suppress(StoreUnreachable, OutcomeUnknown):
-            is_restarted = host.main_pid("pgctl-etcd") not in (0, old_pid)
+            is_restarted = host.main_pid("pgctl-etcd") not in (0, old_pid)  # 0 while it does not run
             new_report = _probe(config, clock)
             if is_restarted and new_report.running == report.installed and not new_report.problem:
                 return new_report

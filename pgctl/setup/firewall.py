@@ -118,7 +118,7 @@ def read_ufw(run: RunCommand, device: str) -> Firewall | None:
         if action in ("ALLOW", "LIMIT"):
             open_ports += rule_ports
             passes_vrrp = passes_vrrp or matches_vrrp
-        elif source.startswith("Anywhere"):
+        elif source.startswith("Anywhere"):  # a denial for only some sources leaves the port open for the others
             for denied_range in rule_ports:
                 open_ports = _subtract(open_ports, denied_range)
     return Firewall("ufw", ports=tuple(open_ports), passes_vrrp=passes_vrrp)
@@ -139,9 +139,9 @@ def _matched_traffic(destination: str, source: str) -> tuple[list[range], bool]:
     if is_port_list:
         port_texts = ports_or_address.split(",")
     elif is_multicast_address:
-        port_texts = []
+        port_texts = []  # TCP has no multicast
     else:
-        port_texts = ["1:65535"]
+        port_texts = ["1:65535"]  # a rule for an address matches all its ports
     tcp_ports = list(_tcp_ranges(f"{text}/{protocol or 'tcp'}" for text in port_texts))
     matches_vrrp = protocol in ("", "vrrp") and ports_or_address in _UFW_VRRP_DESTINATIONS
     return tcp_ports, matches_vrrp

@@ -31,6 +31,7 @@ def version_of(program: str, option: str) -> str | None:
     """Returns the version that a program prints for this option: None if it is not installed, and empty if it fails."""
     path = shutil.which(program, path=SYSTEM_PATH)
     if path is None:
+        # A program that was named by its path counts as failing, since installing a package would not provide it.
         return "" if os.path.isabs(program) else None
     with suppress(PgctlError):
         if version := re.search(r"\d+(\.\d+)*", run((path, option))):

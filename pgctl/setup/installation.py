@@ -66,7 +66,7 @@ def read(owner: str) -> Installation:
     with privileges.as_root():
         prefix = _find_prefix()
         installation = read_files(prefix)
-        if not installation.needed_files:
+        if not installation.needed_files:  # a package provides the units
             return installation
         return installation._replace(problems=tuple(_find_problems(prefix, owner)))
 
@@ -108,8 +108,10 @@ def read_files(prefix: Path, root: str = "") -> Installation:
 def _unit_text(prefix: Path, unit: Path) -> str:
     """Returns the text of a shipped unit, changed to run the programs in `prefix`."""
     text = host.required_text(str(unit))
+    # These two units start pgctl-units first, which brings the files up to date.
     if unit.stem in ("pgctl-agent", "pgctl-etcd"):
         text = text.replace("[Unit]\n", f"[Unit]\nWants={_REFRESH_UNIT}\n")
+    # The shipped units name programs such as /usr/local/bin/pgctl-agent.
     return re.sub(r"/usr/local/(bin/pgctl\S*)", lambda program: _quoted(f"{prefix}/{program[1]}"), text)
 
 
@@ -119,6 +121,7 @@ def _quoted(program: str) -> str:
 
 
 def _find_problems(prefix: Path, owner: str) -> Iterator[str]:
+    """Yields each reason why systemd could not run the installation in `prefix`, or could not do so safely."""
     agent = f"{prefix}/bin/pgctl-agent"
     if re.search(r"""["'\\\x00-\x1f]""", agent):
         yield f"systemd runs no program with a quote, a backslash or a control character in its path, such as {agent}"
@@ -168,6 +171,7 @@ def main() -> int:
         if os.geteuid() != 0:
             raise PgctlError("only root can write the units", hint="Run it by sudo.")
         installation = read_files(_find_prefix())
+        # The check for obstacles starts the agent's program once, so it is made only if there is something to write.
         if steps(installation):
             if obstacle := next(obstacles(read(layout.owner)), None):
                 problem, fix = obstacle

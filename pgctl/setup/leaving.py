@@ -3,6 +3,10 @@
 pgctl.yaml is removed last, so that an interrupted run can be continued. A server that is to run on without pgctl is *handed
 over* to Debian's tools or to a systemd unit. A parameter `settings` is the text of the postgresql.conf that the agent
 wrote.
+
+Debian's tools know a server by its *entry*: a name such as 15/main, with a configuration directory of that name in
+/etc/postgresql. `server.entry` is empty for a server that has none. The agent's postgresql.conf includes the operator's own
+settings, which are in postgresql.base.conf.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -18,6 +22,7 @@ from pgctl.setup.steps import Command, File, SaveCopy, Step, systemctl
 
 STOP_AGENT = systemctl("disable", "--now", "pgctl-agent")._replace(has_own_deadline=True)
 STANDALONE_UNIT = "postgresql-standalone.service"
+"""The unit that `pgctl leave` writes for a server that has no other."""
 _STANDALONE_UNIT_TEXT = """\
 # Written by `pgctl leave`. It needs nothing of pgctl, and is yours to change.
 [Unit]
@@ -43,6 +48,7 @@ WantedBy=multi-user.target
 """
 BASE_CONF = "postgresql.base.conf"
 _CLUSTER_PARAMETERS = ("synchronous_standby_names", "synchronized_standby_slots", "cluster_name")
+"""The parameters that make sense only in a cluster, and that a server which runs alone must not keep."""
 _AGENT_FILES = (
     "patroni.dynamic.json",
     "patroni.dynamic.since",
@@ -66,7 +72,7 @@ def holders_of_keys(cluster: Cluster, repositories: Collection[Ordinal], name: s
     running member without an error has them. That holds only for a repository that has been checked and can be read, also
     with the keys of `name`; otherwise the result is empty.
     """
-    states = [cluster.backup.of(ordinal) for ordinal in repositories]
+    states = [cluster.backup.of(ordinal) for ordinal in repositories]  # what the DCS knows of each repository
     if any(not state.checked_at or state.repository_error or name in state.member_errors for state in states):
         return []
     running_members = (member.name for member in cluster.members if member.name != name and member.state == State.RUNNING)
@@ -74,10 +80,10 @@ def holders_of_keys(cluster: Cluster, repositories: Collection[Ordinal], name: s
 
 
 def dispose_of_keys(directory: str, holders: Sequence[str], destination: str) -> tuple[Step, str]:
-    """Returns the step that deletes the keys of the backups, and a sentence about it.
+    """Returns the step that removes the `directory` with the keys of the backups, and a sentence that tells the user.
 
-    If no other member is known to have them, the step moves them to `destination`, where the next cluster does not
-    replace them.
+    `holders` are the other members that are known to have the keys. If there are any, the step deletes the directory.
+    Otherwise it moves the directory to `destination`, where the next cluster does not replace the keys.
     """
     if holders:
         have = "has" if len(holders) == 1 else "have"
@@ -115,7 +121,8 @@ def is_written_by_agent(settings: str) -> bool:
 def hand_over_to_debian(server: Server, settings: str, layout: Layout) -> tuple[Step, ...]:
     """Makes the stopped server one of Debian's, with the `settings` that the agent wrote last. It does not start it.
 
-    The entry may be that of Debian's empty server. pg_createcluster is not used: if it fails, it drops the data.
+    The entry's directory may exist already, from the empty server that Debian's package creates, so its files are saved
+    first. pg_createcluster is not used: if it fails, it drops the data.
     """
     entry_dir = server.entry_dir
     data_dir = server.data_dir
@@ -156,6 +163,7 @@ def hand_over_to_unit(
     `base_settings` is the text of postgresql.base.conf. It is merged with the agent's `settings` into one postgresql.conf.
     """
     steps: list[Step] = []
+    # Otherwise there is nothing to merge: an interrupted run has done that, or the agent has never written the file.
     if is_written_by_agent(settings):
         kept_settings = _standalone_settings(settings, server.data_dir, layout)
         if config_dir != server.data_dir:
@@ -178,6 +186,7 @@ def hand_over_to_unit(
 
 def start(server: Server) -> tuple[Step, ...]:
     """Starts a server that was handed over, now and at every boot."""
+    # Debian starts its servers at boot through the common unit `postgresql`.
     boot_unit = "postgresql" if server.entry else server.unit
     return systemctl("daemon-reload"), systemctl("enable", boot_unit), systemctl("start", server.unit)
 

@@ -84,16 +84,23 @@ def join_etcd(
 
     `start` and `stop` are the steps that start and stop the local etcd. `via` is the member that the user has named. Its
     etcd is asked too, because on a host that rejoins, `etcd3.hosts` may list only hosts that have left since.
+
+    The steps are:
+    1. Find out whether an earlier run has already added this host to etcd's members.
+    2. If not, delete any old data, make sure that etcd can take a learner, and add this host as one.
+    3. Write etcd's configuration, start it, and promote it. If that fails, the learner is removed again.
+    4. Write the voting members into `etcd3.hosts`.
     """
     options = dict(configuration.section(host.text_of(layout.configuration) or "", "etcd3"))
     own_endpoint = addresses.join(address, configuration.CLIENT_PORT)
     via_endpoint = addresses.join(contact.rest_address(via)[0], configuration.CLIENT_PORT)
     known_endpoints = dict.fromkeys((*options.get("hosts", ()), via_endpoint))
+    # Only the other hosts are asked, because this host's etcd may not run yet.
     options["hosts"] = [endpoint for endpoint in known_endpoints if endpoint != own_endpoint]
     peer_url = configuration.peer_url(address)
     member_dir = f"{layout.etcd_data}/member"
     with closing(EtcdMembers(options, clock)) as etcd:
-        is_listed = _resume_membership(etcd, peer_url, member_dir)
+        is_listed = _keep_or_remove_earlier_membership(etcd, peer_url, member_dir)
         if not is_listed:
             if not host.is_empty(member_dir):
                 Worker(layout).run([stop, Command(("rm", "-r", member_dir))])  # etcd refuses the data of a removed member
@@ -119,15 +126,19 @@ def join_etcd(
     return members
 
 
-def _resume_membership(etcd: EtcdMembers, peer_url: str, member_dir: str) -> bool:
-    """Returns whether this host is still a member of etcd from an earlier run. If it has lost its data, it is removed."""
+def _keep_or_remove_earlier_membership(etcd: EtcdMembers, peer_url: str, member_dir: str) -> bool:
+    """Returns whether this host is still a member of etcd from an earlier run.
+
+    A member that has run before and has lost its data cannot start again. It is removed from etcd, so that the host can join
+    anew, and the result is False.
+    """
     with _explain_unreachable(
         "etcd on the other hosts does not answer this one", "`systemctl status pgctl-etcd` there: does it run?"
     ):
         this_member = etcd_members.find_member(etcd.list(), peer_url)
     if this_member is None:
         return False
-    has_started_before = bool(this_member.name)
+    has_started_before = bool(this_member.name)  # etcd learns a member's name at its first start
     if has_started_before and host.is_empty(member_dir):
         etcd.remove(this_member, _MEMBERSHIP_TIMEOUT)
         return False
@@ -157,7 +168,7 @@ def _check_voters(options: Mapping[str, object], clock: Clock) -> None:
     """Raises PgctlError if a voting member does not answer, because etcd then accepts no new member."""
     with suppress(StoreUnreachable, OutcomeUnknown):
         for voter in etcd_members.read_voting_members(options, clock, _ANSWER_TIMEOUT):
-            if not voter.version:
+            if not voter.version:  # only a member that has answered has a version
                 raise PgctlError(
                     f"etcd takes no new member while that of {voter.name} is unreachable",
                     detail=f"{voter.url}: {voter.problem}",
@@ -169,7 +180,8 @@ def _check_voters(options: Mapping[str, object], clock: Clock) -> None:
 def _remove_stale_learner(etcd: EtcdMembers, clock: Clock) -> None:
     """Waits for another host that is joining, and removes its learner if it is not promoted in time.
 
-    That is safe, because a learner has no vote.
+    etcd has room for only one learner. Removing it is safe, because a learner has no vote. A learner that appears during
+    the wait belongs to a later join, and is left alone.
     """
     deadline = clock.now() + _CATCH_UP_TIMEOUT
     learner_ids = {member.id for member in etcd.list() if member.learner}

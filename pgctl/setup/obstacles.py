@@ -1,6 +1,10 @@
 """Finds every obstacle that keeps a host from becoming a member, each with the command that removes it. Pure.
 
 Each `_check_` function compares one part of the `Host` with the member's `Needs`, and yields the obstacles that it finds.
+
+A host *is configured* once an earlier run has written its pgctl.yaml, and *is a member* once that run has also enabled the
+agent. A witness runs only etcd, so its needs have no `data_dir`. The *adoptee* is an existing server that is to become the
+first member. A server has an `entry`, such as 15/main, if Debian's tools manage it.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -45,6 +49,7 @@ def find(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
         yield from _check_settings(host, needs, layout)
         if needs.backups:
             yield from _check_backups(host, needs)
+    # On a configured host the programs of an earlier run may have the ports themselves.
     if not host.is_configured:
         yield from _check_ports(host, needs)
     if needs.proxy is not None:
@@ -86,6 +91,7 @@ def _check_system(host: Host) -> Iterator[Obstacle]:
 
 
 def _check_binaries(host: Host, needs: Needs) -> Iterator[Obstacle]:
+    """Yields an obstacle if the user postgres is missing, or the version of PostgreSQL that the member needs."""
     install_command = host.system.install_command(f"postgresql-{needs.major}" if needs.major else "postgresql")
     installed_majors = ", ".join(map(str, sorted(set(host.binaries.values())))) or "none"
     lacks_adoptee = needs.adopts and host.adoptee is None  # `_check_adoption` reports that
@@ -115,7 +121,10 @@ def _check_binaries(host: Host, needs: Needs) -> Iterator[Obstacle]:
 
 
 def _check_versions(versions: Mapping[str, str | None], system: System, advice: str = "") -> Iterator[Obstacle]:
-    """Yields an obstacle for programs that are missing, broken or too old. `versions` is keyed by Debian's packages."""
+    """Yields an obstacle for programs that are missing, broken or too old. `versions` is keyed by Debian's packages.
+
+    A version is None if the program is not installed, and empty if it is installed and fails to run.
+    """
     names = {package: package.removesuffix("-server") for package in versions}
     if missing := [package for package, version in versions.items() if version is None]:
         yield Obstacle(
@@ -155,7 +164,7 @@ def _check_etcd(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
             f"the disk is full: etcd needs {show_bytes(_SPACE_FOR_ETCD)}, and has {show_bytes(host.etcd_space)}",
             advice=f"Free disk space for {layout.etcd_data}.",
         )
-    has_etcd_data = host.etcd_space is None
+    has_etcd_data = host.etcd_space is None  # the free space is measured only if etcd has no data yet
     if has_etcd_data and not host.is_configured:
         yield Obstacle(
             f"{layout.etcd_data} has the data of an earlier cluster's etcd",
@@ -171,6 +180,7 @@ def etcd_conflict(name: str, installed_version: str, members: Sequence[EtcdStatu
         # The rules are those of an upgrade: as if this host ran the other member's version, and changed to its own.
         this_member = EtcdStatus(name, url="", version=member.version)
         conflicts.append(etcd_status.host_report((member, this_member), name, installed_version).problem)
+    # etcd may run two versions in the middle of an upgrade, so it is enough to be compatible with one member.
     return conflicts[0] if conflicts and all(conflicts) else None
 
 
@@ -184,6 +194,8 @@ def _check_data_directory(host: Host, needs: Needs, layout: Layout) -> Iterator[
     is_in_use = any(server.is_running for server in servers)
     is_unused_debian_server = any(server.entry and not server.has_user_data for server in servers)
     is_stopped_former_member = bool(data.identifier) and data.identifier == needs.identifier and not is_in_use
+    # These files are no obstacle: an earlier run's are the cluster's own, the plan moves Debian's unused server aside, and a
+    # former member's data can be used again.
     if host.is_configured or is_unused_debian_server or is_stopped_former_member:
         return
     advice = ["It is a mount point: move its files elsewhere." if data.is_mount else "That sets them aside."]
@@ -213,6 +225,7 @@ def _check_other_servers(host: Host, needs: Needs) -> Iterator[Obstacle]:
     if needs.adopts and host.adoptee is None:
         return  # one of the servers is probably the one that the user meant to adopt
     for server in conflicting_servers(host, needs):
+        # A server in the member's own data directory is adopted, or is reported by `_check_data_directory`.
         if not server.has_user_data or server.data_dir == host.data.path:
             continue
         port_use = f"has port {server.port}" if server.is_running else f"takes port {server.port} at the next boot"
@@ -242,6 +255,7 @@ def _set_aside_command(directory: str) -> str:
 
 
 def _check_adoption(host: Host, needs: Needs) -> Iterator[Obstacle]:
+    """Yields what keeps the server on the member's port from being adopted, or says that none runs there."""
     if host.adoptee is not None:
         yield from _check_adoptee(host.adoptee)
         return
@@ -279,9 +293,10 @@ def _check_adoptee(adoptee: Adoptee) -> Iterator[Obstacle]:
         yield Obstacle(f"{subject} is a standby, and the new cluster would promote it", advice=advice)
     if not adoptee.listens:
         yield Obstacle(f"{subject} accepts no TCP connections", advice="Set listen_addresses to localhost, and restart it.")
-    if not adoptee.files[0].endswith("/postgresql.conf"):
+    config_file = adoptee.files[0]
+    if not config_file.endswith("/postgresql.conf"):
         advice = "Rename that file to postgresql.conf, and restart the server with it."
-        yield Obstacle(f"{subject} is configured by {adoptee.files[0]}", advice=advice)
+        yield Obstacle(f"{subject} is configured by {config_file}", advice=advice)
     for directory in adoptee.read_only:
         yield Obstacle(
             f"the agent could not write the configuration of {subject} in {directory}",
@@ -291,6 +306,8 @@ def _check_adoptee(adoptee: Adoptee) -> Iterator[Obstacle]:
 
 
 def _check_settings(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
+    """Yields an obstacle if the cluster's log_directory cannot be written, or its parameters need too much memory."""
+    # The plan creates the default log directory, `host.logs`, if that is missing.
     is_created_by_plan = not host.server_logs.exists and host.server_logs.path == host.logs.path
     if not is_created_by_plan:
         yield from _check_writable(host.server_logs, layout)

@@ -1,4 +1,8 @@
-"""The REST operations that this feature adds: admit a host, restart etcd, check the proxies, and rotate a secret."""
+"""The REST operations that this feature adds: admit a host, restart etcd, check the proxies, and rotate a secret.
+
+`Level` is the right that a caller needs, and `within` the seconds after which the agent answers 503. Operations that share a
+path are told apart by their `verb`, which are fields of the request's body.
+"""
 
 from typing import Annotated, NamedTuple
 
@@ -32,6 +36,7 @@ class Rotate(NamedTuple):
     """For the step SPREAD: the name of the member that is to get the secret."""
 
 
+# A joining host has no password yet. It proves its right by the token in its request.
 TELL_NEEDS = Operation("POST", "/join", Level.NOTHING, admission.Inquiry, DOCUMENT, within=30, verb={"dry_run": True})
 JOIN = Operation("POST", "/join", Level.NOTHING, Form(admission.read_request), admission.Answer, within=30)
 RESTART_ETCD = Operation("POST", "/restart-etcd", Level.OPERATE, DryRun, EtcdHost, within=90)

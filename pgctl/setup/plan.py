@@ -2,6 +2,9 @@
 
 To *hold back* a server is to keep Debian's tools and its own systemd unit from starting it, so that only the agent does.
 This module also has the steps of `pgctl reset-votes`, which rebuilds etcd from one host.
+
+A server has an `entry`, such as 15/main, if Debian's tools manage it. The *adoptee* is an existing server that becomes the
+first member. A host *is configured* once an earlier run has written its pgctl.yaml.
 """
 
 import os
@@ -43,7 +46,10 @@ KillSignal=SIGINT
 
 
 def begin(host: Host) -> tuple[Step, ...]:
-    """Returns the steps that precede the first key or certificate. After them `pgctl leave` can undo any run."""
+    """Returns the steps that precede the first key or certificate. After them `pgctl leave` can undo any run.
+
+    They install pgctl's units, and save a copy of each file of somebody else's that the setup is about to replace.
+    """
     return (*host.installation_steps, *map(SaveCopy, host.foreign_files))
 
 
@@ -56,9 +62,9 @@ def prepare(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
         yield Command(("install", "-d", "-o", layout.owner, "-g", layout.owner, "-m", "750", LOG_DIR), root=True)
     if needs.data_dir and not host.is_member:
         yield from _turn_off_conflicting_servers(host, needs, layout)
-    if needs.etcd and host.spare_etcd:
+    if needs.etcd and host.spare_etcd:  # the distribution's own etcd runs without keys, and has the ports
         yield systemctl("disable", "--now", "etcd")
-    if needs.etcd and host.etcd not in ("", _ETCD_LINK):
+    if needs.etcd and host.etcd not in ("", _ETCD_LINK):  # --etcd names a program in another place
         yield SaveCopy(_ETCD_LINK, root=True)
         yield Command(("ln", "-sfn", host.etcd, _ETCD_LINK), root=True)
 
@@ -73,8 +79,11 @@ def _turn_off_conflicting_servers(host: Host, needs: Needs, layout: Layout) -> I
         has_same_directory = server.data_dir == host.data.path
         is_unused_debian_server = bool(server.entry) and not server.has_user_data
         has_foreign_files = not host.data.is_empty and not host.is_configured
+        # Debian's unused server makes way for the cluster's data. After an earlier run the files there are the cluster's.
         if has_same_directory and is_unused_debian_server and has_foreign_files:
             yield Command(("mv", "--no-target-directory", server.data_dir, f"{server.data_dir}.debian"))
+        # Disabling the unit is not enough if it could still be started on the cluster's data, or if Debian's start.conf
+        # decides about the start. Any other server only has to leave the port free after a reboot.
         if has_same_directory or server.entry:
             yield from _hold_back(server, layout)
         else:

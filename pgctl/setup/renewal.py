@@ -72,6 +72,7 @@ def sign_certificate(layout: Layout, ca_key: str, name: str, names: Sequence[str
     ca_certificate = host.required_text(layout.ca_certificate)
     present_names = ca.names_in(host.text_of(layout.certificate) or "")
     all_names = [*present_names, *names, name]
+    # `ca.sign` treats `address` and `also` alike: the certificate is valid for all of them.
     return ca.sign(
         request, ca_certificate, ca_key, name=name, address=all_names[0], now=Wall(now - ca.BACKDATED), also=all_names[1:]
     )

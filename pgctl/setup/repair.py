@@ -34,6 +34,7 @@ def _update_etcd(layout: Layout) -> None:
         if name not in yaml_edit.read(text):
             text = yaml_edit.put(text, (name,), value)
     if text != old_text:
+        # The empty file notes that etcd needs a restart. It is written first, so that no interruption loses the note.
         host.Worker(layout).run([File(layout.etcd_changed, ""), File(layout.etcd, text)])
         log.info("etcd has new settings, which `pgctl upgrade` applies by a restart  file=%s", layout.etcd)
 

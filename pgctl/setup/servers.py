@@ -77,6 +77,7 @@ def hold_files() -> list[str]:
 def _read_units() -> dict[str, Unit]:
     """Returns the services that run or are enabled, and the disabled ones that may belong to PostgreSQL."""
     held_back_units = [path.parent.name.removesuffix(".d") for path in map(Path, hold_files())]
+    # The pattern leaves out templates such as postgresql@.service, which `systemctl show` cannot describe.
     postgres_units = [
         path.name
         for directory in (UNIT_DIR, "/usr/lib/systemd/system")
@@ -96,14 +97,16 @@ def _find_running_servers(units: Mapping[str, Unit], owner: str) -> Iterator[Ser
         with suppress(OSError, ValueError):
             if process.stat().st_uid != os.geteuid() or not (process / "cwd/postmaster.pid").is_file():
                 continue
+            # The file's lines begin with the process id, the data directory, the start time, the port and the socket's
+            # directory.
             pid, _, _, port, socket_dir, *_ = os.fsdecode((process / "cwd/postmaster.pid").read_bytes()).split("\n")
-            if pid != process.name:
+            if pid != process.name:  # a child of the postmaster, which has the same working directory
                 continue
             bin_dir = os.path.dirname(os.readlink(process / "exe"))
             server = Server(os.readlink(process / "cwd"), int(port), bin_dir, is_running=True, socket_dir=socket_dir)
             unit_names = re.findall(_SERVICE_IN_CGROUP, (process / "cgroup").read_text("utf-8"))
             unit = units.get(unit_names[-1]) if unit_names else None
-            if unit is None:
+            if unit is None:  # started by hand
                 yield server
             elif _runs_only_postmaster(unit, pid, owner):
                 yield server._replace(unit=unit["Id"], starts_at_boot=_is_enabled(unit))
@@ -116,10 +119,12 @@ def _find_running_servers(units: Mapping[str, Unit], owner: str) -> Iterator[Ser
 def _runs_only_postmaster(unit: Unit, pid: str, owner: str) -> bool:
     """Returns whether the unit runs only this postmaster: directly, by pg_ctl, or by a shell script."""
     main_pid = unit.get("MainPID", "0")
-    if main_pid == pid:
+    if main_pid == pid:  # the unit runs postgres directly
         return True
+    # Such a unit is a supervisor: another program, which has started the server as a part of its own work.
     if unit.get("User") != owner or unit["Id"] == "pgctl-agent.service":
         return False
+    # systemd shows the main process as 0 if it has ended, as pg_ctl does once the server has started.
     return main_pid == "0" or os.path.basename(os.path.realpath(f"/proc/{main_pid}/exe")) in ("sh", "dash", "bash")
 
 

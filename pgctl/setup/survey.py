@@ -66,6 +66,7 @@ def complete(this_host: Host, needs: Needs) -> Host:
         # Without the owner this process is still root, who must not run a program that another host has named.
         if this_host.has_owner:
             this_host = this_host._replace(binaries=find_binaries(needs.bin_dir))
+    # A relative log_directory, or none, is inside the data directory, and needs no check of its own.
     log_directory = str(needs.parameters.get("log_directory"))
     if os.path.isabs(log_directory):
         this_host = this_host._replace(server_logs=read_directory(log_directory))
@@ -159,6 +160,7 @@ def _read_confined_domains() -> tuple[str, ...]:
         is_enforcing = (host.text_of("/sys/fs/selinux/enforce") or "").strip() == "1"
     if not is_enforcing:
         return ()
+    # `semanage permissive -a DOMAIN` exempts a domain by installing a module named permissive_DOMAIN.
     modules = []
     with suppress(PgctlError):
         modules = _run_as_root("semodule", "--list-modules").split()

@@ -82,6 +82,7 @@ def _edit_in_place(text: str, mapping: yaml.Node | None, path: Sequence[str], va
     if not isinstance(mapping, yaml.MappingNode):
         return text
     key, *inner_path = path
+    # In PyYAML's tree, the `value` of a mapping is its list of pairs of nodes, and that of a key is its text.
     entries = [(key_node, value_node) for key_node, value_node in mapping.value if key_node.value == key]
     if not entries:
         return _append_entry(text, mapping, key, _with_value({}, path, value)[key])

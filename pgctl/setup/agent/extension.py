@@ -32,6 +32,7 @@ EXTENSION = Extension(
     handlers=(
         Handler(operations.TELL_NEEDS, beside_loop=_tell_needs),
         Handler(operations.JOIN, beside_loop=_admit),
+        # `turn` makes a restart of etcd and the admission of a host wait for each other.
         Handler(operations.RESTART_ETCD, beside_loop=_restart_etcd, turn=operations.JOIN.path),
         Handler(operations.CHECK_PROXIES, beside_loop=proxies.answer),
         *(Handler(operation, beside_loop=partial(rotation.answer, step)) for step, operation in operations.ROTATE.items()),

@@ -37,10 +37,15 @@ _ETCD_CHECKS = ("store", "store-alarm", "vote")
 """The checks of the verdict whose findings already explain why a task that needs etcd fails."""
 _ETCD_POLL_TIMEOUT = Seconds(2.0)
 _ETCD_POLL_MAX_AGE = 1.0
+"""Seconds for which the last poll of etcd is recent enough to answer a request to the REST API."""
 
 
 def tasks(services: SharedServices) -> Iterator[Task]:
-    """Yields the tasks for this host; none if it was set up by hand."""
+    """Yields the tasks for this host; none if it was set up by hand.
+
+    A task is repeated at its interval while its `condition` is true, and also runs whenever that value changes. If its work
+    returns a number, that is the seconds until the next run. It also registers the poll of etcd for the REST API.
+    """
     config = services.own.read()
     if not renewal.has_ca(config):
         return
@@ -59,9 +64,11 @@ def tasks(services: SharedServices) -> Iterator[Task]:
         covered_by=("certificate",),
     )
     yield Task("proxies", care.wake_proxies, _PROXIES_INTERVAL, condition=_version_of_settings)
+    # The etcd that `pgctl setup` makes has the same CA as the REST API; another DCS does not.
     has_own_etcd = config.store.options.get("cacert") == config.rest.cafile
     if has_own_etcd:
         services.published_state.has_own_etcd = True
+        # The REST API and the alerts call this function when they need a fresh state of etcd's members.
         services.published_state.renew_dcs_poll = care.renew_dcs_poll
         yield Task(
             "etcd members",
@@ -118,9 +125,10 @@ class HostCare:
         self._options_and_client: tuple[Mapping[str, object], EtcdMembers] | None = None
 
     def read_etcd_members(self) -> float:
-        """Publishes the members of etcd, and returns the seconds until that is due again."""
+        """Polls the members of etcd, updates `etcd3.hosts` in pgctl.yaml, and returns the seconds until the next poll."""
         etcd_members = self._poll_etcd()
         admission.update_etcd_hosts(self._read_config(), etcd_members)
+        # Two members survive the loss of neither, and usually a third is about to join.
         is_degraded = len(etcd_members) == 2 or any(etcd_member.problem for etcd_member in etcd_members)
         return _DEGRADED_ETCD_INTERVAL if is_degraded else _CHECK_INTERVAL
 
@@ -135,12 +143,14 @@ class HostCare:
                 self._poll_etcd()
 
     def _poll_etcd(self) -> tuple[EtcdStatus, ...]:
+        """Asks etcd's members for their status, and publishes the answers to the agent's other threads."""
         etcd_members = self._etcd().poll(_ETCD_POLL_TIMEOUT)
         self._state.etcd_members = etcd_members
         self._state.dcs_polled_at = self._services.clock.now()
         return etcd_members
 
     def renew(self) -> None:
+        """Renews this host's certificate if that is due."""
         try:
             is_renewed = renewal.renew(self._read_config(), self._services.clock.wall())
         except PgctlError as error:
@@ -151,6 +161,7 @@ class HostCare:
             self._services.own.ask_reload()  # the server reads its files with a reload
 
     def repair(self) -> None:
+        """Brings the files that an earlier release has written on this host up to date."""
         config = self._read_config()
         try:
             repair.repair(admission.layout_of(config), config.postgres.data_dir, config.postgres.config_dir)
@@ -163,8 +174,9 @@ class HostCare:
     def wake_proxies(self) -> float | None:
         """Writes the heartbeat for pgctl-proxy.service, and has that service started if the cluster has proxies.
 
-        Without proxies it returns a longer interval: nobody reads the heartbeat then, and a change of the settings runs
-        this task at once.
+        The heartbeat is a file that tells the service when the settings have changed. Returns None for the task's usual
+        interval. If the cluster has no proxies and the service is disabled, it returns a longer one: nobody reads the
+        heartbeat then, and a change of the settings runs this task at once.
         """
         view = self._state.last_view
         proxies.write_heartbeat(view)
@@ -173,6 +185,7 @@ class HostCare:
         return _CHECK_INTERVAL if is_without_proxies and not standing.has_follower() else None
 
     def place_etcd_leader(self) -> None:
+        """Moves etcd's leader off the hosts whose loss stops commits. Only the agent with the leader lock does that."""
         view = self._state.last_view
         if view.cluster is not None and _is_leader(view):
             etcd_leader.move_if_better(view.cluster, self._etcd(), self._read_config().store.options, self._services.clock)

@@ -1,4 +1,16 @@
-"""Carries out a member's steps in a rotation of the passwords or the CA. `pgctl rotate` requests them in a safe order."""
+"""Carries out a member's steps in a rotation of the passwords or the CA. `pgctl rotate` requests them in a safe order.
+
+A rotation replaces a secret that all hosts share. Its steps are:
+
+* REPORT changes nothing.
+* TAKE: the member accepts a new secret in addition to the old one.
+* SPREAD: the member sends its new secret to another member, as a TAKE.
+* USE: the programs on the member's host change to the new secret.
+* FINISH: the member drops the old secret.
+
+A *mark* is the hash of a secret. By it a request says which rotation it belongs to. A TAKE has `replaces` instead: the mark
+of the secret that the member must have so far, or None if any will do.
+"""
 
 import logging
 import os
@@ -42,7 +54,8 @@ def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Pr
         log.info("took a new secret beside the old one  secret=%s", kind)
     elif step is not Step.REPORT and request.mark != rotation.progress().mark:
         raise RequestRefused("another change is under way")
-    elif step is Step.SPREAD and request.to == config.agent.name:  # a request to itself would wait for this one
+    elif step is Step.SPREAD and request.to == config.agent.name:
+        # This completes a TAKE that was interrupted here. A request to its own REST API would wait for the present one.
         rotation.take(rotation.read_newest_secret(), replaces=None)
     elif step is Step.SPREAD:
         _send_secret(services, request.to, Rotate(kind, new=rotation.read_newest_secret()))
@@ -91,6 +104,7 @@ class _Rotation:
         local.ask_reload()
 
         def find_problem() -> str | None:
+            # Each reload makes a new object, even if the file is unchanged.
             has_reloaded = local.read() is not old_config
             return None if has_reloaded and is_applied(local.read()) else "the agent does not apply its file"
 
@@ -98,6 +112,8 @@ class _Rotation:
 
 
 class _PasswordRotation(_Rotation):
+    """Carries out the steps for the passwords, which are in pgctl.yaml."""
+
     def _read_file(self) -> str:
         return host.required_text(self._layout.configuration)
 
@@ -154,6 +170,8 @@ class _PasswordRotation(_Rotation):
 
 
 class _CaRotation(_Rotation):
+    """Carries out the steps for the CA, which is in `ca.key` and `ca.crt`."""
+
     def progress(self) -> Progress:
         return authority.read_progress(self._layout)
 

@@ -59,14 +59,17 @@ def pooler_rules(lines: Sequence[str], interface: str, virtual_address: str = ""
     own_interface = ipaddress.ip_interface(interface)
     for line in "\n".join(lines).replace("\\\n", "").splitlines():  # a backslash continues a line
         fields = pg_syntax.hba_fields(line)
+        # These lines match no client of PgBouncer, which accepts only TCP connections and has no GSSAPI encryption.
         if not fields or fields[0] in ("local", "hostgssenc"):
             continue
         if fields[0] not in _CONNECTION_TYPES or len(fields) < 5:  # such as an include, which may reject anybody
             yield from (f"host all all {network} reject" for network in _EVERYWHERE)
             return
+        # An address with its netmask in the next field becomes one field, such as 10.0.0.0/8.
         if re.fullmatch(_NETMASK, fields[4]):
             fields[3:5] = [f"{fields[3]}/{_prefix_length(fields[4])}"]
         connection_type, database_field, role_field, address_field, *method_and_options = fields
+        # An option, such as clientcert, may ask for more than a password.
         has_bare_method = len(method_and_options) == 1
         method = _PASSWORD_METHODS.get(method_and_options[0], "reject") if has_bare_method else "reject"
         rejects = method == "reject"
@@ -88,7 +91,7 @@ def _prefix_length(mask: str) -> str:
         bits = "".join(f"{byte:08b}" for byte in ipaddress.ip_address(mask).packed).rstrip("0")
     except ValueError:
         return mask
-    return mask if "0" in bits else str(len(bits))
+    return mask if "0" in bits else str(len(bits))  # a valid mask has only ones before its trailing zeros
 
 
 def _translate_names(field: str, ignored: Sequence[str], unsupported: Sequence[str], *, rejects: bool) -> str:
@@ -130,6 +133,7 @@ def with_proxy(config: Mapping[str, object], old_proxy: Proxy, new_proxy: Proxy)
     for name in _HBA_SETTINGS:
         if section.get(name):
             section_patch[name] = _with_pooler_rule(_lines(section[name]), has_poolers=bool(new_poolers))
+    # In a merge patch None deletes a key. So the old `proxy` goes as a whole, and none of its fields survives.
     new_config = merge.merge_patch(config, {"proxy": None, "postgresql": section_patch})[0]
     if not new_proxy.hosts:
         return new_config
@@ -147,5 +151,6 @@ def _with_pooler_rule(lines: Sequence[str], *, has_poolers: bool) -> list[str]:
     The rule goes first, because no other one is meant for the poolers' address.
     """
     other_rules = [line for line in lines if f"{POOLER_SOURCE}/32" not in pg_syntax.hba_fields(line)]
+    # If any rule uses md5, some role's password may be stored that way. md5 admits passwords of both kinds.
     method = "md5" if any("md5" in pg_syntax.hba_fields(line)[4:] for line in other_rules) else "scram-sha-256"
     return [f"host all all {POOLER_SOURCE}/32 {method}", *other_rules] if has_poolers else other_rules

@@ -6,6 +6,18 @@
 Behind a plain proxy every client would have the address of a member, and with it the members' rights in pg_hba. So the first
 HAProxy passes the client's address on, and the second connects to its server from that address. Both prove by their
 certificates that they belong to the cluster. pgctl-haproxy.service has the route by which the server's answers return.
+
+HAProxy's sections work together as follows:
+
+* The backends `is_primary` and `is_standby` carry no clients. They ask each member's agent for its role, and the servers
+  of the other backends *track* these checks: they count as up while the check succeeds.
+* The frontends `write`, `read` and `pooler` accept clients. A writer goes to the backend `primary`, PgBouncer to `pooled`,
+  and a reader to `standbys`.
+* Unless exactly one member is the primary, a writer or PgBouncer is held in the backend `waiting`. When a primary appears,
+  the connection comes back through the frontend `again`.
+* The frontend `member` is the second HAProxy of the picture, which leads to this host's own server.
+
+keepalived gives the *virtual address*, which clients can use for the whole cluster, to one host whose proxies work.
 """
 
 import ipaddress
@@ -74,7 +86,7 @@ class ThisHost(NamedTuple):
     partner_hosts: tuple[tuple[str, str], ...] = ()
     """Names and addresses of a paired cluster's hosts. The primary may be there; readers stay at this site."""
     settings: Settings = Settings()
-    """The cluster's settings, for the `behaviours` that they turn on."""
+    """The cluster's settings. Some turn on a behaviour that clients can notice, if their value is `Consent.ON`."""
 
 
 def needed(proxy: Proxy) -> tuple[Program, ...]:
@@ -95,6 +107,7 @@ def files(program: Program, proxy: Proxy, this_host: ThisHost, layout: Layout) -
         health_script = File(f"{DIRECTORY}/healthy.sh", _HEALTH_SCRIPT, 0o755)
         return health_script, File(program.path, _keepalived_config(proxy, this_host), 0o644)
     superuser_name, _ = this_host.superuser
+    # The superuser may reach PgBouncer's admin console, the database `pgbouncer`, from the cluster's hosts.
     admin_console_rules = (
         f'hostssl pgbouncer "{superuser_name}" {address} scram-sha-256'
         for address in map(ipaddress.ip_network, proxy.hosts.values())
@@ -161,6 +174,7 @@ def _role_checks(proxy: Proxy, this_host: ThisHost, layout: Layout) -> str:
     def check_lines(hosts: Mapping[str, str]) -> str:
         return "\n    ".join(f"server {name} {_agent_socket(host)} check" for name, host in hosts.items())
 
+    # READ_CHECK also fails for a standby that is far behind; /replica accepts any standby.
     read_check = f"{READ_CHECK}&" if this_host.settings.read_port_lag_check is Consent.ON else "/replica?"
     tls_options = f"ssl {_verify_options(layout)} crt {layout.certificate}"
     agent_relays = "\n".join(_agent_relay(name, host, this_host.rest_port, tls_options) for name, host in all_hosts.items())
@@ -189,7 +203,11 @@ backend is_standby
 
 
 def _client_frontends(proxy: Proxy, this_host: ThisHost) -> str:
-    """Returns the frontends that accept the connections of clients and of PgBouncer."""
+    """Returns the frontends that accept the connections of clients and of PgBouncer.
+
+    `nbsrv(is_primary)` is the number of members that answer as the primary. PgBouncer's connections get the dummy source
+    address `POOLER_SOURCE`, by which pg_hba.conf knows them, so no client may come from that address.
+    """
     own_address = proxy.hosts[this_host.name]
     client_address_rules = f"""\
 acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
@@ -233,6 +251,9 @@ def _client_backends(proxy: Proxy, this_host: ThisHost, layout: Layout) -> str:
 
     Three of them lead to the primary: `primary` for a new client, `awaited` for one that was first held in `waiting`
     because there was no primary, and `pooled` for PgBouncer.
+
+    `retries` times `timeout connect` is 30 s in each of these four: the time for which a client waits. `tcp-ut` ends a
+    connection whose data are not acknowledged for that long. `send-proxy-v2` passes the client's address on.
     """
     all_hosts = _all_hosts(proxy, this_host)
 
@@ -294,7 +315,12 @@ backend standbys
 
 
 def _local_sections(proxy: Proxy, this_host: ThisHost, layout: Layout) -> str:
-    """Returns the sections that lead to this host's own server, and the one that reports the proxies' health."""
+    """Returns the sections that lead to this host's own server, and the one that reports the proxies' health.
+
+    `usesrc clientip` connects from the client's address. The backend `server6` takes the clients whose address has a colon,
+    which is IPv6. 127.0.0.50 is the loopback address from which pgctl-haproxy.service routes the server's answers back to
+    HAProxy, instead of to the client.
+    """
     own_address = proxy.hosts[this_host.name]
     verify_options = _verify_options(layout)
     return f"""\
@@ -337,7 +363,9 @@ def _verify_options(layout: Layout) -> str:
 _CHECK_HOLD_SECONDS = 20
 """An agent holds a health check open for this long, unless its answer changes sooner."""
 _CHECK_TIMEOUT = _CHECK_HOLD_SECONDS + 5
+"""Seconds after which HAProxy gives up a check that the agent holds open."""
 _HANDSHAKE_TIMEOUT = 3
+"""Seconds that a busy agent gets to accept a connection and complete the TLS handshake."""
 
 
 def _held_check(target: str) -> str:
@@ -378,6 +406,7 @@ listen agent_{name}
 """
 
 
+# The lines of a frontend that choose the backend which leads to the primary.
 _ROUTE_TO_PRIMARY = f"""\
 # After a start or a reload all servers count as up until they are checked.
     tcp-request inspect-delay 1s
@@ -396,8 +425,8 @@ Its name cannot be that of a member.
 def _pooler_check(this_host: ThisHost) -> str:
     """Returns the lines by which /health fails while PgBouncer is down, so that keepalived moves the virtual address.
 
-    If the pooler is stopped on purpose whenever there is no primary (`refusal`), /health fails only while there is one.
-    Otherwise readers would lose the virtual address too.
+    With the setting `pooler_refusal`, PgBouncer is stopped on purpose whenever there is no primary. Then /health fails only
+    while there is a primary, or else readers would lose the virtual address too.
     """
     only_with_primary = " { nbsrv(is_primary) gt 0 }" if this_host.settings.pooler_refusal is Consent.ON else ""
     return f"""\
@@ -494,7 +523,10 @@ def _keepalived_config(proxy: Proxy, this_host: ThisHost) -> str:
     # This keeps the host from using a virtual IPv6 address as the source of its own connections.
     not_as_source = " preferred_lft 0" if address.version == 6 else ""
     last_byte = address.packed[-1]
-    router_id = proxy.router_id or last_byte or 255  # 0 is not a valid id
+    # The id tells this cluster from other users of VRRP in the network. Unless it is set, it is the last byte of the
+    # virtual address, or 255 if that is 0, which is not a valid id.
+    router_id = proxy.router_id or last_byte or 255
+    # VRRP's priorities are 1 to 254. The first host of the setting gets 250, and each further one 25 less.
     priority = max(1, 250 - 25 * list(proxy.hosts).index(this_host.name))
     return f"""\
 {_HEADING}global_defs {{

@@ -30,7 +30,7 @@ def is_starved(sessions: str) -> bool:
 class Refusal:
     """Watches HAProxy's servers, and keeps PgBouncer stopped while none of them is a primary.
 
-    `is_wanted` says whether the cluster has this behaviour. `control` takes "start" or "stop", and does that to PgBouncer.
+    `is_wanted` tells whether `pooler_refusal` is on. `control` takes "start" or "stop", and does that to PgBouncer.
     """
 
     def __init__(self, haproxy: Takeover, is_wanted: Callable[[], bool], control: Callable[[str], None]) -> None:
@@ -47,7 +47,7 @@ class Refusal:
     def poll(self, now: float) -> str | None:
         """Stops or starts the pooler if needed, and returns what it did. If `control` raises, the next poll tries again."""
         servers = self._haproxy.servers()
-        if not servers:
+        if not servers:  # HAProxy does not answer, so nothing is known
             return None
         if any(server.is_primary and server.gets_clients for server in servers):
             return self._accept_clients_again()
@@ -55,6 +55,7 @@ class Refusal:
             self._primary_lost_at = now
         if now - self._primary_lost_at < REFUSE_AFTER or not self._is_wanted() or not is_starved(self._haproxy.sessions()):
             return None
+        # This is noted first, so that the pooler is started again even if the stop raises after it has taken effect.
         self._has_stopped_pooler = True
         self._control("stop")
         # The wait begins again: the pooler's connections linger in HAProxy, and a new configuration may restart it.

@@ -72,10 +72,11 @@ def read(proxy: Proxy) -> ProxyHost:
         is_new = not os.path.exists(program.path)
         if is_new or not _is_installed(program.name):
             versions[program.name] = host.version_of(program.name, "--version" if program is PGBOUNCER else "-v")
+        # Debian's unused PgBouncer may have the port, since `apply` turns it off.
         if is_new and not _replaces_debian_pooler(program):
             taken_ports += tuple(port for port in program.ports if not machine.ThisMachine().is_port_free("0.0.0.0", port))
         ports += program.ports
-    if not _is_installed("ip"):
+    if not _is_installed("ip"):  # the network cannot be read without it; the version None reports its package as missing
         return ProxyHost({**versions, "iproute2": None}, ports, taken_ports)
     has_network = not proxy.virtual_address or bool(device_for(proxy.virtual_address, read_interfaces()))
     return ProxyHost(versions, ports, taken_ports, has_network)
@@ -142,17 +143,21 @@ def apply(proxy: Proxy, this_host: ThisHost, layout: Layout, now: Wall) -> tuple
     needed_programs = programs.needed(proxy)
     stop([program for program in programs.ALL if program not in needed_programs], layout)
     certificate = certify(proxy, this_host, layout, now)
+    # The certificate may have got new names, which the agent and its server present only after a reload.
     reload_agent = systemctl("try-reload-or-restart", "pgctl-agent")
     loaded_units = _load_if_changed("pgctl-agent", files=(), tls_text=certificate, steps=[reload_agent], layout=layout)
     for program in needed_programs:
         _check_can_run(program, proxy, this_host)
         steps: list[Step] = [systemctl("reload-or-restart", program.unit)]
         is_first_start = not os.path.exists(_stamp_path(program.unit))
+        # Debian's own PgBouncer serves no database here, but has the port.
         if is_first_start and _replaces_debian_pooler(program):
             steps.insert(0, systemctl("disable", "--now", program.name))
+        # HAProxy and PgBouncer must also be reloaded when a certificate changes. keepalived reads none.
         tls_text = "" if program is KEEPALIVED else certificate + host.required_text(layout.ca_certificate)
         files = programs.files(program, proxy, this_host, layout)
         loaded_units += _load_if_changed(program.unit, files, tls_text, steps, layout)
+    # These files tell the agent that this host's proxies now run with the setting.
     _run_as_root([standing.behaviours_file(behaviours.turned_on(this_host.settings)), standing.applied_file(proxy)])
     return loaded_units
 
@@ -178,7 +183,8 @@ def give_up_address() -> None:
 def certify(proxy: Proxy, this_host: ThisHost, layout: Layout, now: Wall) -> str:
     """Returns this host's certificate. It is signed again if it lacks a name by which clients reach the cluster.
 
-    The proxies of a paired cluster lead to this host's server too, whenever that is the primary.
+    Those are the addresses to which clients connect (`entries`), and the DNS names of the setting. The ones of a paired
+    cluster count too, because its proxies lead to this host's server whenever that is the primary.
     """
     partner = this_host.settings.pair.proxy if this_host.settings.pair else Proxy()
     return renewal.ensure_names(
@@ -218,7 +224,7 @@ def stamp_text(files: Sequence[File], tls_text: str) -> str:
     files_text = ", ".join(
         f"File(path={file.path!r}, text={file.text!r}, mode={file.mode}, keep={file.keep})" for file in files
     )
-    comma = "," if len(files) == 1 else ""
+    comma = "," if len(files) == 1 else ""  # as in the repr of a tuple with one item
     return ca.digest(f"(({files_text}{comma}), {tls_text!r})")
 
 
@@ -253,6 +259,6 @@ def removal(layout: Layout, *, by_follower: bool = False) -> tuple[Step, ...]:
     )
     if by_follower:
         return *remove_proxies, systemctl("disable", "--now", "--no-block", FOLLOWER)
-    if not standing.has_follower():
+    if not standing.has_follower():  # the service is not enabled, so this host has no proxies
         return ()
     return systemctl("disable", "--now", FOLLOWER), *remove_proxies

@@ -101,7 +101,7 @@ class CheckResults:
         """Waits at most that many seconds, and returns whether a check may have a new result."""
         if self._socket is None:
             self._listen()
-            return True
+            return True  # messages may have been missed while nothing listened
         self._socket.settimeout(at_most)
         try:
             self._socket.recv(1)
@@ -111,7 +111,7 @@ class CheckResults:
         except TimeoutError:
             return False
         except BlockingIOError:
-            pass
+            pass  # no more messages are queued
         return True
 
     def close(self) -> None:
@@ -134,7 +134,9 @@ class Takeover:
     def __init__(self, path: str) -> None:
         self._path = path
         self._primary: str | None = None
+        """The primary for which the other members were last dropped."""
         self._earlier_primaries: set[str] = set()
+        """The members that were taken for the primary, and whose agents have not answered since that they are not."""
 
     def poll(self) -> str | None:
         """Drops the other members if there is a new primary, and returns a line for the log if that changed anything.
@@ -142,6 +144,7 @@ class Takeover:
         If HAProxy's socket does not answer, nothing is done, and HAProxy drops the former primary after its own delay.
         """
         servers = self.servers()
+        # False is an agent's denial. None is no answer, as from a lost host, and changes nothing.
         self._earlier_primaries -= {server.name for server in servers if server.is_primary is False}
         primary = present_primary(servers, self._earlier_primaries)
         if primary is None:
@@ -149,7 +152,7 @@ class Takeover:
         try:
             message = self._drop_others(servers, primary) if primary != self._primary else None
         except OSError:
-            return None
+            return None  # the new primary is not noted, so the next poll tries again
         self._primary = primary
         self._earlier_primaries.add(primary)
         return message
@@ -167,6 +170,7 @@ class Takeover:
             processes = [line.split() for line in self._ask("show proc").splitlines()]
         except OSError:
             return []
+        # Each line of `show proc` begins with a process id and its type, such as `1271 worker`.
         return [words[0] for words in processes if words[1:2] == ["worker"] and words[0].isdigit()]
 
     def sessions(self) -> str:

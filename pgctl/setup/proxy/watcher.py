@@ -1,8 +1,11 @@
 """The small process that runs permanently in pgctl-proxy.service. `pgctl proxy follow` replaces itself with it.
 
-It reacts to HAProxy's health checks itself (`takeover`, `refusal`). Reading the DCS and writing the proxies' files needs
-all the code of the command line, and ten times the memory. So a child process does that, the *follower*. It runs after a
-change, and for as long as no agent watches the settings (`heartbeat`).
+It reacts to HAProxy's health checks itself: `takeover` closes the sessions to a former primary, and `refusal` stops
+PgBouncer while there is no primary.
+
+Reading the DCS and writing the proxies' files needs all the code of the command line, and ten times the memory. So a child
+process does that, the *follower*. It runs when the agent's `heartbeat` file shows a change of the settings, and for as long
+as no agent writes that file.
 
 Like the agent's fence process, the watcher does not import `typing`, `re`, `socket` and `subprocess`, or the modules of
 pgctl that need them. They would double its memory.
@@ -48,12 +51,13 @@ class FollowerStarter:
         """
         if self._pid is not None:
             ended_pid, status = os.waitpid(self._pid, os.WNOHANG)
-            if not ended_pid:
+            if not ended_pid:  # the follower still runs
                 return None
             self._pid = None
             return os.waitstatus_to_exitcode(status)
         settings_version = heartbeat.read(now, self._heartbeat_path)
         inputs = (settings_version, *map(_file_version, self._files))
+        # Without a version no agent watches the settings, so the follower must do that itself.
         if settings_version is None or inputs != self._inputs_at_last_start:
             self._pid = _start_as_root([sys.executable, "-I", "-m", "pgctl.cli.main", "proxy", "follow", UNTIL_APPLIED])
             self._inputs_at_last_start = inputs
@@ -61,6 +65,7 @@ class FollowerStarter:
 
 
 def _file_version(path: str) -> object:
+    """Returns a value that changes when the file is written or replaced; None if it is missing."""
     try:
         status = os.stat(path)
     except OSError:
@@ -84,7 +89,10 @@ def _become(user: pwd.struct_passwd) -> None:
 
 
 def _start_as_root(command: list[str], timeout: int = 0) -> int:
-    """Forks a child that runs the command, and returns its id. SIGALRM ends it after a `timeout`. Raises OSError."""
+    """Forks a child that runs the command as root, and returns its process id. Raises OSError.
+
+    SIGALRM ends the child after `timeout` seconds; 0 sets no limit.
+    """
     if pid := os.fork():
         return pid
     try:
@@ -127,6 +135,7 @@ def _watch(starter: FollowerStarter) -> None:
     while True:
         is_woken = results.wait(_POLL_INTERVAL)
         now = time.clock_gettime(time.CLOCK_BOOTTIME)  # the agent's clock
+        # While there is no primary, each round polls, because the pooler is stopped after a time and not after a message.
         if is_woken or refusal.lacks_primary or now - polled_at > _IDLE_POLL_INTERVAL:
             polled_at = now
             _log(takeover.poll())
@@ -135,10 +144,10 @@ def _watch(starter: FollowerStarter) -> None:
             except OSError as error:
                 _log(f"warning: {error}")
         exit_status = starter.poll(now)
-        if exit_status:
+        if exit_status:  # None means that no follower has just ended, and 0 that one has succeeded
             raise ChildProcessError(f"the process that writes their files has ended with status {exit_status}")
-        if exit_status is not None and not os.path.isdir(places.DIRECTORY):
-            return
+        if exit_status == 0 and not os.path.isdir(places.DIRECTORY):
+            return  # the follower has removed the proxies, and their directory with them
 
 
 def main(owner: str, *files: str) -> int:

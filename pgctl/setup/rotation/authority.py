@@ -1,7 +1,14 @@
 """Rotates the CA in the files of one host. All functions raise PgctlError.
 
-An *anchor* is a CA's certificate as `ca.crt` holds it. During a rotation that file has the new anchor and the previous one.
-`succession` describes the format of the new `ca.key`.
+A rotation has two steps here. `take` makes the host trust the new CA besides the old one, and sign with the new one. Once
+all hosts have done that, `drop_previous` ends the trust in the old CA.
+
+An *anchor* is the certificate of a CA that the host trusts, as `ca.crt` holds it. During a rotation that file has the new
+anchor and the previous one.
+
+The new `ca.key` has the CA's key and its *chain*: the certificates that a host presents after its own. The last is the new
+anchor. The one before it is *cross-signed*, that is, issued by the old CA, so that whoever trusts only the old CA accepts
+the new certificates too. A CA's *mark* is a hash that identifies it.
 """
 
 import ssl
@@ -41,31 +48,34 @@ def read_previous_anchors(layout: Layout) -> tuple[str, ...]:
     """
     trusted_text = host.required_text(layout.ca_certificate)
     ca_key = host.required_text(layout.ca_key)
-    *links, anchor = ca.chain(trusted_text, ca_key)
+    *certificates_before_anchor, anchor = ca.chain(trusted_text, ca_key)
     other_anchors = [trusted for trusted in certificates.split(trusted_text) if trusted != anchor]
-    if not links:
+    if not certificates_before_anchor:  # the CA is the cluster's first, which nobody has cross-signed
         return ()
-    cross_signed = links[-1]
+    cross_signed = certificates_before_anchor[-1]
     return tuple(other for other in other_anchors if ca.is_issued_by(cross_signed, other))
 
 
 def take(layout: Layout, name: str, new_ca_key: str, replaces: str | None, now: Wall) -> None:
-    """Makes the host `name` trust the new CA besides the old one, and gives the host a certificate from the new one.
+    """Makes this host trust the new CA besides the old one, and gives the host a certificate from the new one.
 
-    `replaces` is as for `progress.check_take`. `ca.key` is written first, because it shows that the rotation has begun.
+    `name` is this host's name, and `new_ca_key` the text of the new `ca.key`. `replaces` is the mark of the CA that the host
+    must have so far, or None if any will do. The call is refused if the host has another CA than that, or is in the middle
+    of another rotation. `ca.key` is written first, because it shows that the rotation has begun.
     """
     with host.locked(layout):
         old_trusted_text = host.required_text(layout.ca_certificate)
-        new_chain = ca.chain("", new_ca_key)
+        new_chain = ca.chain("", new_ca_key)  # no text of `ca.crt` is needed, because the new `ca.key` has its chain
         new_anchor = new_chain[-1]
         progress.check_take(read_progress(layout), ca.mark(new_anchor), replaces)
         certificate = host.required_text(layout.certificate)
-        is_from_new_ca = certificates.split(certificate)[1:] == new_chain
+        is_from_new_ca = certificates.split(certificate)[1:] == new_chain  # the chain follows the host's own certificate
         if not is_from_new_ca:  # a repeated call must not sign again, since each new certificate makes the proxies reload
             certificate = renewal.sign_certificate(layout, new_ca_key, name, names=(), now=now)
+        # Members must accept the certificate both before the rotation has reached them, and after it has finished.
         _check_accepted(layout, certificate, old_trusted_text)
         _check_accepted(layout, certificate, new_anchor)
-        new_trusted_text = "".join(dict.fromkeys((new_anchor, *certificates.split(old_trusted_text))))
+        new_trusted_text = "".join(dict.fromkeys((new_anchor, *certificates.split(old_trusted_text))))  # no duplicates
         host.Worker(layout).run(
             [
                 File(layout.ca_key, new_ca_key),
@@ -86,7 +96,10 @@ def drop_previous(layout: Layout) -> None:
 
 
 def _check_accepted(layout: Layout, certificate: str, trusted_text: str) -> None:
-    """Raises RequestRefused unless two members that trust these CAs would accept this certificate from each other."""
+    """Raises RequestRefused unless two members that trust these CAs would accept this certificate from each other.
+
+    The certificate is written to a temporary file for that, because `ssl` loads certificates with a key only from files.
+    """
     trial_file = f"{layout.certificate}.trial"
     host.Worker(layout).run([File(trial_file, certificate)])
 

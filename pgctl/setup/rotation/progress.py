@@ -50,10 +50,11 @@ def source_of_unfinished_change(hosts: Mapping[str, Progress]) -> str | None:
 
 
 def check_take(current: Progress, new_mark: str, replaces: str | None) -> None:
-    """Raises RequestRefused if another rotation has reached this member first.
+    """Raises RequestRefused if a member may not accept a new secret, because another rotation has reached it first.
 
-    Every rotation begins on the same member, and there `replaces` is the hash of the secret that it expects to find. So
-    of two rotations that begin at the same time, one is refused.
+    `current` is the member's progress, and `new_mark` the hash of the new secret. Every rotation begins on the same member,
+    and there `replaces` is the hash of the secret that the rotation expects to find. So of two rotations that begin at the
+    same time, one is refused. On the other members `replaces` is None.
     """
     is_repetition = current.mark == new_mark
     has_unexpected_secret = replaces is not None and replaces != current.mark

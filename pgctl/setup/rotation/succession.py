@@ -45,6 +45,7 @@ def check(key: str, chain_text: str, now: Wall) -> None:
     issuers = (*chain[1:], chain[-1])  # the root is its own issuer
     for levels_below, (certificate, issuer) in enumerate(zip(chain, issuers, strict=True), start=1):
         name = x509.subject_of(certificate)
+        # Below the first certificate are the hosts' certificates, and each one above it has one more level below it.
         if x509.allowed_depth(certificate) < levels_below:
             raise ConfigError(f'"{name}" may not sign certificates', hint="Ask for one with CA:TRUE and keyCertSign.")
         if not x509.is_issued_by(certificate, issuer):
