@@ -14,14 +14,17 @@ from pgctl.primitives.errors import Failure
 
 @dataclass(frozen=True, slots=True)
 class HostReport:
-    """This describes the binaries of one major version on a host, and whether they accept the data and configuration.
+    """This describes a host's binaries of one major version, and whether they accept the member's data and configuration.
 
-    If the binaries are missing, `bin_dir` is empty, and only `looked_in` and the fields about the disk are set.
+    "This version" is the target of the upgrade; for a minor upgrade it is the running major version. If its binaries are
+    missing, `bin_dir` is empty, and only `looked_in` and the fields about the disk (`free`, `kept`, `fixed`, `size`) are
+    set.
     """
 
     bin_dir: str = ""
+    """The directory of this version's binaries."""
     version: int = 0
-    """As server_version_num: 170005."""
+    """The exact version of the binaries, as server_version_num: 170005."""
     looked_in: tuple[str, ...] = ()
     """The directories that were searched for the binaries."""
     free: int = 0
@@ -35,25 +38,32 @@ class HostReport:
     pg_upgrade: str | None = None
     """The errors of `pg_upgrade --check`; empty if there are none. None if it was not run, as on every standby."""
     not_run: Failure | None = None
-    """Why that check or pg_upgrade could not be run on a primary."""
+    """On a primary: why `pg_upgrade --check`, or the trial restore of the schema, could not be run."""
     kept: tuple[str, ...] = ()
     """The data directories of former major versions that are still on the disk."""
     fixed: str | None = None
-    """Why the data directory cannot be replaced by a new one, as on a mount point. Empty if it can; None if unknown."""
+    """Why the data directory is fixed in its place, so that no new one can replace it: it is a mount point, for example.
+
+    It is empty if the directory can be replaced, and None if the agent is too old to report this.
+    """
     size: int = 0
     """Bytes of all databases."""
     marked: tuple[str, ...] = ()
-    """On a primary: the databases with the column option `pg_attver`, if this version does not know that option."""
+    """On a primary: the databases whose columns have the option `pg_attver`, if this version does not know that option.
+
+    Recent minor releases set the option on each new column, and pg_upgrade to binaries that do not know it fails halfway.
+    """
     refused: tuple[str, ...] = ()
     """On a primary: the DDL statements that this version rejects, each with the reason and its database."""
     pgbackrest: str = ""
     """The installed version of pgBackRest, if the server archives with it."""
     format: int = FORMAT
-    """The latest format of the upgrade's plan that the member's agent knows."""
+    """The latest protocol version of live upgrades that the member's agent knows; 0 if the agent reports none."""
 
     def can_copy(self, size: int) -> bool:
         """Whether a copy of `size` bytes fits beside the data directory, and could replace it."""
-        return self.fixed == "" and self.free >= size
+        is_known_replaceable = self.fixed == ""
+        return is_known_replaceable and self.free >= size
 
 
 PLUGINS = "output_plugin_libraries"
@@ -72,8 +82,10 @@ def write_host_report(report: HostReport) -> dict[str, object]:
 
 def read_host_report(body: Mapping[str, object]) -> HostReport | None:
     """Parses what `write_host_report` has made. Returns None for any other answer."""
+    # Every report has this key.
     if "looked_in" not in body:
         return None
+    # These four fields are converted here, and `read_stored` reads the others by their types.
     extensions = {name: str(version) for name, version in json_values.fields(body.get("extensions")).items()}
     rejected = tuple(json_codec.read_stored(RejectedParameter, row) for row in json_values.rows(body.get("rejected")))
     plan_format = json_values.number(body.get("format"))

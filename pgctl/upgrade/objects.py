@@ -1,7 +1,13 @@
-"""The kinds of objects that prevent a major upgrade, each with its query and its fix. Pure.
+"""This module lists the kinds of database objects that prevent a major upgrade, each with its query and its fix.
 
-`pgctl upgrade --check` reports them all. A live upgrade checks again for those that clients may create meanwhile. Source:
-PostgreSQL 17, the error messages of pg_upgrade, and 29.8 Logical Replication, Restrictions.
+An upgrade is either *in place*, by pg_upgrade, or *live*, by logical replication to a server of the new version. `pgctl
+upgrade --check` reports all kinds. The *handover*, the switchover that ends a live upgrade, checks again for those that
+clients may create meanwhile.
+
+Each query returns a *name* and a *detail* for each object, such as a column and its type. The module has three parts: the
+class `ObjectKind`, the fragments of SQL, and the table `OBJECT_KINDS`. It does no I/O.
+
+Source: PostgreSQL 17, the error messages of pg_upgrade, and 29.8 Logical Replication, Restrictions.
 """
 
 import re
@@ -23,6 +29,8 @@ _IDLE = "not in use"
 """The detail that a query gives for a slot without a consumer."""
 _MAX_NAMES_SHOWN = 10
 """The most names that a finding lists."""
+_NEVER = 99
+"""This stands for a major version that no upgrade reaches."""
 _PART_OF_TABLE = re.compile(r'("(?:[^"]|"")*"|\S+) (?:of|on) (.*)', re.DOTALL)
 """Splits a name such as `price of public.items` or `audit on public.items` into the column or trigger, and the table."""
 _SCHEMA_OF_NAME = re.compile(r'("(?:[^"]|"")*"|[^\s.,"]+)\.(?:"(?:[^"]|"")*"|[^\s.,"]+)')
@@ -38,8 +46,12 @@ class Method(StrEnum):
 
 
 def _is_misread_column(running_major: int, target_major: int, detail: str) -> bool:
-    """Returns whether the new version would misread a column whose type is `detail`: a reg* type, or aclitem."""
-    return not detail.startswith("aclitem") or running_major < _NEW_ACLITEM_SINCE <= target_major
+    """Returns whether the new version would misread a column whose type is `detail`: a reg* type, or aclitem.
+
+    A reg* type holds OIDs that every upgrade changes. An aclitem is misread only across the change of its format.
+    """
+    is_reg_type = not detail.startswith("aclitem")
+    return is_reg_type or running_major < _NEW_ACLITEM_SINCE <= target_major
 
 
 def _is_idle_slot(running_major: int, _target_major: int, detail: str) -> bool:
@@ -84,14 +96,15 @@ class ObjectKind(NamedTuple):
     of a name like "column of table"; and {schemas}, the schemas that the detail names.
     """
     consequence: str = ""
+    """How the application may notice `statement`; empty if there is no such warning."""
     undo: str = ""
-    """This and `consequence` are as in `Fix`. The script of `pgctl upgrade --sql` lists only fixes that have an undo."""
+    """The SQL that reverts `statement` after the upgrade. `pgctl upgrade --sql` lists only the fixes that have an undo."""
     is_error: bool = True
     """Whether such an object blocks the upgrade. Otherwise it causes only a warning."""
-    carried_over_since: int = 99
-    """pg_upgrade carries them over from a server of this major version or a later one. 99 means never."""
-    broken_since: int = 99
-    """From this major version on they no longer work, by whichever method it is reached. 99 means never."""
+    carried_over_since: int = _NEVER
+    """pg_upgrade carries such objects over from a server of this major version or a later one."""
+    broken_since: int = _NEVER
+    """From this major version on such objects no longer work, whichever method upgrades to it."""
     check_id: str = ""
     """The id of the finding, if that is not `id`."""
     is_obstacle: Callable[[int, int, str], bool] = lambda _running, _to, _detail: True
@@ -103,6 +116,7 @@ class ObjectKind(NamedTuple):
     """
 
     def query(self, seconds: int = 0) -> str:
+        """Returns the SQL that finds such objects. It ignores prepared transactions that are younger than `seconds`."""
         return self.sql.replace("{seconds}", str(seconds))
 
     def blocked_method(self, running_major: int, target_major: int) -> Method:
@@ -110,13 +124,14 @@ class ObjectKind(NamedTuple):
         if running_major < self.broken_since <= target_major:
             return Method.BOTH
         if running_major >= self.carried_over_since:
-            return Method.LIVE
+            return Method.LIVE  # pg_upgrade keeps them, but a live upgrade does not
         return self.method
 
     def fix(self, name: str, detail: str = "") -> Fix:
         """Returns the fix for one object."""
         match = _PART_OF_TABLE.fullmatch(name)
         part, whole = match.groups() if match else (name, "")
+        # Only the fix that sets the search_path of a function uses these: the schemas of what it names, and public.
         schemas = ", ".join(dict.fromkeys([*_SCHEMA_OF_NAME.findall(detail), "public"]))
         placeholders = {
             "name": name,
@@ -143,7 +158,7 @@ def show_names(names: Sequence[str]) -> str:
 SUBSCRIPTION = "pgctl_upgrade"
 """The name of the subscription that a live upgrade creates."""
 IS_USER_RELATION = "c.oid >= 16384 AND c.relnamespace <> 'information_schema'::regnamespace"
-"""An SQL condition: the row `c` of pg_class was created by a user, and not by initdb."""
+"""An SQL condition: the row `c` of pg_class was created by a user. initdb uses the OIDs below 16384."""
 QUALIFIED_NAME = "(c.relnamespace::regnamespace || '.' || quote_ident(c.relname))"
 """An SQL expression: the name of `c` with its schema.
 
@@ -169,6 +184,9 @@ HAS_KEY = f"""CASE c.relreplident WHEN 'd' THEN {HAS_INDEX.format("indisprimary"
 #   named     the users' functions, relations and types, each with the patterns that come before and after a use of it
 #   called    the pathless functions that are used
 # A name in double quotes does not count as a use, because it is mostly part of a string.
+# In `used`, a step goes from an object to what it depends on, from a view to its query (the rule with ev_type 1), and
+# from a function to those whose name, followed by "(", is in its text. The last SELECT searches each called function
+# for each name without a dot before it. Its CASE tries the cheap strpos before the regular expression.
 _FUNCTIONS_WITH_UNQUALIFIED_NAMES = r"""
 WITH RECURSIVE pathless AS (
   SELECT p.oid, p.prosrc FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
@@ -213,6 +231,10 @@ FROM pg_replication_slots s
 WHERE slot_type = 'logical' AND NOT temporary AND database = current_database() \
 AND NOT starts_with(slot_name, '{SLOT_PREFIX}')
 ORDER BY 1"""
+"""Returns the database's logical slots, except a live upgrade's own, with a detail like "pgoutput, in use, failover".
+
+It reads `failover` through jsonb, because that column exists only from version 17 on.
+"""
 
 OBJECT_KINDS = (
     ObjectKind(
@@ -344,6 +366,8 @@ WHERE tgenabled IN ('A', 'R') AND NOT tgisinternal ORDER BY 1""",
         description="event triggers that pgctl's sessions would fire",
         method=Method.LIVE,
         risk="What they write would be on one version alone.",
+        # pgctl's sessions have session_replication_role = replica, so they fire the ALWAYS and REPLICA triggers. A login
+        # trigger fires before a session can set that.
         sql="""SELECT quote_ident(evtname), CASE evtenabled WHEN 'A' THEN 'ENABLE ALWAYS' WHEN 'R' THEN 'ENABLE REPLICA'
   ELSE 'ENABLE' END
 FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') OR (evtenabled = 'O' AND evtevent = 'login') ORDER BY 1""",
@@ -357,6 +381,8 @@ FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') OR (evtenabled = 'O' AND ev
         description="settings that turn default_transaction_read_only off",
         method=Method.LIVE,
         risk="Their clients would take the server of the other version for the primary.",
+        # The name reads like `ROLE app IN DATABASE shop`, and the pattern matches off, false, no and 0. A setting for all
+        # databases is reported only once, in the first database by name.
         sql="""SELECT concat_ws(' IN ', 'ROLE ' || nullif(setrole, 0)::regrole, 'DATABASE ' || quote_ident(datname),
   CASE WHEN setrole = 0 AND setdatabase = 0 THEN 'ROLE ALL' END), ''
 FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) s

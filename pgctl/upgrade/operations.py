@@ -1,7 +1,10 @@
 """These are the REST operations of upgrades, and the bodies of their requests, whose fields are the JSON keys.
 
-A request names a version and never a directory, because each host chooses its own binaries. Several operations share `POST
-/upgrade`; the fields in `verb` tell them apart.
+A request names a version and never a directory, because each host chooses its own binaries. Several operations share
+`POST /upgrade`; the fields in `verb` tell them apart.
+
+An `Operation` lists the HTTP method, the path, the required permission, the forms of the request and of the answer, and
+perhaps a timeout in seconds. A `Form` parses a JSON value, and gives None for an invalid one.
 """
 
 from typing import Annotated, NamedTuple
@@ -16,6 +19,7 @@ _MAJOR = Form(
     lambda to: to if type(to) is int and 0 < to < 100 else None,
     problem="should be the number of a major version, such as 17",
 )
+# The error names "back" too, although such a request matches one of the rollback operations below.
 _METHOD = Form(lambda way: way if way in (IN_PLACE, LIVE) else None, problem=f'should be "{IN_PLACE}", "{LIVE}" or "{BACK}"')
 _REPORT = Form(read_host_report, write_host_report)
 _LONG_TIMEOUT = 300.0

@@ -71,9 +71,10 @@ def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> R
         return Reply(409, "no upgrade is under way")
     if not view.leads:
         return Reply(409, "only the leader can cancel an upgrade")
-    is_handing_over = view.busy and not plan.fault
+    is_handing_over = view.busy and not plan.fault  # `busy`: a job controls the server, and not the rules
     if not plan.revocable or plan.stops_for_pg_upgrade(view.me) or is_handing_over:
         return Reply(409, f"it is too late: {plan.leader} is switching to PostgreSQL {plan.to}")
+    # `abandoned` returns None if the upgrade is being given up already.
     plan = plan.abandoned(f"it was cancelled by {command.requested_by or 'an operator'}") or plan
     return _POSSIBLE if command.body.dry_run else _write_plan(executor, view.cluster, plan, plan.fault)
 
@@ -116,8 +117,10 @@ def require_ended(change: ChangeRequest[None]) -> None:
 def end_rollback(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
     """Gives up the possibility of a rollback, so that the member with the former version becomes a standby again.
 
-    This is the first half of `pgctl upgrade --finish`. It returns None if there is no such member, and `remove_former` then
-    answers the request.
+    This is the first half of `pgctl upgrade --finish`. Only the leader does it, after a completed upgrade. If no member
+    keeps the former version any more, it merely clears the recorded error of the rollback.
+
+    It returns None unless it has given up a rollback that a member kept, and `remove_former` then answers the request.
     """
     if not was_read(view):
         return Reply(503, "the DCS cannot be read, and only it says whether the former version is still needed")

@@ -16,7 +16,11 @@ from pgctl.upgrade.rules import jobs as kinds
 def _add_upgrade_marks(state: ServerState, data_dir: Path) -> ServerState:
     """Adds the system identifiers that an upgrade has recorded on disk to the server's state.
 
-    With them the rules can continue the upgrade after a restart of the agent.
+    With them the rules can continue the upgrade after a restart of the agent. Each is empty if there are no such data:
+
+    1. `upgraded_from` is the identifier that the data had before a live upgrade converted them.
+    2. `prepared_upgrade` is that of an empty data directory which waits for pg_upgrade.
+    3. `upgraded_copy` is that of a standby's clone of the new version.
     """
     former_identifier = directories.former_identifier(data_dir)
     prepared_identifier = ""
@@ -46,6 +50,8 @@ EXTENSION = Extension(
         kinds.DropUpgradeCopy: jobs.drop_copy,
         kinds.ChangeOver: jobs.change_over,
     },
+    # `in_loop` runs between two cycles, and `beside_loop` in a thread of its own, unless `in_loop` has replied. With `turn`
+    # a handler shares the lock of another path, so that the two never run at once.
     handlers=(
         Handler(operations.CHECK_HOST, beside_loop=commands.check_host, turn=operations.UPGRADE.path),
         Handler(operations.RESTART_AGENT, beside_loop=own_restart.restart_if_outdated),
@@ -62,5 +68,6 @@ EXTENSION = Extension(
         ),
     ),
     probes=(_add_upgrade_marks,),
+    # This completes or undoes an interrupted upgrade of the data directory. A live upgrade may still need its clone.
     cleanups=(partial(directories.clean_up, keep_copy=True),),
 )

@@ -1,6 +1,7 @@
-"""These functions run the jobs of a major upgrade. `rules.jobs` says what each job does.
+"""These functions run the jobs of a major upgrade, in place (by pg_upgrade) or live (by logical replication).
 
-A function may return a sentence for the log, and raises ServerError if its job fails.
+`steps` gives a job the local server and common actions; `steps.after(seconds)` is a deadline. A function may return a
+sentence for the log, and raises ServerError if its job fails.
 """
 
 import logging
@@ -39,14 +40,16 @@ _HANDOVER_TIMEOUT = 5.0
 
 
 def prepare(steps: Steps, job: PrepareUpgrade) -> str:
+    """Makes an empty data directory of the new version, while the server keeps running."""
     return f"identifier={data_upgrade(steps.server).prepare(job.to, steps.after(_STEP_TIMEOUT))}"
 
 
 def upgrade_data(steps: Steps, job: UpgradeData) -> str:
+    """Stops the primary, and runs pg_upgrade. It leaves the server stopped."""
     steps.server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
     with steps.poolers_paused():
         steps.shut_down(job.timeout)
-        old_data_dir = data_upgrade(steps.server).upgrade(job.timeline, None)
+        old_data_dir = data_upgrade(steps.server).upgrade(job.timeline, None)  # None: no deadline
     return f"the former version's data are kept in {old_data_dir}"
 
 
@@ -63,11 +66,13 @@ def publish(steps: Steps, _job: PublishUpgrade) -> None:
 
 
 def unpublish(steps: Steps, _job: UnpublishUpgrade) -> None:
+    """Drops the upgrade's publications and slots, and any local clone of the other version."""
     live_upgrade(steps.server).unpublish(steps.after(_SHORT_STEP_TIMEOUT))
     live_upgrade(steps.server).drop_copy()
 
 
 def build(steps: Steps, job: BuildUpgrade) -> None:
+    """Stops the standby, and converts its data to the new version."""
     steps.server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
     steps.server.stop(StopMode.FAST, deadline=steps.after(_STEP_TIMEOUT), patient=True)
     live_upgrade(steps.server, partial(_report_progress, steps)).build(
@@ -76,9 +81,10 @@ def build(steps: Steps, job: BuildUpgrade) -> None:
 
 
 def follow(steps: Steps, job: FollowUpgrade) -> None:
+    """Starts the local server if it is down, and subscribes it to the primary, which has another major version."""
     server = steps.server
     if not server.is_running():
-        if job.timeline:
+        if job.timeline:  # 0 means that the data stay on their timeline
             data_upgrade(server).begin_timeline(job.timeline, steps.after(_STEP_TIMEOUT))
         steps.start(job.conf, steps.after(_STEP_TIMEOUT))
     if job.is_former_version:
@@ -88,6 +94,7 @@ def follow(steps: Steps, job: FollowUpgrade) -> None:
 
 
 def watch(steps: Steps, _job: WatchUpgrade) -> None:
+    """Watches the apply workers of the local subscriber, and fails if replication stops while the server runs."""
     try:
         live_upgrade(steps.server).watch(steps.after(_SHORT_STEP_TIMEOUT))
     except ServerError:
@@ -119,20 +126,22 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
     with reporting_upgrade.handover(job.new_primary, until, is_rollback=job.is_rollback) as handover:
         handover.compare(until)
         if job.keep_rollback:
+            # The new version publishes its changes too, so that the local server can follow it afterwards.
             live_upgrade(server).prepare_rollback(job.new_primary, steps.after(_STEP_TIMEOUT))
         if job.is_rollback:
+            # The former version's unlogged tables still have the rows from before the upgrade.
             live_upgrade(server).empty_unlogged(job.new_primary, steps.after(_STEP_TIMEOUT))
         server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
         handover.wait_for_low_lag(steps.after(_LONG_STEP_TIMEOUT))
 
         # The write downtime begins.
-        steps.take(Owns.SERVER)
+        steps.take(Owns.SERVER)  # from now on the rules leave the server to this job
         log.info("clients are disconnected for the switchover to %s", job.new_primary.name)
         server.write_conf(replace(job.conf, closed=True), reload=False)
         try:
             with steps.poolers_paused():
                 steps.note_writes_refused()
-                server.reload()
+                server.reload()  # this closes the server to clients
                 handover.transfer_last_changes(steps.after(_HANDOVER_TIMEOUT))
                 server.stop(StopMode.FAST, deadline=steps.after(job.timeout), patient=True)
                 handover.drop_subscriptions(steps.after(_HANDOVER_TIMEOUT))

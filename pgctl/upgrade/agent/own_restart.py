@@ -25,7 +25,7 @@ from pgctl.upgrade.outdated import AgentRelease
 
 def restart_blocker(pid: int, proc_dir: str = "/proc") -> str | None:
     """Returns why systemd would not start the agent again if the process `pid` ended; None if it would."""
-    unit_name = units.service_of_process(pid, proc_dir) or AGENT
+    unit_name = units.service_of_process(pid, proc_dir) or AGENT  # the usual name of the unit
     try:
         properties = host.run(("systemctl", "show", "--property", "MainPID,Restart", "--", unit_name), timeout=5.0).split()
     except PgctlError:

@@ -41,6 +41,7 @@ def read_outdated(context: CommandContext, cluster: Cluster, login: Login) -> Ou
         try:
             _run_through_server(cluster, name, login, f"{_RESTART_PROGRAM} --dry-run")
         except PgctlError as error:
+            # PostgreSQL quotes the command if it ran and failed. Any other error is the session's.
             has_program_failed = _RESTART_PROGRAM in error.message
             likely_cause = "its host has no later release in /opt/pgctl, or systemd does not run it"
             releases[name] = releases[name]._replace(problem=likely_cause if has_program_failed else error.message)

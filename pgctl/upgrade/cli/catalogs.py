@@ -23,6 +23,8 @@ QUERIES = {
   AND c.relreplident <> 'f' AND NOT {HAS_KEY} ORDER BY 1""",
     # The tables that need a key, each with the columns that cannot be compared. Without a key the subscriber compares whole
     # rows with equality operators. Types such as json have none, nor have their domains and arrays.
+    # `basis` pairs each type with the types that it is built on. `incomparable` keeps those that are built on a base type
+    # without a default btree or hash operator class, either its own or through an implicit binary cast.
     "incomparable": f"""WITH RECURSIVE basis AS (
   SELECT oid AS type, oid AS basis FROM pg_type
   UNION SELECT b.type, CASE t.typtype WHEN 'd' THEN t.typbasetype ELSE t.typelem END
@@ -82,4 +84,7 @@ LIMITS = """SELECT name, setting::int, CASE name
   WHEN 'max_worker_processes' THEN 1 ELSE 0 END
 FROM pg_settings WHERE name IN ('max_logical_replication_workers', 'max_worker_processes', 'max_wal_senders',
   'max_replication_slots', 'max_active_replication_origins') ORDER BY name"""
-"""Returns the name, the value and the units in use of each limit of which a live upgrade needs one per database."""
+"""Returns the name, the value and the units in use of each limit of which a live upgrade needs one per database.
+
+pgctl's own slots and senders do not count as in use. One worker process does: the logical replication launcher.
+"""

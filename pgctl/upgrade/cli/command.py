@@ -112,8 +112,9 @@ def upgrade(
         return _roll_back(context, current, read_only, force)
     if is_minor:
         return _upgrade_minor(context, current, login, read_only, force)
-    if to is None:
+    if to is None:  # only --finish is left
         return _finish(context, current, login, dry_run=read_only, force=force)
+    # The same upgrade is under way, so the command only resumes following it.
     if not check and current.upgrade.open and current.upgrade.to == to:
         return _follow(context, current, login, dry_run)
     if current.upgrade.keeper and current.upgrade.to != to:
@@ -128,6 +129,7 @@ def upgrade(
     if check:
         return context.print_output(render(reading, checks.obstacles(reading)))
     method = Method.IN_PLACE if in_place else Method.LIVE
+    # This is the cluster with the members' own answers added to what the DCS says.
     observed = member_operations.read_picture(context, current).cluster
     return _upgrade_major(context, observed, reading, login, method, keep_rollback, dry_run=dry_run, force=force)
 
@@ -186,6 +188,7 @@ def _announce_and_confirm(
 def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
     """Rolls the cluster back to its former major version, or follows a rollback that is under way."""
     is_falling_back = cluster.upgrade.open and cluster.upgrade.fallback != ""
+    # Without a leader nobody can hand over, so the former leader has to take over with the data that it has.
     if cluster.leader is None and cluster.upgrade.can_fall_back and not is_falling_back:
         return _fall_back(context, cluster, dry_run, force)
     if cluster.upgrade.open and cluster.upgrade.is_rollback:
@@ -261,6 +264,7 @@ def _upgrade_minor(context: CommandContext, cluster: Cluster, login: Login, dry_
     etcd_hosts = etcd.read(context, cluster)
     are_members_current = minor.is_done(installed)
     if are_members_current:
+        # No member restarts, so what would block a restart does not matter.
         plan = minor.Plan(members=(), blockers=())
     plan = plan._replace(blockers=(*plan.blockers, *etcd.blockers(etcd_hosts)))
 

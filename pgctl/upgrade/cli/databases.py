@@ -1,6 +1,8 @@
 """These checks find what in the databases stands in the way of a major upgrade, and write the SQL that fixes it.
 
 Each check yields its findings from a `Reading`, and does no I/O. `checks` lists them with their ids and severities.
+
+`database.rows(name)` is the result of the query of that name in `catalogs.QUERIES`. Each row is an object and a detail.
 """
 
 import re
@@ -63,6 +65,7 @@ def _primary_key_fixes(reading: Reading, database: Database) -> Iterator[Fix]:
         if detail == PRIMARY_KEY_DETAIL:
             yield Fix(f"ALTER TABLE {name} REPLICA IDENTITY DEFAULT")
         elif name in inheritance_roots:
+            # In an inheritance tree the column is added to the root, and the key to the table itself.
             add_key = f"ALTER TABLE {name} ADD PRIMARY KEY (pgctl_key), REPLICA IDENTITY DEFAULT"
             yield _fix_that_adds_column(
                 inheritance_roots[name], f"{_add_column_statement(inheritance_roots[name])}; {add_key}"
@@ -170,6 +173,7 @@ def low_limits(reading: Reading) -> Iterator[Finding]:
 
     It checks only the leader's server, because the subscriber has the same parameters.
     """
+    # Each database with data gets a subscription, and there is always at least one.
     subscriptions = max(1, sum(1 for database in reading.databases if database.rows("followed")))
     shortages = []
     arguments = []
@@ -215,6 +219,7 @@ def dropped_slots(reading: Reading) -> Iterator[Finding]:
         for slot in database.rows("logical-slot"):
             if slot.name in reading.kept_slots:
                 continue
+            # The detail begins with the plugin, as in "pgoutput, in use".
             properties = {"type": "logical", "database": database.name, "plugin": slot.detail.partition(",")[0]}
             arguments = []
             for key, value in properties.items():

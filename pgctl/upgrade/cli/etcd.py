@@ -15,6 +15,7 @@ from pgctl.setup.operations import RESTART_ETCD
 
 _PROBE_TIMEOUT = 10.0
 Hosts = Mapping[str, EtcdHost]
+"""Member's name → the state of the etcd on its host."""
 
 
 def read(context: CommandContext, cluster: Cluster) -> Hosts:
@@ -45,6 +46,7 @@ def describe(hosts: Hosts) -> tuple[str, ...]:
         if host.running and host.outdated:
             settings_note = ", with former settings" if host.reconfigured else ""
             lines.append(f"  {name}: etcd {host.installed} installed, {host.running} running{settings_note}")
+    # Each agent also names the etcd members that run an older version. Some may be on hosts without an agent.
     with_older_etcd = {name for host in hosts.values() for name in host.older}
     advice = "install the new one there, and run `systemctl restart pgctl-etcd`"
     for name in sorted(with_older_etcd - hosts.keys()):
@@ -63,6 +65,7 @@ def restart_all(context: CommandContext, cluster: Cluster) -> list[MemberResult]
     while names := hosts_to_restart(read(context, cluster)):
         member = cluster.member(names[0])
         assert member is not None, "only members were asked"
+        # If the command is interrupted, it reports this request as sent.
         context.sent_requests[:] = [f"restart of etcd on {member.name}"]
         context.print_status(f"restarting etcd on {', then '.join(names)}")
         answer = member_operations.call(context, member, RESTART_ETCD, DryRun(False))

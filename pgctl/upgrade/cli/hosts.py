@@ -120,7 +120,7 @@ def rejected_parameters(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.hosts_with_binaries.items():
         for rejection in host.rejected:
             if rejection.name == PLUGINS:
-                continue
+                continue  # `rejected_plugins` reports this one
             members_by_rejection.setdefault((rejection.name, rejection.reason), []).append(name)
     for (parameter, reason), names in members_by_rejection.items():
         yield Finding(
@@ -230,6 +230,7 @@ def _report_unreplaceable(reading: Reading, names: Iterable[str]) -> Iterator[Fi
 
 
 def pg_upgrade_errors(reading: Reading) -> Iterator[Finding]:
+    """Reports the errors of `pg_upgrade --check`, which only the primary runs."""
     for name, host in reading.hosts_with_binaries.items():
         if host.pg_upgrade:
             headline, *details = host.pg_upgrade.split("\n")

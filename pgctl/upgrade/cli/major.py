@@ -73,7 +73,7 @@ def _problems(
 
 
 def describe(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
-    """Yields a line for the step that the plan has reached. Once the upgrade is done, the standbys that stream follow."""
+    """Yields a line for the step that the plan has reached, and after the last step one for each standby that streams."""
     if plan.step == Step.GIVEN_UP:
         return
     if plan.method == LIVE:
@@ -247,7 +247,10 @@ def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -
 
 
 def streaming_standbys(cluster: Cluster) -> set[str]:
-    """Returns the standbys that stream from the upgraded leader. A state from before the upgrade has another timeline."""
+    """Returns the standbys that stream from the upgraded leader.
+
+    A member key from before the upgrade may still say that its member streams, but it shows another timeline.
+    """
     leader = cluster.leader_member
     if leader is None or not is_leading(leader):
         return set()

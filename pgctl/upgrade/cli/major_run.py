@@ -33,7 +33,8 @@ def request_change(
 ) -> None:
     """Asks an agent to begin, roll back or cancel an upgrade. Raises PgctlError if it refuses.
 
-    `recipient` is the member whose agent is asked, by default the leader.
+    `recipient` is the member whose agent is asked, by default the leader. An unknown outcome is no error, because the caller
+    next reads in the DCS what has happened.
     """
     new_primary = body.first if isinstance(body, Upgrade) else None
     if new_primary:
@@ -74,8 +75,12 @@ def _send_request(
 
 
 def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
-    """Follows the upgrade until all members follow the new leader. Raises PgctlError if it is given up."""
+    """Follows the upgrade until all members follow the new leader. Raises PgctlError if it is given up.
+
+    Once the plan is DONE, it also gathers statistics, and updates the extensions unless a rollback is still possible.
+    """
     requested = cluster.upgrade
+    # The command prints these two if it is interrupted.
     context.sent_requests.append(f"the upgrade, which continues; `{_resume_command(cluster.scope, requested)}` follows it")
     context.withdrawal_hint = f"Until the other version takes over, `pgctl upgrade {cluster.scope} --cancel` withdraws it."
     started_at = context.clock.now()
@@ -86,6 +91,7 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
     while True:
         current = monitor.read()
         _show_progress(monitor)
+        # `to` is 0 if the DCS has no plan. It is another version if a failed rollback has restored the earlier plan.
         plan = current.upgrade if current.upgrade.to else UpgradePlan(step=Step.GIVEN_UP, fault="the DCS lost the plan")
         if plan.step == Step.GIVEN_UP or plan.to != requested.to:
             failure = "was not rolled back" if requested.is_rollback else "was not upgraded"
@@ -98,7 +104,7 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
             post_upgrade_done = True
             for line in post_upgrade.run(current, login, warnings.append, extensions=not plan.keeper):
                 context.print_message(f"{context.clock.now() - started_at:6.1f}s  {line}")
-            continue
+            continue  # that took time, so read the cluster again
         awaited_members = major.not_yet_following(current)
         if plan.step == Step.DONE and not awaited_members:
             context.print_message(*major.conclusion(current))
@@ -185,9 +191,9 @@ def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
     context.print_message(f"{plan.keeper} is cloned from {cluster.leader_name}, and becomes a standby.")
 
     def is_keeper_a_standby(current: Cluster) -> bool:
-        return (
-            current.upgrade.to > 0 and current.upgrade.keeper == "" and plan.keeper not in major.not_yet_following(current)
-        )
+        has_plan = current.upgrade.to > 0
+        is_rollback_given_up = has_plan and current.upgrade.keeper == ""
+        return is_rollback_given_up and plan.keeper not in major.not_yet_following(current)
 
     latest = context.read_until(cluster.scope, context.deadline(LONGEST), is_keeper_a_standby, _POLL_INTERVAL)
     if not is_keeper_a_standby(latest):

@@ -76,7 +76,7 @@ def make_plan(picture: Picture, installed: InstalledSoftware) -> Plan:
 
 
 def health_problems(picture: Picture) -> tuple[str, ...]:
-    """Returns what keeps members out of service. A standby that follows the archive is behind by design."""
+    """Returns what keeps members out of service. A standby that follows the archive is excused: it lags by design."""
     archive_followers = (standby for standby in picture.standbys if standby.expected is Expected.FOLLOWS_ARCHIVE)
     healthy_followers = [
         standby.name
@@ -158,6 +158,7 @@ def describe(cluster: Cluster, installed: InstalledSoftware) -> tuple[str, ...]:
 
 def forecast_upgrade(cluster: Cluster, plan: Plan, installed: InstalledSoftware) -> Forecast:
     """Returns the forecast of the plan, for --check and the confirmation."""
+    # With `moves` the leader restarts by a switchover.
     restart_forecast = forecast.of_restart(cluster, plan.members, {}, moves=True)
     names = [name for name in plan.names if name in agents.restartable(installed.agents)]
     agent_steps = (f"On {show_list(names)} the agent will restart too, while its server is a standby.",) if names else ()

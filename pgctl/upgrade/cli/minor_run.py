@@ -2,6 +2,9 @@
 
 It plans again before each turn, because the leader may change meanwhile. `seen` is the latest observation of the cluster:
 `seen.keys` is the cluster as the DCS has it, and `seen.picture` adds what the members have answered.
+
+The runner takes each step through three methods: `precondition` says whether the request may be sent, `send` sends it, and
+`end` is asked until the outcome is known. A `Wait` means "ask again", and a `Turn` is the step's result.
 """
 
 from collections.abc import Sequence
@@ -31,13 +34,13 @@ def run(context: CommandContext, cluster: Cluster, installed: InstalledSoftware,
     """Restarts each member in turn and prints the result. Stops at the first failure."""
     runner = Runner(context, cluster)
 
-    def report(turn: Turn) -> None:
+    def report_and_read_again(turn: Turn) -> None:
         nonlocal installed
         context.print_message(member_operations.describe(turn.result))
         if turn.result.outcome in SUCCESSFUL:
             installed = minor.read_installed(context, runner.seen.keys, login)
 
-    turns = runner.run(lambda seen, turns: next_step(installed, login, seen, turns), report)
+    turns = runner.run(lambda seen, turns: next_step(installed, login, seen, turns), report_and_read_again)
     if turns:
         context.print_message(*agents.describe(installed.agents))
     return _merge_results_by_member([turn.result for turn in turns])
@@ -77,6 +80,7 @@ class _UpgradeStep(RestartServer):
         if seen.store_error is not None:
             raise seen.store_error
         problems = minor.health_problems(seen.picture)
+        # After an earlier turn the members get some time to recover, before their problems block this one.
         if self.earlier and problems and (wait := _wait_for_health(seen, "; ".join(problems))):
             return wait
         if self.blockers:
@@ -123,7 +127,7 @@ class UpgradeAgent(_UpgradeStep):
         return (refusal or MemberResult(self.member.name, RequestOutcome.STARTED),)
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
-        return ()
+        return ()  # no command can withdraw the restart of an agent
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Turn:
         name = self.member.name
@@ -132,7 +136,9 @@ class UpgradeAgent(_UpgradeStep):
             return Turn(answer)
         status = seen.answer(name)
         problem = _why_not_healthy(seen, name)
-        if outdated.agent_release(status).running in (self.agent.running, ""):
+        # `running` is empty if the agent does not answer.
+        runs_new_release = outdated.agent_release(status).running not in (self.agent.running, "")
+        if not runs_new_release:
             problem = (
                 f"its agent still runs pgctl {self.agent.running}" if status.answered else "its agent has not come back"
             )

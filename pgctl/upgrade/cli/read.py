@@ -75,6 +75,7 @@ def _kept_slots(cluster: Cluster, databases: Sequence[Database]) -> frozenset[st
         for name, detail in database.rows("logical-slot"):
             plugin, *flags = detail.split(", ")  # as in "pgoutput, in use, failover"
             properties = {"name": name, "type": "logical", "database": database.name, "plugin": plugin}
+            # An entry of `ignore_slots` matches if the slot has all the properties that the entry names.
             is_ignored = any(matcher and matcher.items() <= properties.items() for matcher in cluster.settings.ignore_slots)
             if is_ignored or "failover" in flags:
                 slot_names.add(name)
@@ -124,7 +125,7 @@ def read_hosts(
 
 
 def _report_or_reason(result: member_operations.MemberResult) -> HostReport | str:
-    if result.status == 501:
+    if result.status == 501:  # Not Implemented
         return "it runs Patroni, or an older pgctl"
     if result.status == 500:
         # An agent of an earlier release imports the code for its report only now, and fails if an update has replaced it.

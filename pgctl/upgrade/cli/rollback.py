@@ -25,6 +25,7 @@ def should_keep(cluster: Cluster, requested: bool | None) -> bool:
     eligible_standbys = [
         member for member in cluster.members if member.name != cluster.leader_name and not member.tags.nofailover
     ]
+    # One of them becomes the new leader, and the former leader is no standby while it keeps the old version.
     return len(eligible_standbys) > 1 if requested is None else requested
 
 

@@ -40,7 +40,8 @@ def upgrade_standby(instance: Instance, conf: ServerConfig, connect_primary: Con
     upgrade = DataUpgrade(replace(instance, options=replace(instance.options, use_unix_socket=True)))
     directories.clean_up(instance)
     if files.known_major(instance.data_dir) == major:
-        return
+        return  # an earlier call has finished
+    # Without this file an earlier call has promoted the standby, and the position that it recorded still holds.
     if (instance.data_dir / "standby.signal").exists():
         record_start(instance, publisher.choose_start(connect_primary, until), controldata.identifier(instance))
     subscription_start = read_start(instance)
@@ -48,10 +49,11 @@ def upgrade_standby(instance: Instance, conf: ServerConfig, connect_primary: Con
         publisher.drop_unpublished(connect, subscription_start, until)
         subscriber.drop_inherited(connect, until)
         record_schema(instance, definitions.read_all(sessions.in_each_database(connect, until), until))
+        # pg_upgrade would fail at the column option `pg_attver` if the new binaries do not know it.
         if not column_marks.is_supported_by(programs.with_major(instance, major)):
             column_marks.remove_from_catalogs(connect, until)
         upgrade.prepare(major, until)
-    old_data_dir = upgrade.upgrade(timeline=0, until=until)
+    old_data_dir = upgrade.upgrade(timeline=0, until=until)  # 0 chooses the next timeline
     directories.remove_former_data(old_data_dir)  # the leader still has the old data
 
 

@@ -33,7 +33,10 @@ Definitions = Mapping[str, str]
 
 VERSION = 2
 _EXTRA_COLUMNS_BY_VERSION = {1: {"relispopulated", "rolpassword"}, VERSION: set()}
-"""Version of the digests → the columns that this version covered, and that are among a catalog's `ignored_columns` now."""
+"""Version of the digests → the columns that it covers although they are among a catalog's `ignored_columns`.
+
+Version 1 still covered two columns that the present version ignores.
+"""
 
 
 class RecordedSchema(NamedTuple):
@@ -87,6 +90,7 @@ _DATABASE_CATALOGS = (
         condition="x.attrelid NOT IN (SELECT indexrelid FROM pg_index)",  # REINDEX changes these rows of an index
     ),
     _Catalog("pg_attrdef", "pg_class", "adrelid"),
+    # A constraint belongs to a table or to a domain. The other OID is 0, so the sum is the owner's.
     _Catalog("pg_constraint", _CONSTRAINT_OWNER, "x.conrelid::bigint + x.contypid::bigint", ignored_columns="conindid"),
     _Catalog("pg_foreign_table", "pg_class", "ftrelid"),
     _Catalog("pg_index", "pg_class", "indexrelid", ignored_columns="indexrelid indcheckxmin"),

@@ -1,7 +1,8 @@
 """This module manages the directories of a major upgrade, and repairs them after a crash.
 
 The new version's data are made in the *work directory*, `<data_dir>.upgrade`. *Marks* are small files there that record how
-far the upgrade has come.
+far the upgrade has come. In a live upgrade a standby uses the same directory for its *copy*: a clone of the new version's
+server, which later replaces the standby's data.
 
 Invariant. At every instant the data directory, or what `clean_up` makes of it, holds all of the old version or all of the
 new one.
@@ -82,6 +83,7 @@ def why_not_replaceable(data_dir: Path, major: int | None) -> str | None:
     """Returns why data of version `major` (None: of any version) could not replace the current data, or None."""
     resolved_dir = data_dir.resolve()
     wal_dir = resolved_dir / "pg_wal"
+    # The data directory and the WAL directory get new ones beside them, and must be free to be renamed.
     for path in dict.fromkeys((resolved_dir, wal_dir, wal_dir.resolve())):
         if os.path.ismount(path):
             return f'"{path}" is a volume of its own, and cannot be renamed'
@@ -140,7 +142,7 @@ def former_identifier(data_dir: Path) -> str:
     For upgraded data that is the identifier which they had before.
     """
     try:
-        return str(json.loads((data_dir / SUBSCRIPTION_START_FILE).read_text("utf-8"))[-1])
+        return str(json.loads((data_dir / SUBSCRIPTION_START_FILE).read_text("utf-8"))[-1])  # the last item of a list
     except (OSError, ValueError, LookupError, TypeError):
         return ""
 
@@ -205,6 +207,7 @@ def clean_up(instance: Instance, *, keep_copy: bool = False) -> str:
         if is_between_renames:
             _move_new_data_in(resolved_dir, work)
         else:
+            # Either no rename has happened, or both have. In the second case only the work directory is left to remove.
             _restore_pg_control(resolved_dir)
             discard_new_data(instance.data_dir)
     if not has_begun:
@@ -233,9 +236,10 @@ def _restore_pg_control(resolved_dir: Path) -> None:
 
 
 def discard_new_data(data_dir: Path) -> None:
-    """Removes prepared data of the new version. Raises OSError."""
+    """Removes the work directory, and the new version's files in tablespaces and in its WAL directory. Raises OSError."""
     work = work_dir(data_dir)
     new_dir = new_data_dir(data_dir)
+    # First remove what an unfinished clone has left.
     staging.discard(new_dir, tablespaces(data_dir.resolve()))
     if (new_dir / "PG_VERSION").exists():
         major = files.known_major(new_dir)
@@ -259,6 +263,7 @@ def remove_former_data(path: Path) -> None:
     """Removes a former version's data directory, with its WAL and tablespace files elsewhere. Raises ServerError."""
     try:
         remove_data.remove_linked_files(path)
+        # A directory that was renamed together with the data has the same dated suffix.
         set_aside_dirs = [target for _, target in remove_data.linked_directories(path) if target.name.endswith(path.suffix)]
         for target in set_aside_dirs:  # a tablespace's files, which were set aside with the data
             target.rmdir()

@@ -15,10 +15,12 @@ SELECT (SELECT rolname FROM pg_roles WHERE oid = 10), pg_encoding_to_char(encodi
        (SELECT setting::bigint / 1048576 FROM pg_settings WHERE name = 'wal_segment_size'),
        current_setting('data_checksums') = 'on'
 FROM pg_database WHERE datname = 'template0'"""
+"""Returns the bootstrap superuser (OID 10), the encoding, the locale, the WAL segment size in MB, and data_checksums."""
 _SLOT_SETTINGS = "SELECT name, setting FROM pg_settings WHERE name IN ('wal_level', 'max_replication_slots')"
 """pg_upgrade checks these parameters of the new server before it carries over logical slots and subscriptions."""
 _CHECKSUMS_BY_DEFAULT_SINCE = 18
 _LIMITS_ORIGINS_SINCE = 18
+"""From this version on replication origins have a limit of their own. Before it, max_replication_slots limited them."""
 
 
 def make(

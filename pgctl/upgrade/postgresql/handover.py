@@ -58,17 +58,21 @@ class Handover:
     _conf_loaded_at: object = None
     """When the serving server last read its configuration. A later value shows that it has begun to refuse writes."""
     _schema_stamps: dict[str, tuple[object, ...]] = field(default_factory=dict)
-    """The stamp of each database's catalogs at the last comparison. While it is the same, the schema is too."""
+    """The stamp of each database's catalogs at the last comparison.
+
+    A *stamp* is a value that is quick to read, and changes with every change. While it is the same, the schema is too.
+    """
     _view_stamps: unreplicated.ViewStamps = field(default_factory=dict)
     """The stamps that the materialized views had when the subscriber's copies were refreshed."""
     _tables_to_compare: dict[str, tuple[Table, ...]] = field(default_factory=dict)
     """The tables of each database that have differed in every comparison so far, as clients keep writing to them."""
 
     def compare(self, until: Instant) -> None:
-        """Compares the schema and the rows of both servers while clients write.
+        """Compares the schema and the rows of both servers while clients write, and prepares the subscriber.
 
+        The subscriber begins to confirm each commit at once, and gets the passwords, materialized views and transaction ids.
         Raises ServerError if the schemas differ, or the row counts of a large table. Other tables that differ are only
-        noted.
+        noted, because clients may just have written to them.
         """
         deadline = sessions.renewable_deadline(self.clock, until)
         meter = Meter(self.clock, self.report)
@@ -104,6 +108,7 @@ class Handover:
         """Raises ServerError unless the subscriber has the same objects, and all its apply workers run. Changes nothing."""
         self._wait_for_same_objects(until)
         (following_session, *_) = self.following.values()
+        # Each published database has one apply worker.
         if len(subscriber.apply_workers(following_session, until)) < len(self.following):
             hint = "Its server log says why; it tries again every few seconds."
             raise ServerError("the other version does not follow at the moment", hint=hint)
@@ -121,6 +126,7 @@ class Handover:
         Writes of a session that overrides this arrive when the server shuts down. Raises ServerError.
         """
         (serving_session, *_) = self.serving.values()
+        # Wait until the server has reloaded the configuration that refuses writes.
         while _conf_load_time(serving_session, until) == self._conf_loaded_at:
             self.clock.sleep(_POLL_INTERVAL)
         publisher.terminate_clients(serving_session, until)
@@ -195,7 +201,7 @@ class Handover:
         return {database: tables for database, tables in differing_by_database.items() if tables}
 
     def _wait_for_changes(self, deadline: Callable[[], Instant], meter: Meter | None = None) -> None:
-        """Waits until the subscriber has all that is committed by now. Each advance renews the deadline.
+        """Waits until the subscriber has all that is committed by now. Each advance calls `deadline` for a new deadline.
 
         This does not watch the apply workers: the subscriber's own agent reports if they have stopped.
         """

@@ -34,6 +34,10 @@ def inspect_host(instance: Instance, pid: int, major: int | None, until: Instant
     """Returns the report of this host for an upgrade to `major`. Raises ServerError.
 
     `major` defaults to the version of the running server, whose postmaster is `pid`.
+
+    The report grows in stages. Every report describes the disk. For the running major version it adds what a restart would
+    change. For another version it adds the binaries, and what they reject. Only a primary also runs `pg_upgrade --check` and
+    a trial restore of the schema. `old` and `new` are the local server with the binaries of either version.
     """
     old = instance.with_programs(programs.directory(instance))
     with connection.local(instance, "upgrade", until) as conn:
@@ -88,6 +92,7 @@ def _report_for_restart(
     """Returns the report on the binaries that a restart of the server would use."""
     bin_dir = instance.section.bin_dir
     version = programs.version_of(instance, until)
+    # Binaries of another major version count as missing.
     if version // 10000 != running_version // 10000:
         return replace(base_report, looked_in=(bin_dir,) if bin_dir else ())
     has_other_binaries = version != running_version or not programs.is_running(Path(instance.program("postgres")), pid)
@@ -122,7 +127,7 @@ def _rejected_plugins(new: Instance, conn: Connection, until: Instant) -> tuple[
         return ()
     setting = parameter_check.effective_value(new, PLUGINS, until)
     if setting is None:
-        return ()
+        return ()  # these binaries report no such parameter
     allowed_plugins = re.split(r'[\s,"]+', setting)  # a list with commas, whose items may be quoted
     missing_plugins = [plugin for plugin in used_plugins if plugin not in allowed_plugins]
     return (RejectedParameter(PLUGINS, setting, ", ".join(missing_plugins)),) if missing_plugins else ()
@@ -131,6 +136,7 @@ def _rejected_plugins(new: Instance, conn: Connection, until: Instant) -> tuple[
 def _usable_preload_libraries(settings: Mapping[str, str], rejected: Iterable[RejectedParameter]) -> str:
     """Returns shared_preload_libraries without the libraries that the new version does not have."""
     name = "shared_preload_libraries"
+    # If the parameter was rejected, `used` is the value that remains.
     return next((parameter.used for parameter in rejected if parameter.name == name), settings.get(name, ""))
 
 

@@ -71,9 +71,11 @@ class DataUpgrade:
             raise NotBegun(error.message, detail=error.detail, hint=error.hint) from error
 
     def _prepare(self, new: Instance, major: int, until: Instant) -> str:
+        """Runs initdb and `pg_upgrade --check`, and records in the work directory that the new data directory is ready."""
         instance = self.instance
         old = instance.with_programs(programs.directory(instance))
         wal_dir = directories.new_wal_dir(instance.data_dir, major)
+        # pg_upgrade would fail halfway at the column option `pg_attver`, if the new binaries do not know it.
         if marked_databases := column_marks.databases_with_unknown_marks(
             new, sessions.connect_local(instance, until), until
         ):
@@ -98,6 +100,7 @@ class DataUpgrade:
                 raise NotBegun("pg_upgrade objects", detail=errors.replace("\n", "; "))
         control = controldata.read(new)
         assert control is not None
+        # pg_upgrade will need these two values when the server is stopped, and cannot be asked.
         old_server = {"owner": owner, "locks": settings[_LOCKS]}
         directories.write_mark(instance.data_dir, directories.OLD_SERVER_FILE, file_versions.dumps(old_server))
         directories.write_mark(instance.data_dir, directories.PREPARED_MARK, control.system_identifier)

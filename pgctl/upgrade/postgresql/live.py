@@ -63,6 +63,7 @@ class LiveUpgrade:
         connect_local = self._connect_local(until)
         serving_sessions = partial(sessions.in_each_database, self._connect_remote(source, until), until)
         recorded_schema = build.read_schema(self.instance)
+        # DDL is not replicated, so the serving server must still have the schema from which the local data were made.
         sessions.retry(self.instance.clock, partial(definitions.require_unchanged, recorded_schema, serving_sessions, until))
         subscriber.subscribe(connect_local, partial(self._conninfo, source, until), subscription_start, until)
         self._wait_for_workers(len(subscription_start.databases), until)
@@ -80,7 +81,7 @@ class LiveUpgrade:
                     watcher.poll()
                     self.instance.clock.sleep(_POLL_INTERVAL)
             except ServerError:
-                if not conn.closed:
+                if not conn.closed:  # a closed session means that the server has ended, which is no error here
                     raise
 
     def prepare_rollback(self, new_primary: Upstream, until: Instant) -> None:
@@ -120,6 +121,7 @@ class LiveUpgrade:
         publisher.unpublish(connect_local, until)
         with connect_local("") as conn:
             is_subscribed = subscriber.has_subscription(conn, until)
+        # Without a subscription this was done by an earlier call, or the server has never followed.
         if is_subscribed:
             for _, conn in sessions.in_each_database(connect_local, until):
                 unreplicated.empty_unlogged(conn, until)

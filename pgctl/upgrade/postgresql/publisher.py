@@ -6,7 +6,8 @@ The publications are older than the slots, as decoding reads the catalogs of tha
 pg_createsubscriber, and 47.2 Logical Decoding Concepts.
 
 A publication lists its tables. With FOR ALL TABLES a new table would stop the subscriber, and without a key it would refuse
-the application's UPDATE and DELETE. The copy keeps only published tables, so any other shows as a change of the schema.
+the application's UPDATE and DELETE. The subscriber drops the tables that are not published, so the comparison of the
+schemas reports each of them.
 """
 
 import hashlib
@@ -68,7 +69,7 @@ def publish(connect: Connect, clock: Clock, until: Instant) -> None:
     At least one database is published, as its slot shows whether the subscriber has caught up. Creating a slot waits for the
     open transactions.
     """
-    unpublish(connect, until)
+    unpublish(connect, until)  # an earlier attempt may have left something
     is_any_published = False
     for database in sessions.databases(connect, until):
         with connect(database) as conn:
@@ -183,6 +184,7 @@ def _create_slot(conn: Connection, database: str, connect: Connect, until: Insta
         except QueryFailed as error:
             if error.sqlstate != _QUERY_CANCELED:
                 raise ServerError(f"no logical slot for {database}", detail=physical_slots.describe(error)) from error
+        # The statement has timed out. Fail if a transaction has been open for that long, and otherwise try again.
         why = "and changes cannot be kept before their end"
         sessions.require_no_objects(
             _OPEN_TRANSACTIONS, sessions.in_each_database(connect, until), until, why, seconds=_STATEMENT_TIMEOUT

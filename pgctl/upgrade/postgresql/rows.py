@@ -89,6 +89,7 @@ def row_counts_agree(
     wait_for_changes()
     difference = abs(serving_count - _count_rows(following, table, until))
     deadline = clock.now() + _STATISTICS_DELAY
+    # Wait until the statistics show enough inserts and deletes to explain the difference.
     while difference > (_rows_written(serving, table, until) or 0) - written_before:
         if clock.now() > deadline:
             return False

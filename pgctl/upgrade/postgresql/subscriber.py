@@ -65,6 +65,8 @@ def subscribe(
                     until,
                 )
             if not is_enabled:
+                # The replication origin says where a subscription begins. An enabled one has its own progress, which must
+                # stay.
                 conn.rows(_ADVANCE_ORIGIN, [lsns.show(subscription_start.position)], until)
                 conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE", None, until)
 

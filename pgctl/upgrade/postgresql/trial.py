@@ -193,6 +193,7 @@ class _RestoreErrors:
 
     def _is_consequence(self, error: str) -> bool:
         """Whether the error only results from an object that was refused earlier."""
+        # `name` is like `TABLE t`, and the error like `relation "public.t" does not exist`.
         return any(error.endswith(f'{name.split(" ")[-1]}" does not exist') for name in self.refused)
 
 
@@ -224,6 +225,7 @@ def rejected_ddl(old: Instance, empty: Instance, owner: str, conn: Connection, u
         def run_program(
             variables: Mapping[str, str], program: str, *options: str, errors: _RestoreErrors | None = None
         ) -> None:
+            """Runs a client program. Its failure raises ServerError, unless `errors` has collected rejected DDL."""
             result = empty.run(
                 [program, *options],
                 until,
@@ -253,7 +255,7 @@ def rejected_ddl(old: Instance, empty: Instance, owner: str, conn: Connection, u
                     "--format=custom",
                     *options,
                 )
-                column_marks.remove_from_dump(Path(dump_file))  # a separate check reports the marks
+                column_marks.remove_from_dump(Path(dump_file))  # the column option `pg_attver` has its own check
                 create_options = ("--clean", "--create") if database in _IN_EVERY_CLUSTER else ("--create",)
                 # pg_restore cannot drop and create the database to which it is connected.
                 maintenance_database = "postgres" if database == "template1" else "template1"

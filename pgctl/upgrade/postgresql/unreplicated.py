@@ -77,6 +77,7 @@ def _copy_passwords(serving: Sessions, following: Sessions, until: Instant) -> N
     if changed_hashes:
         target.keep_unlogged(until)  # the hashes must not appear in the server log
     for role, password_hash in changed_hashes.items():
+        # A % in the name is doubled, because the statement has a parameter.
         target.rows(f"ALTER ROLE {quoted(role).replace('%', '%%')} PASSWORD %s", [password_hash], until)
 
 
@@ -95,6 +96,7 @@ def _advance_transaction_ids(serving: Sessions, following: Sessions, until: Inst
     (source, *_) = serving.values()
     (target, *_) = following.values()
     goal_xid = int(source.row(_NEXT_XID, None, until)[0]) + _SPARE_XIDS
+    # Each id takes a commit, and those need not wait for the disk.
     target.rows("SET synchronous_commit = off", None, until)
     while (missing_xids := goal_xid - int(target.row(_NEXT_XID, None, until)[0])) > 0:
         target.rows(_CONSUME_XIDS.format(min(missing_xids, _XIDS_PER_STATEMENT)), None, until)
@@ -127,6 +129,7 @@ def copy_sequences(serving: Sessions, following: Sessions, until: Instant) -> No
     """Sets each sequence of the following server to its value on the serving one."""
     for name, session in following.items():
         if values := sequence_values(serving[name], until):
+            # The statement takes three arrays: the names, the values, and is_called.
             session.rows(_SET_SEQUENCES, [list(column) for column in zip(*values, strict=True)], until)
 
 
@@ -148,6 +151,7 @@ WHERE seqrelid = %s::regclass AND used BETWEEN seqmin AND seqmax AND used {compa
 def advance_sequences(session: Connection, until: Instant) -> None:
     """Moves each sequence past the values in the columns that use it, for when the serving server cannot be asked."""
     for *names, ascending in session.rows(_COLUMNS_WITH_SEQUENCES, None, until):
+        # A % in a name is doubled, because the statement has a parameter.
         sequence, table, column = (name.replace("%", "%%") for name in names)
         aggregate, comparison = ("max", ">=") if ascending else ("min", "<=")
         statement = _ADVANCE_SEQUENCE.format(

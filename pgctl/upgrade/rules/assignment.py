@@ -1,6 +1,9 @@
 """This module decides which member does what in a live upgrade. It is pure.
 
 The command line uses it to announce the upgrade, and the leader's agent to write the plan.
+
+One standby, the *new primary*, gets the new version first. Other standbys may clone it before the *handover*, which is the
+switchover to the new version.
 """
 
 from collections.abc import Collection

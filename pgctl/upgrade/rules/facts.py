@@ -3,6 +3,10 @@
 Each fact has one sentence for when it holds, and one for when it does not. `upgrade` is the plan of the upgrade in the DCS.
 Its `keeper` is the member that keeps the former version for a rollback, and `fault` is the error that ends it. It is
 `revocable` until the other version's data is authoritative.
+
+In a live upgrade one standby, the `new_primary`, gets the new version first, and other standbys may *clone* it beside their
+own data. The leader then *hands over*: it stops, and releases the leader lock. The new primary *claims* its data, by a note
+in the plan, before it accepts writes. If it is lost, the cluster can *fall back* to the former leader and version.
 """
 
 from pgctl.ha.failover import failover_requests
@@ -87,6 +91,7 @@ def clone_needs_a_step(view: ReadView) -> bool:
     if live_upgrade_failed(view):
         return True
     if live.should_clone(view):
+        # A step is due until the clone exists, and the plan says so.
         is_cloned_and_recorded = view.me in view.cluster.upgrade.copied and live.has_clone(view)
         return view.server.phase is Phase.STANDBY and not is_cloned_and_recorded
     return live.has_leftover_clone(view)
@@ -134,6 +139,7 @@ def upgrade_needs_a_step(view: ReadView) -> bool:
     if upgrade.open and not is_being_given_up:
         return True
     needs_cleanup = (
+        # An upgrade that is still open here is being given up.
         upgrade.open or rollback.needs_ending(view) or rollback.is_stalled(view) or in_place.has_unused_prepared_data(view)
     )
     return needs_cleanup and not failover_requests.is_due(view)
@@ -154,7 +160,7 @@ def upgrade_unclaimed(view: ReadView) -> bool:
 
 @fact("this member may acquire the leader lock next", "this member is not about to acquire the leader lock")
 def may_acquire_lock(view: View) -> bool:
-    return situation(view) in (Situation.RACE, Situation.RESTING)
+    return situation(view) in (Situation.RACE, Situation.RESTING)  # there is no leader, or the cluster is paused
 
 
 @fact(

@@ -1,6 +1,8 @@
 """A *fallback* returns the cluster to the former version when the new primary of a live upgrade is lost. This is pure.
 
-Before the new primary may accept writes, it *claims* its data: it sets `claimed` in the plan of the upgrade in the DCS.
+`upgrade` is the plan of the upgrade in the DCS. Its `leader` is the former leader, which has stopped for `new_primary`, and
+`old` is the system identifier of the former leader's data. Before the new primary may accept writes, it *claims* its data:
+it sets `claimed` in the plan.
 
 Invariant. A fallback loses no acknowledged write, unless an operator has asked for it.
 
@@ -58,6 +60,7 @@ def blocker(view: ReadView) -> str | None:
 def begin(view: ReadView) -> Plan:
     """Has the former leader fall back if that loses nothing. Otherwise it waits, and says how an operator can fall back."""
     upgrade = view.cluster.upgrade
+    # A plan that is itself a fallback is not reversed again automatically.
     if upgrade.unclaimed and not upgrade.fallback:
         why = f"{upgrade.new_primary} did not take over with PostgreSQL {upgrade.to}, and has accepted no write"
         write = in_place.write_plan(view, upgrade.fallen_back(AUTOMATIC, why))
@@ -73,9 +76,11 @@ def claim(view: ReadView) -> Plan:
     server's subscriptions to the lost primary.
     """
     upgrade = view.cluster.upgrade
+    # The data are ready after an ordinary handover, and after a fallback once the job has run.
     if not upgrade.fallback or live.has_succeeded(view, FallBack):
         return Plan((in_place.write_plan(view, upgrade._replace(claimed=True)),), view.memory, wake_in=0.0)
     if server_facts.failed_recently(view):
         return waiting.wait_for_retry(view)
+    # The job runs the server closed to clients, without WAL archiving, and without synchronous standbys.
     conf = replace(upstreams.primary_conf(view), closed=True, archive=False, sync_names="")
     return server_jobs.start_job(view, FallBack(conf=conf), upgrade.fault)

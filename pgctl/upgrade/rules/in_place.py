@@ -4,7 +4,10 @@ The leader prepares an empty data directory of the new version, stops its server
 clone it. `live` shares some functions of this module, among them those for members that are left with old data.
 
 In the plan, `old` and `new` are the system identifiers of the two versions' data. The plan is `revocable` until the new data
-is authoritative.
+is authoritative. Its steps are ORDERED (the directory is prepared), UPGRADING (pg_upgrade runs), UPGRADED and DONE.
+
+An action returns a `Plan`, which is another thing: the effects of one cycle. `reconcile.leader_routine` is the usual `Plan`
+of a leader, and `wake_in=0.0` starts the next cycle at once.
 
 Invariant. Only one version serves clients, and the plan comes to an end.
 
@@ -105,9 +108,10 @@ def _possibly_lagging_standbys(picture: Picture) -> dict[str, list[str]]:
     problems: dict[str, list[str]] = {}
     for standby in picture.members.values():
         member = standby.member
+        # Skip a standby that lags on purpose, one whose lag is known, and one without a position to estimate it from.
         if standby.expected is Expected.DELAYED or standby.lag.receive is not None or not member.xlog_location:
             continue
-        max_lag = cluster.status.optime - member.xlog_location
+        max_lag = cluster.status.optime - member.xlog_location  # `optime` is the leader's last published position
         if max_lag > cluster.settings.maximum_lag_on_failover:
             problems[member.name] = [f"{member.name} may be {show_bytes(max_lag)} behind"]
     return problems
@@ -143,7 +147,11 @@ def give_up_and_start(view: ReadView) -> Plan:
 
 
 def take_next_step(view: ReadView) -> Plan:
-    """Takes the leader's next step. It depends on whether a data directory is prepared, and whether the plan names it."""
+    """Takes the leader's next step.
+
+    In successive cycles the leader prepares a data directory, waits for lagging standbys and idle slots, records the
+    directory's system identifier in the plan, and runs pg_upgrade. Once `commit` has written UPGRADED, it closes the plan.
+    """
     upgrade = view.cluster.upgrade
     prepared_identifier = view.server.prepared_upgrade
     if upgrade.step == Step.UPGRADED:
@@ -187,7 +195,10 @@ def write_upgraded(view: ReadView) -> WriteUpgrade:
 
 
 def commit(view: ReadView) -> Plan:
-    """Makes the new version's data authoritative. A later cycle starts the server on it."""
+    """Makes the new version's data authoritative. A later cycle starts the server on it.
+
+    It also writes the new system identifier into the key `initialize`, which says what data belong to the cluster.
+    """
     upgrade = view.cluster.upgrade
     write = write_upgraded(view)
     return Plan((write, WriteInitialize(upgrade.new, view.cluster.revision("initialize"))), view.memory, wake_in=0.0)
@@ -265,6 +276,7 @@ def has_handed_over_data(view: ReadView) -> bool:
     control = view.server.control
     has_led_live_upgrade = upgrade.method == LIVE and upgrade.leader == view.me
     is_kept_for_rollback = upgrade.rollback_member == view.me
+    # Before the handover nothing was handed over, and after a fallback `leader` names the lost new primary.
     if upgrade.revocable or not has_led_live_upgrade or is_kept_for_rollback or upgrade.fallback:
         return False
     is_cleanly_stopped = not view.server.running and control is not None and control.state == "shut down"
@@ -287,8 +299,10 @@ def _may_have_abandoned_wal(view: ReadView) -> bool:
     wal_end = own_data.wal_end(view)
     control_timeline = server.control.last_timeline if server.control is not None else None
     timeline = wal_end.timeline if wal_end is not None else control_timeline
+    # `upgrade.timeline` is the old version's last timeline. Only data on an earlier one can have missed a failover.
     if timeline is None or timeline >= view.cluster.upgrade.timeline:
         return False
+    # If the end of the WAL is unknown, assume that it lies beyond the switch point.
     return wal_end is None or not timelines.can_follow(view.cluster.history.timeline_history, timeline, wal_end.lsn)
 
 
@@ -303,6 +317,8 @@ def clone_leader(view: ReadView) -> Plan:
     identifier = view.cluster.known_identifier or ""
     is_disposable = has_never_served(view) or _was_rollback_ended_here(view)
     must_keep_data = (divergence.may_have_diverged_wal(view) or _may_have_abandoned_wal(view)) and not is_disposable
+    # With `own_wal` the job renames the old data instead of removing them. With `former` it keeps them only until the
+    # upgrade is finished, because the new version has received all of their changes.
     is_handed_over = must_keep_data and has_handed_over_data(view)
     job = Rebuild(
         source=source,
@@ -312,5 +328,7 @@ def clone_leader(view: ReadView) -> Plan:
         identifier=identifier,
         former=is_handed_over,
     )
+    # Apply the options of an operator's request, if there is one. A member that stays listed as synchronous meanwhile must
+    # get a base backup of the leader.
     job = irreversible.with_safe_source(view, data_actions.with_request_options(view, job))
     return replace(server_jobs.start_job(view, job), reason=f"from {source.name}" if source else "")

@@ -1,4 +1,8 @@
-"""These values describe the jobs of major upgrades. The rules start them, and `agent.jobs` runs them."""
+"""These values describe the jobs of major upgrades. The rules start them, and `agent.jobs` runs them.
+
+`owns` says what the rules leave alone while a job runs. With `backs_off=False` a failure does not count against the server,
+and does not delay the next job.
+"""
 
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.model.event_history.events import EventKind
@@ -25,11 +29,11 @@ class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event=EventKind.UPGRADE, 
 
     @property
     def serves_at_first(self) -> bool:
-        return True
+        return True  # clients stay connected during the checkpoint
 
     @property
     def runs_own_server(self) -> bool:
-        return True
+        return True  # pg_upgrade starts servers itself
 
 
 class PublishUpgrade(Job, name="publish for upgrade", owns=Owns.NOTHING, backs_off=False):

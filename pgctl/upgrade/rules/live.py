@@ -6,7 +6,9 @@ all changes, the leader stops, says so in the plan, and releases the leader lock
 with a clone change over to it, and stream what was written since; all others clone the new version then.
 
 In the plan, `fault` is the error that ends the upgrade, and `revocable` means that the handover has not happened yet. The
-`keeper` is the former leader, if it keeps the old version for a rollback.
+`keeper` is the former leader, if it keeps the old version for a rollback. `copies` are the standbys that are to clone,
+and `copied` those that have. The steps are ORDERED, PUBLISHED (the leader keeps all changes), FOLLOWING (the new primary
+receives them), UPGRADED (the handover) and DONE. An action returns a `Plan`, which is another thing: one cycle's effects.
 
 Invariant. One version serves, nothing acknowledged is lost, and the plan comes to an end.
 
@@ -121,6 +123,7 @@ def blocker(view: ReadView) -> str | None:
         return why
     if (new_primary := cluster.member(upgrade.new_primary)) is None:
         return f"{upgrade.new_primary}, which was to get the new version, is gone"
+    # Only data on the latest timeline are eligible, so the former version must be on a later one than this leader.
     if upgrade.is_rollback and (new_primary.timeline or 0) <= (view.server.timeline or 0):
         return (
             f"{upgrade.new_primary} does not yet run on a later timeline than {view.me}, and could not take over; "
@@ -137,7 +140,10 @@ def upgrade_slots(view: ReadView) -> tuple[Slot, ...]:
 
 
 def wal_retention_problem(view: ReadView, follower: str) -> str | None:
-    """Returns why this leader cannot retain the WAL for the other version any longer, or None if it can."""
+    """Returns why this leader cannot retain the WAL for the other version any longer, or None if it can.
+
+    The limit is reached when the slots retain more WAL than there is free space left.
+    """
     if any(slot.wal_status == "lost" for slot in upgrade_slots(view)):
         return f"{follower} was so far behind that the server of {view.me} has removed what it lacks"
     oldest_needed = min((slot.restart_lsn for slot in upgrade_slots(view) if slot.restart_lsn), default=None)
@@ -161,17 +167,20 @@ def why_job_is_needless(view: ReadView) -> str | None:
     match view.running.job:
         case PrepareUpgrade():
             return in_place.general_blocker(view, upgrade) if upgrade.revocable else upgrade_is_over
+        # `busy` means that the job owns the server.
         case PublishUpgrade() | HandOverUpgrade() if not view.busy:
             if not upgrade.revocable:
                 return upgrade_is_over
             return upgrade.fault or blocker(view)
         case UnpublishUpgrade() if failover_requests.is_due(view):
             return "another leader is requested, which can do that too"
+        # This member is no longer to follow another version, and there is a leader that it can clone instead.
         case BuildUpgrade() | FollowUpgrade() if not is_subscriber and in_place.leader_serves(view):
             return upgrade_is_over
         case WatchUpgrade() if upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me:
             # The new primary first acquires the leader lock. Cancelling the job must not delay that.
             return upgrade_is_over if view.leads else None
+        # Without a serving leader the apply workers fail, and that must not end the upgrade.
         case WatchUpgrade() if not (is_subscriber and in_place.leader_serves(view)):
             return "there is no primary to follow"
         case _:
@@ -222,7 +231,11 @@ def write_error(view: ReadView, why: str) -> WriteUpgrade:
 
 
 def take_next_step(view: ReadView) -> Plan:
-    """Takes the leader's next step of the upgrade, beside its reconciliation."""
+    """Takes the leader's next step of the upgrade, beside its reconciliation.
+
+    A blocker is written into the plan as its error. A job that has just succeeded moves the plan to its next step. Otherwise
+    the leader starts its next job, or waits for the standbys.
+    """
     plan = reconcile.leader_routine(view)
     upgrade = view.cluster.upgrade
     if upgrade.step == Step.UPGRADED:
@@ -230,6 +243,7 @@ def take_next_step(view: ReadView) -> Plan:
     why = None if upgrade.fault else blocker(view)
     if why:
         return reconcile.extend_plan(plan, write_error(view, why), wake_in=0.0, reason=why, alarm=True)
+    # The cleanup after an error is complete, so the plan can be closed.
     if upgrade.fault and has_succeeded(view, UnpublishUpgrade):
         return reconcile.extend_plan(
             plan, in_place.write_plan(view, upgrade._replace(step=Step.GIVEN_UP)), reason=upgrade.fault
@@ -237,6 +251,7 @@ def take_next_step(view: ReadView) -> Plan:
     if upgrade.step == Step.ORDERED and has_succeeded(view, PublishUpgrade):
         return reconcile.extend_plan(plan, in_place.write_plan(view, upgrade._replace(step=Step.PUBLISHED)))
     job = next_job(view)
+    # Only the cleanup can have failed here, as any other failure is a blocker. A later cycle repeats it.
     if job is None or job_failure(view):
         awaited_work = f"{', '.join(upgrade.copying)} clones" if upgrade.copying else f"{upgrade.new_primary} gets"
         return replace(plan, wake_in=waiting.SOON, reason=f"{awaited_work} PostgreSQL {upgrade.to}")
@@ -244,7 +259,11 @@ def take_next_step(view: ReadView) -> Plan:
 
 
 def hand_over(view: ReadView) -> Plan:
-    """Writes that from now on only the new version's data is authoritative, and releases the leader lock."""
+    """Writes that from now on only the new version's data is authoritative, and releases the leader lock.
+
+    The key `initialize` gets the new system identifier. In synchronous mode the key `sync` must name the new primary, or
+    that could not take over. The fence is disarmed, because the server here has stopped.
+    """
     upgrade = view.cluster.upgrade
     writes: list[Request[Answer]] = [
         in_place.write_upgraded(view),
@@ -269,7 +288,10 @@ def upgrade_standby(view: ReadView) -> Plan:
 
 
 def follow(view: ReadView) -> Plan:
-    """Runs the new version as a subscriber that accepts no writes, and notes in the plan once it follows."""
+    """Runs the new version as a subscriber that accepts no writes, and notes in the plan once it follows.
+
+    The subscriber is not in recovery, so its phase is PRIMARY. `publish_only` merely updates this member's key in the DCS.
+    """
     upgrade = view.cluster.upgrade
     leader = upstreams.leader_upstream(view)
     if upgrade.step == Step.PUBLISHED and has_succeeded(view, FollowUpgrade):
@@ -278,6 +300,7 @@ def follow(view: ReadView) -> Plan:
     is_following = view.server.phase is Phase.PRIMARY and upgrade.step == Step.FOLLOWING
     if is_following:
         return reconcile.extend_plan(waiting.wait_soon(view), *start_watching(view))
+    # The job needs a leader to subscribe to, and a server that either runs or is down.
     if leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return waiting.wait_soon(view)
     return server_jobs.start_job(view, FollowUpgrade(source=leader, conf=replace(subscriber_conf(view), archive=False)))

@@ -4,6 +4,9 @@ After the handover the former leader, the plan's `keeper`, starts its server aga
 to the new version. The rollback itself is a live upgrade whose new primary has its version already, so its steps are in
 `live`.
 
+In the plan in the DCS, `rollback_step` is FOLLOWING while the keeper follows, empty while it has yet to subscribe (again),
+and GIVEN_UP once no rollback is possible. `fault` says why the keeper does not follow.
+
 Invariant. The former version never keeps the new one from serving, and never accepts writes before its data is authoritative
 again.
 
@@ -49,7 +52,10 @@ class FormerVersionProgress(NamedTuple):
 
 
 def observe(view: View) -> FormerVersionProgress:
-    """Notes how much of this leader's WAL the former version has confirmed, and since when that has not changed."""
+    """Notes how much of this leader's WAL the former version has confirmed, and since when that has not changed.
+
+    Only the new primary tracks this, and only while the keeper follows. Otherwise the result is empty.
+    """
     if not was_read(view):
         return view.recall(FormerVersionProgress)
     upgrade = view.cluster.upgrade
@@ -69,7 +75,8 @@ def is_stalled(view: ReadView) -> bool:
     A subscriber that applies a large transaction makes no visible progress either, but it stays connected.
     """
     progress = view.recall(FormerVersionProgress)
-    if view.since(progress.since) < STALLED_AFTER or (view.server.lsn or 0) <= progress.lsn:
+    has_confirmed_all_wal = (view.server.lsn or 0) <= progress.lsn
+    if view.since(progress.since) < STALLED_AFTER or has_confirmed_all_wal:
         return False
     return any(not slot.active for slot in live.upgrade_slots(view))
 
@@ -77,6 +84,7 @@ def is_stalled(view: ReadView) -> bool:
 def needs_ending(view: ReadView) -> bool:
     """Whether this leader has to end the rollback, or to remove what it kept for it."""
     upgrade = view.cluster.upgrade
+    # `end` clears `rollback_member` once the publications and slots are removed.
     needs_cleanup = upgrade.step == Step.DONE and upgrade.rollback_member != "" and upgrade.rollback_step == Step.GIVEN_UP
     return needs_cleanup or blocker(view) is not None
 
@@ -97,7 +105,10 @@ def blocker(view: ReadView) -> str | None:
 
 
 def keep_following(view: ReadView) -> Plan:
-    """Keeps the former leader's server subscribed to the new version, and notes in the plan whether it follows."""
+    """Keeps the former leader's server subscribed to the new version, and notes in the plan whether it follows.
+
+    The subscriber is not in recovery, so its phase is PRIMARY. `publish_only` merely updates this member's key in the DCS.
+    """
     upgrade = view.cluster.upgrade
     leader = upstreams.leader_upstream(view)
     retries = view.recall(Retries)
@@ -109,12 +120,16 @@ def keep_following(view: ReadView) -> Plan:
         return reconcile.extend_plan(reconcile.publish_only(view), in_place.write_plan(view, following_plan))
     if view.server.phase is Phase.PRIMARY and _leader_has_reached(view, view.server.timeline):
         return server_jobs.start_job(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
+    # This is the steady state: the server follows, and is only watched.
     if upgrade.rollback_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
         return reconcile.extend_plan(reconcile.publish_only(view), *_drop_unwanted_slots(view), *live.start_watching(view))
+    # The server has to subscribe. That waits for the delay after a failure, for a leader that serves, and for a server that
+    # either runs or is down.
     if view.now < retries.retry_at:
         return reconcile.publish_only(view)
     if leader is None or not in_place.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return waiting.wait_soon(view)
+    # `discard_log` keeps this server's WAL out of the archive, because nothing must be restored from it.
     conf = replace(live.subscriber_conf(view), discard_log=True)
     job = FollowUpgrade(source=leader, conf=conf, is_former_version=True, timeline=_timeline_to_begin(view))
     return server_jobs.start_job(view, job, f"PostgreSQL {upgrade.former} follows {leader.name}")
@@ -178,5 +193,5 @@ def end(view: ReadView) -> Plan:
     if live.has_succeeded(view, UnpublishUpgrade):
         return reconcile.extend_plan(plan, in_place.write_plan(view, upgrade._replace(rollback_member="")))
     if live.job_failure(view):
-        return replace(plan, wake_in=waiting.SOON)
+        return replace(plan, wake_in=waiting.SOON)  # a later cycle repeats the cleanup
     return reconcile.extend_plan(plan, StartJob(UnpublishUpgrade()))

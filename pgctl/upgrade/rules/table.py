@@ -1,6 +1,10 @@
 """These are the rules of major upgrades.
 
 A rule's id, such as `job.28`, names the core's table that the rule joins, and its position among that table's rows.
+
+The tables here are `job` (a job runs), `upgrade` (the local data have another major version than the cluster's), `lame` (the
+leader's server is down), `down` (another member's server is down), `race` (there is no leader), `resting` (the cluster is
+paused), `lead` and `follow`. A rule is its id, its sentence, the facts that must all hold (`~` negates one), and its action.
 """
 
 from pgctl.ha.actions import lead, standby, waiting
@@ -26,6 +30,7 @@ def take_next_step(view: ReadView) -> Plan:
     """Takes the leader's next step. If something prevents it, ends the upgrade, or the rollback from it."""
     if in_place.has_unused_prepared_data(view):
         return in_place.drop_prepared(view)
+    # After the upgrade a step is needed only for a rollback that has to end, or whose subscriber has stalled.
     if not view.cluster.upgrade.open:
         return rollback.end(view) if rollback.needs_ending(view) else rollback.record_stall(view)
     if live.open_plan(view).open:
@@ -150,6 +155,9 @@ RULES = (
 )
 
 GUARDS = (_claim_rule("race.05 resting.05", facts.may_acquire_lock),)
-"""Before every rule that acquires the leader lock."""
+"""This rule joins two tables, before every rule that acquires the leader lock.
+
+The new primary thus notes in the plan that it may accept writes, before it can accept any.
+"""
 
 EXTENSION = Extension(RULES, (rollback.observe,), GUARDS)
