@@ -36,6 +36,7 @@ def clusters_and_members(ctx: click.Context, _: click.Parameter, incomplete: str
         return _with_prefix((*_read_cluster_names(context), *configured_members), incomplete)
     if words[0] in configured_members:
         return _with_prefix(configured_members, incomplete)
+    # The first word is not a member, so it names the cluster.
     return _with_prefix(_read_member_names(context, words[0]), incomplete)
 
 

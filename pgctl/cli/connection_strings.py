@@ -69,7 +69,10 @@ def _libpq(destination: Destination) -> str:
 
 
 def _libpq_options(destination: Destination) -> dict[str, object]:
-    """Returns all options for libpq. It takes no connect_timeout below 2, but tcp_user_timeout also ends a login."""
+    """Returns all options for libpq.
+
+    libpq takes no connect_timeout below 2 s. A login to a lost host can still end sooner, by tcp_user_timeout.
+    """
     timeouts = {
         "connect_timeout": max(2, destination.connect_timeout),
         "tcp_user_timeout": destination.silence_timeout * 1000,
@@ -113,6 +116,7 @@ def _sqlalchemy(destination: Destination) -> str:
     if quote(destination.database, safe="") != destination.database:
         options = {"dbname": destination.database} | options
         destination = destination._replace(database="")
+    # SQLAlchemy refuses several hosts before the path, so they go into the query too.
     if len(destination.endpoints) > 1:
         options = _host_lists(destination) | options
         destination = destination._replace(endpoints=())
@@ -122,7 +126,7 @@ def _sqlalchemy(destination: Destination) -> str:
 def _rails(destination: Destination) -> str:
     """Returns the lines for config/database.yml.
 
-    Before version 1.6 the gem pg has one connect_timeout for all hosts, so it must outlast those that are lost.
+    Before version 1.6 the gem pg has one connect_timeout for all hosts, so that timeout includes the wait for lost hosts.
     """
     login = {
         "adapter": "postgresql",
@@ -144,6 +148,7 @@ def _pdo(destination: Destination) -> str:
     """Returns the DSN for PHP. PDO turns each semicolon into a blank, and adds a connect_timeout of its own for libpq."""
     login = {"dbname": destination.database, "user": destination.username, "password": destination.password}
     options = _host_lists(destination) | _without_empty(login) | _libpq_options(destination)
+    # PDO's own value would override this one.
     del options["connect_timeout"]
     for name, value in options.items():
         if ";" in str(value):
@@ -220,6 +225,7 @@ def _jdbc(destination: Destination) -> str:
         "tcpKeepAlive": "true",
         "prepareThreshold": "0" if destination.pooled else "",
     }
+    # The login is among the options, so it is left out of the URL's `user:password@`.
     return "jdbc:" + _uri(destination._replace(username="", password=""), options)
 
 

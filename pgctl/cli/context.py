@@ -151,7 +151,7 @@ class CommandContext:
         """Returns `name`, else the name of the configured cluster. Raises ConfigError when there is neither."""
         scope = name or self.configuration().scope
         if not scope:
-            self._require_configuration()
+            self._require_configuration()  # its errors are more precise than the next one
             raise ConfigError("no cluster is named", hint="Name it after the command, or set `scope` in the configuration.")
         return scope
 
@@ -180,7 +180,8 @@ class CommandContext:
 
     def _require_configuration(self) -> None:
         """Raises ConfigError if there is no configuration at all, or none that this user may read."""
-        if self.configuration().source not in ("", "environment"):
+        is_from_file = self.configuration().source not in ("", "environment")
+        if is_from_file:
             return
         if unreadable := load.unreadable_defaults():
             raise ConfigError(
@@ -202,7 +203,7 @@ class CommandContext:
     def _store_section(self) -> StoreSection:
         section = self.configuration().store
         if section is None:
-            self._require_configuration()
+            self._require_configuration()  # its errors are more precise than the next one
             raise ConfigError(
                 "no DCS is configured",
                 hint="Name a configuration file with -c, or the DCS with -d.",
@@ -219,7 +220,11 @@ class CommandContext:
         return section.options if uses_cluster_ca else None
 
     def read_cluster(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
-        """Reads the cluster as `read_keys` does. If a standby's key omits whether it streams, this asks its upstream."""
+        """Reads the cluster, including which standbys stream. Raises ConfigError, StoreUnreachable, NoSuchCluster.
+
+        Some versions of the agent do not write into a standby's key whether it streams. Then the members that it may stream
+        from are asked: the leader, and the member in its tag `replicatefrom`.
+        """
         cluster = self.read_keys(name, event_history=event_history)
         upstreams = {member.tags.replicatefrom for member in cluster.members if membership.omits_stream(member)}
         if not upstreams:
@@ -236,6 +241,7 @@ class CommandContext:
         """
         scope = self.scope(name)
         cluster = self.store(scope).read(budget=self.budget(), event_history=event_history)
+        # Each key that was read has a revision, so a cluster without revisions has no keys.
         if not cluster.revisions:
             raise self._no_such_cluster(scope)
         return cluster
@@ -259,7 +265,7 @@ class CommandContext:
 
     def open_namespace(self) -> closing[Store]:
         """Opens the DCS for the keys of all clusters. Raises ConfigError."""
-        return closing(self._open_store(""))
+        return closing(self._open_store(""))  # the empty scope stands for the whole namespace
 
     def _no_such_cluster(self, scope: str) -> NoSuchCluster:
         """Returns the error for a name under which nothing is stored. Its hint says what the user may have meant."""
@@ -304,7 +310,7 @@ class CommandContext:
             store.watch(store.revision, partial(_end_watch, key), budget=Seconds(longest))
         except _StoreChanged:
             return True
-        except StoreUnreachable:
+        except StoreUnreachable:  # the pause keeps a caller's loop from spinning during an outage
             self.clock.sleep(Seconds(min(longest, 1.0)))
         return False
 

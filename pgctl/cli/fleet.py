@@ -54,8 +54,10 @@ def read(
     """Yields the clusters that match a pattern, or all if there is none, sorted by name. Excluded ones are left out.
 
     One request reads all keys. Each cluster is parsed only when it is yielded, so that thousands need little memory.
-    `for_verdict` adds the alarms of the DCS, and reads the keys again if the caller takes long. Raises ConfigError,
-    StoreUnreachable, and NoSuchCluster for a pattern that matches nothing.
+    Raises ConfigError, StoreUnreachable, and NoSuchCluster for a pattern that matches nothing.
+
+    `for_verdict` is for a caller that goes on to ask each cluster's members, which takes time. The alarms of the DCS are
+    then added, the keys are read again when they get old, and the clusters for which no time is left are `Unread`.
     """
     with context.open_namespace() as store:
         namespace_snapshot = store.snapshot(budget=context.budget())
@@ -68,16 +70,19 @@ def read(
         alarms = _read_alarms(context, store) if for_verdict else ()
         for scope in scopes:
             is_outdated = for_verdict and context.clock.now() - read_at > _MAX_SNAPSHOT_AGE
+            # Shortly before --timeout runs out, the keys are not read again, and the older ones have to do.
             if is_outdated and not is_time_up(context, _MAX_SNAPSHOT_AGE):
                 snapshots = _split_by_cluster(store.snapshot(budget=context.budget()))
                 read_at = context.clock.now()
             if scope not in snapshots:
                 continue  # it was removed meanwhile
-            if (snapshot := snapshots.pop(scope)) is None:
+            snapshot = snapshots.pop(scope)
+            is_first_cluster = scope == scopes[0]  # it is tried even if the time is up
+            if snapshot is None:
                 yield Unread(scope, "the DCS does not let this login read its keys")
             elif namespace.is_citus_group(scope):
                 yield Unread(scope, "its name is that of a Citus group, and those are not supported")
-            elif for_verdict and scope != scopes[0] and is_time_up(context):
+            elif for_verdict and not is_first_cluster and is_time_up(context):
                 yield Unread(scope, TIME_IS_UP)
             else:
                 cluster = ClusterStore(store, scope).parse_snapshot(snapshot, event_history=event_history)
@@ -91,6 +96,7 @@ def is_time_up(context: CommandContext, needed: float = _MIN_TIME_TO_ASK) -> boo
 
 def _read_alarms(context: CommandContext, store: Store) -> tuple[Alarm, ...]:
     """Reads the alarms of the DCS, which are the same for all its clusters."""
+    # Only a `ClusterStore` reads alarms, so it is given an empty cluster without a name to add them to.
     return ClusterStore(store, "").with_alarms(Cluster(""), budget=context.budget(2.0)).alarms
 
 

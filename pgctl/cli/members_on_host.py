@@ -60,9 +60,11 @@ def select(clusters: Sequence[Cluster], host: str, aliases: AliasLookup) -> OnHo
     hosts_by_member: dict[MemberOfCluster, tuple[str, ...]] = {}
     for cluster in clusters:
         hosts_by_name = _hosts_by_member_name(cluster)
+        # False sorts before True, so the leader comes last.
         for name in sorted(hosts_by_name, key=lambda name: name == cluster.leader_name):
             hosts_by_member[MemberOfCluster(cluster.scope, name)] = hosts_by_name[name]
 
+    # A member that shares one address with `host` reveals the host's other addresses. Further members may use only those.
     given_aliases = with_aliases([host])
     host_aliases = set(given_aliases)
     for member_hosts in hosts_by_member.values():

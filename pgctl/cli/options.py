@@ -60,6 +60,7 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
             context: CommandContext = click.get_current_context().obj
             if not context.is_patronictl and name not in _READ_ONLY_COMMANDS:
                 _refuse_empty(click.get_current_context())
+            # `everything` is the parameter of --all, and `patterns` that of --match.
             has_fleet_option = parameters.get("everything") or parameters.get("patterns")
             if has_fleet_option:  # patronictl has no --all or --match, so there are no questions or answers to imitate
                 return function(context, **parameters)
@@ -116,6 +117,7 @@ def _add_config_file_option(command: click.Command) -> click.Command:
     return add_option(command)
 
 
+# patronictl has --group for Citus. The option exists only so that its refusal can say why.
 group = click.option("--group", type=int, callback=_refuse_groups, expose_value=False, hidden=True)
 cluster = click.argument("cluster", required=False, metavar="[CLUSTER]", shell_complete=choices.clusters)
 clusters = click.argument("clusters", nargs=-1, metavar="[CLUSTER]...", shell_complete=choices.clusters)
@@ -208,6 +210,7 @@ def role(default: str | None = "any", **option_settings: Any) -> Callable[[F], F
 
 
 def _refuse_role_with_member(ctx: click.Context, _: click.Parameter, value: str | None) -> str | None:
+    """Refuses the second of --role and --member. click calls this for both, and `ctx.params` has only the earlier one."""
     if value is not None and (ctx.params.get("role") or ctx.params.get("member")):
         raise UsageError("--role and --member exclude each other")
     return value

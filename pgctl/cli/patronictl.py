@@ -40,7 +40,9 @@ class PatronictlContext(CommandContext):
     dsn_lists_all_servers = False
     _command = ""
     _parameters: Parameters = {}
+    """The running command's name and parameters, which `complete_parameters` records for the answer."""
     _has_read_keys = False
+    """Whether the DCS has answered in this run."""
 
     def complete_parameters(self, command: str, parameters: Parameters) -> Parameters:
         """Asks for missing parameters, in the order in which scripts pipe answers to `patronictl`."""
@@ -131,7 +133,7 @@ def _switchover_answer(context: CommandContext, parameters: Parameters, output: 
     match result["result"]:
         case "done":
             yield f'{now} Successfully {verb} over to "{result["to"]}"'
-        case "elsewhere":
+        case "elsewhere":  # another member than the candidate was promoted
             yield f'{now} {verb.capitalize()} over to "{result["to"]}" instead of "{result["candidate"]}"'
         case "scheduled":
             yield f"{now} Switchover scheduled"
@@ -156,7 +158,7 @@ def _answer_per_member(done: str, *, action: str, scheduled: str = "", already: 
             lines = {"done": done, "scheduled": scheduled, "already so": already}
             if line := lines.get(result["result"]):
                 yield line.format(member)
-            elif status == 409:
+            elif status == 409:  # Conflict
                 yield f"Failed: another {action} is already scheduled on member {member}"
             else:
                 code = f", status code={status}" if status else ""
@@ -175,10 +177,11 @@ def _reinit_answer(context: CommandContext, parameters: Parameters, output: Comm
 
 
 def _flush_answer(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterable[Table | str]:
-    if parameters["words"][-1] == "switchover":
+    request_kind = parameters["words"][-1]
+    if request_kind == "switchover":
         done = "Success: scheduled switchover deleted"
         already = "No pending scheduled switchover"
-    elif parameters["words"][-1] == "reinit":
+    elif request_kind == "reinit":
         return output.pretty
     else:
         done = "Success: flush scheduled restart for member {}"
@@ -196,9 +199,10 @@ def _edit_config_answer(_: CommandContext, __: Parameters, output: CommandOutput
 
 
 def _without_unreachable_members(output: CommandOutput) -> CommandOutput:
-    """Leaves out the members that have no key, because scripts wait for a stopped member to leave the list."""
+    """Leaves out the members without a key in the DCS, because scripts wait for a stopped member to leave the list."""
 
     def without_unreachable_rows(table: Table) -> Table:
+        # SILENT is the state that is shown for a member without a key.
         state_column = table.columns.index("State")
         return table._replace(rows=tuple(row for row in table.rows if row[state_column] != SILENT))
 
@@ -210,10 +214,11 @@ def _without_unreachable_members(output: CommandOutput) -> CommandOutput:
 
 
 def _list_answer(_: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
-    """Shows lag in whole MB, as TSV does."""
+    """Yields the tables of members with the lag in whole MB, which it copies from the TSV table, `output.rows`."""
     if output.rows is None:
         yield from output.pretty
         return
+    # The pretty format has a table for each cluster. The one TSV table has the rows of all of them, in the same order.
     tsv_rows = iter(output.rows.rows)
     for block in output.pretty:
         if isinstance(block, Table):

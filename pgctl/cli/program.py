@@ -58,7 +58,7 @@ class Program(click.Group):
         """
         program_name = os.path.basename(extra.get("prog_name") or sys.argv[0])
         lazy_context = _LazyContext(program_name, extra.pop("obj", None))
-        extra["standalone_mode"] = False
+        extra["standalone_mode"] = False  # click then raises errors and returns the code, and does not exit itself
         extra["terminal_width"] = max(min(shutil.get_terminal_size().columns, _WIDEST_HELP) - 2, _NARROWEST_HELP)
         try:
             code = super().main(*args, obj=lazy_context, **extra)
@@ -81,6 +81,7 @@ class Program(click.Group):
         return list(all_commands())
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Imports the command. Its options need the real `CommandContext`, so that now replaces the lazy one."""
         if isinstance(ctx.obj, _LazyContext):
             ctx.obj = ctx.obj.context()
         return load_command(cmd_name)
@@ -88,6 +89,7 @@ class Program(click.Group):
     def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         is_known = name in CORE or name in all_commands()  # the first test spares `list` the import of the features
+        # An unknown option is click's to report. Parsing is "resilient" during tab completion, which must not fail.
         if not is_known and not name.startswith("-") and not ctx.resilient_parsing:
             hint = did_you_mean(name, all_commands()) or "`pgctl --help` lists the commands."
             raise UsageError(f'there is no command "{name}"', hint=hint)

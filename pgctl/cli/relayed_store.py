@@ -51,7 +51,11 @@ class RelayedStore(Store):
         self._found_no_newer_agent = False
 
     def _read(self, budget: Seconds, path: str = schema.DCS) -> RelayedReading:
-        """Returns the first reading that an agent sends. Raises StoreUnreachable, and ConfigError for an unusable file."""
+        """Returns the first reading that an agent sends. Raises StoreUnreachable, and ConfigError for an unusable file.
+
+        The agents are asked in rounds until the budget is spent. The agent that answers is asked first the next time. An
+        agent of an earlier release leaves out the key `drains`, so the reading of a newer agent is preferred to its own.
+        """
         failures: dict[str, CallResult] = {}
         for remaining_s in retry.attempts(budget, self._clock):
             for answer in self._ask_agents(Seconds(min(remaining_s, _ROUND_TIMEOUT)), path):
@@ -66,7 +70,7 @@ class RelayedStore(Store):
                     failures[url] = answer
             _check_not_refused(failures.values())
             if all(answer.access_problem for answer in failures.values()):
-                break
+                break  # no agent is merely unreachable, and another round would not mend a problem of access
         raise _error_from_failures(tuple(failures.values()))
 
     def _move_to_front(self, url: str) -> None:
@@ -93,24 +97,28 @@ class RelayedStore(Store):
             call = ApiCall(urlsplit(url).netloc, url, "GET", path, is_poll=True)
             results.put(self._client.call_all((call,), budget=Seconds(end - self._clock.now()))[0])
 
+        # Each agent is asked in its own thread, and gets a head start. The results that are still pending after the last
+        # head start are awaited below.
         pending_count = len(self._agent_urls)
         for url in self._agent_urls:
-            Call(partial(ask, url), "agent")
+            Call(partial(ask, url), "agent")  # starts the thread
             with suppress(queue.Empty):
                 yield results.get(timeout=min(_HEAD_START, budget / len(self._agent_urls)))
                 pending_count -= 1
         with suppress(queue.Empty):
             for _ in range(pending_count):
-                yield results.get(timeout=budget + 1)
+                yield results.get(timeout=budget + 1)  # every call has ended by then
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
+        """Reads the keys through an agent, and keeps the alarms of that reading for `alarms`."""
         reading = self._read(budget)
         items = reading.snapshot.items
-        if not self._scope:
+        if not self._scope:  # in the namespace, each key begins with its cluster's name
             items = {f"{reading.scope}/{key}": item for key, item in items.items()}
-        elif self._scope != reading.scope:
+        elif self._scope != reading.scope:  # the agents relay no other cluster than their own
             items = {}
         self._alarms = reading.alarms
+        # The snapshot's revision is not that of the DCS: it only counts this store's readings.
         reading_count = self._last_snapshot.revision + 1 if self._last_snapshot else 1
         self._last_snapshot = Snapshot(items, Revision(reading_count))
         return self._last_snapshot
@@ -168,6 +176,7 @@ def describe_failure(answer: CallResult) -> str:
     """Returns why an agent has sent no reading. An agent that does not know the path answers as to a health check."""
     if answer.response is None:
         return answer.problem
+    # Plain text is the agent's own error message. A JSON document is its answer to a health check.
     if answer.response.text and not answer.document:
         return answer.response.text[:200]
     return "it runs Patroni, or a release of pgctl without access files"

@@ -45,8 +45,10 @@ class Login:
 def login(context: CommandContext, username: str | None, password: str | None, database: str | None) -> Login:
     """Returns the login for a user's session. What the arguments leave open is left to libpq's own rules.
 
-    Unless the user names a role, a password or a service, the login of this host's agent is the fallback. Call this before
-    the configuration is read, because root may become another user then.
+    Unless the user names a role, a password or a service, the login of this host's agent is the fallback.
+
+    Call this before the configuration is read, because root may become another user then. This function makes libpq keep
+    root's role, password file and service file after that change.
     """
     privileges.keep_login()
     environment = load.environment()
@@ -97,6 +99,7 @@ class Session:
         try:
             self._connect(host, port, login)
         except SqlError:
+            # Another login can help only against a refusal, not against a server that does not answer.
             if login.fallback is None or self._timed_out:
                 raise
             self._connect(host, port, login.fallback)
@@ -116,7 +119,7 @@ class Session:
             major_version = session._connection.server_version // 10000
             if statements := own_sessions.statements_after_login(major_version):
                 session.run(statements, _CONNECT_TIMEOUT)
-            stack.pop_all()
+            stack.pop_all()  # they have succeeded, so the session stays open
         return session
 
     def _connect(self, host: str, port: int, login: Login) -> None:
@@ -153,7 +156,11 @@ class Session:
 
     @contextmanager
     def _time_limit(self, timeout: float) -> Iterator[None]:
-        """Limits the block to `timeout` seconds. The wait callback is global, so only one session may run at a time."""
+        """Limits the block to `timeout` seconds (0: no limit), and turns psycopg2's errors into SqlError.
+
+        psycopg2 calls `_wait_for_server` whenever it would block. That callback is global, so only one session may run at a
+        time. Afterwards `_timed_out` says whether the limit was reached.
+        """
         self._deadline: Instant | None = Instant(self._clock.now() + timeout) if timeout else None
         self._timed_out = False
         psycopg2.extensions.set_wait_callback(self._wait_for_server)

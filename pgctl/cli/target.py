@@ -29,7 +29,7 @@ def read_target(
         return context.read_cluster(words[0] if words else None), tuple(words[1:])
     try:
         cluster = context.read_cluster(configured_scope)
-    except NoSuchCluster:
+    except NoSuchCluster:  # the configured cluster does not exist, so the first word cannot be one of its members
         return context.read_cluster(words[0]), tuple(words[1:])
     known_members = sorted(names_of(cluster))
     if words[0] in known_members:
@@ -69,7 +69,7 @@ def _is_member_name(context: CommandContext, word: str) -> bool:
     except NoSuchCluster as error:
         try:
             known_members = sorted(member_names(context.read_cluster(configured_scope)))
-        except NoSuchCluster:
+        except NoSuchCluster:  # the configured cluster does not exist either: report the word that the user typed
             raise error from None
         if word not in known_members:
             raise _unknown_word_error(word, configured_scope, known_members, error) from None
@@ -96,8 +96,9 @@ def has_role(cluster: Cluster, member: Member, role: str) -> bool:
         case "standby-leader":
             return is_leader and member.role != Role.PRIMARY
         case "replica" | "standby":
+            # During a major upgrade a member may follow by logical replication. Its server is not a standby.
             return not is_leader and not cluster.upgrade.is_upgrade_subscriber(member.name)
-    return True
+    return True  # the role "any"
 
 
 def select_members(cluster: Cluster, names: Sequence[str] = (), role: str = "any") -> tuple[Member, ...]:

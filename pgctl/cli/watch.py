@@ -46,6 +46,7 @@ def lines_left() -> int:
     used_lines = sum(
         stream.getvalue().count("\n") for stream in (sys.stdout, sys.stderr) if isinstance(stream, _TerminalBuffer)
     )
+    # The time and the cursor take a line each. A terminal of unknown size is taken to have 24 lines.
     return (messages.terminal_size().lines or 24) - 2 - used_lines
 
 
@@ -58,7 +59,7 @@ def repeat(context: CommandContext, draw: Draw, interval: float | None) -> ExitC
     try:
         while True:
             cluster = redraw(context, draw)
-            if cluster is None:
+            if cluster is None:  # there is no single cluster whose changes could be awaited
                 context.clock.sleep(Seconds(interval))
             elif context.wait_for_change(cluster, interval):
                 context.clock.sleep(Seconds(min(_PAUSE_AFTER_CHANGE, interval)))
@@ -85,6 +86,7 @@ class _Screen:
         messages.write(sys.stdout, _CLEAR_SCREEN)
 
     def draw(self, context: CommandContext, draw: Draw) -> Cluster | None:
+        """Captures what `draw` prints, and overwrites the screen with the time, the warnings and the last output."""
         output = _TerminalBuffer()
         warnings = _TerminalBuffer()
         with redirect_stdout(output), redirect_stderr(warnings):

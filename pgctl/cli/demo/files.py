@@ -27,7 +27,7 @@ def read_plan(directory: str) -> Plan | None:
     except FileNotFoundError:
         return None
     except (OSError, ValueError):
-        document = None
+        document = None  # `from_document` raises the ConfigError for it
     return plans.from_document(document, directory)
 
 
@@ -93,6 +93,8 @@ def supervisor_pid(directory: str) -> int:
         try:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
+            # A supervisor holds the lock, and writes its id into the file just after taking it. One of an earlier release
+            # has its id in `processes.json` instead.
             text = file.read()
             pid = int(text) if text.isdecimal() else recorded_processes(directory).get("supervisor")
             if pid:

@@ -18,7 +18,7 @@ VERSION = 1
 SCOPE = "demo"
 SUPERUSER = "postgres"
 KINDS: Mapping[str, tuple[str, int]] = {"etcd3": ("etcd", 2), "etcd": ("etcd", 2), "consul": ("consul", 4)}
-"""The configuration's section of a DCS → its program, and the number of ports that it needs."""
+"""For each kind of DCS, by its section in the configuration, this gives its program and the number of ports it needs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,9 +146,9 @@ def refresh(plan: Plan) -> Plan:
 def from_document(document: Any, directory: str) -> Plan:
     """Parses the content of `demo.json`, for a demo that is in `directory` now. Raises ConfigError if it is no plan."""
     try:
-        document = {**document}
+        document = {**document}  # a copy; raises TypeError if it is not a mapping
         if document.pop("version", VERSION) != VERSION:
-            raise KeyError("version")
+            raise KeyError("version")  # reported below, like any other unreadable plan
         nodes = tuple(Node(**node) for node in document["nodes"])
         server = document["server"]
         if server:

@@ -49,6 +49,8 @@ def run(plan: Plan, commands: Mapping[str, list[str]], should_stop: threading.Ev
                 if rounds_running[name] >= _ROUNDS_UNTIL_WORKING:
                     known_to_work.add(name)
                 continue
+            # The command has ended, or was never started. A negative code is a signal, such as the user's kill -9, and is
+            # not a failure of the command.
             if name in children and children[name].returncode > 0 and name not in known_to_work:
                 start_failures[name] += 1
             if start_failures[name] >= _MAX_START_FAILURES:
@@ -112,11 +114,17 @@ def stop_orphans(plan: Plan, clock: Clock) -> None:
 def _stop_order(plan: Plan, names: Iterable[str]) -> list[str]:
     """Sorts the processes: the standbys first, so that none is promoted when the leader stops, and the DCS last."""
     members = {node.name for node in plan.nodes}
-    return sorted(names, key=lambda name: (name not in members, not plan.is_standby(name)))
+
+    def rank(name: str) -> tuple[bool, bool]:
+        is_dcs = name not in members
+        return is_dcs, not plan.is_standby(name)  # False sorts before True
+
+    return sorted(names, key=rank)
 
 
 def _stop_servers(plan: Plan) -> None:
-    for node in plan.nodes:  # an agent that was killed has left its server
+    """Stops the PostgreSQL servers that still run, because an agent that was killed leaves its server behind."""
+    for node in plan.nodes:
         if Path(plan.data_dir(node), "postmaster.pid").exists():
             command = [f"{plan.bin_dir}/pg_ctl", "stop", "-m", "immediate", "-D", plan.data_dir(node)]
             subprocess.run(

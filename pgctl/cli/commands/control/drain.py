@@ -67,7 +67,9 @@ def drain(
     # All members are checked before any is drained, so that no cluster switches over for a host that cannot be freed.
     for index, member in enumerate(members):
         drained_earlier = tuple(earlier.name for earlier in members[:index] if earlier.scope == member.scope)
-        if Stage.MOVED in drain_operations.preview(context, member.scope, drain_options[member], drained_earlier):
+        # The preview raises if the cluster cannot spare the member, with the earlier ones counted as drained.
+        stages = drain_operations.preview(context, member.scope, drain_options[member], drained_earlier)
+        if Stage.MOVED in stages:  # the leader's role has to move to another member
             needing_switchover.append(member)
 
     def describe_forecast(member: MemberOfCluster) -> str:
@@ -92,10 +94,10 @@ def _report_on_host(context: CommandContext, host: str, on_host: OnHost, code: E
     """Says whether the host may go down after its members' drains have ended with `code`. Returns the exit code."""
     if code is not ExitCode.DONE:
         context.print_message(f"{host} must stay up.")
-    elif on_host.doubts:
+    elif on_host.doubts:  # the host may have further members, which were not drained
         context.print_message(f"It is not known whether {host} may go down. Give --host its address, or drain by name.")
         return ExitCode.UNKNOWN
-    elif context.relayed_store is not None:
+    elif context.relayed_store is not None:  # the user reads the DCS through one cluster's agents
         context.print_message(f"{on_host.members[0].scope} no longer needs {host}. An access file shows no other cluster.")
     else:
         context.print_message(f"{host} may go down now.")
@@ -160,6 +162,7 @@ def _select_members(context: CommandContext, words: Sequence[str], host: str | N
             raise PgctlError(problem, detail="; ".join(on_host.doubts), hint="Name it as `pgctl list` does.")
         context.warn(*(f"{host} may have more members: {doubt}" for doubt in on_host.doubts))
         return on_host
+    # A drained member whose host is down may be known only by the record of its drain.
     cluster, names = target.read_target(context, words, lambda cluster: {*target.member_names(cluster), *cluster.drains})
     if len(names) != 1:
         raise UsageError("several members are named" if names else "no member is named", hint=hint)

@@ -50,6 +50,8 @@ def assign(stored: Mapping[str, object], assignment: str) -> dict[str, object]:
     path = tuple(dotted_path.strip().split("."))
     try:
         if typed_settings.is_parameter(path):
+            # The first two parts are `postgresql` and `parameters`. The rest is one name, such as
+            # `auto_explain.log_analyze`.
             path = (*path[:2], ".".join(path[2:]))
             value = typed_settings.read_parameter(text, path)
         else:
@@ -156,6 +158,7 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
     if current.config is None and edits["replace"] is None:
         raise PgctlError(f"{current.scope} has no settings in the DCS", hint="Write them all with --replace FILE.")
     stored = current.config or {}
+    # A file option that was not given is None, and a repeatable option is an empty tuple.
     has_edit_options = any(edit not in (None, ()) for edit in edits.values())
     editor_text = None if has_edit_options else _open_editor(stored)
     try:
@@ -164,6 +167,7 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
         else:
             changed = parse_settings(context, editor_text, "the edited text")
         change_kind = Change.EDIT if edits["replace"] is None else Change.REPLACEMENT
+        # Some keys belong to the agents, such as those of a pair of clusters. This refuses a change to them.
         permitted = config_owners.permitted_document(current.config, settings_document.plain_numbers(changed), change_kind)
         return _check_and_store(context, current, permitted, quiet, force)
     except PgctlError as error:
@@ -179,7 +183,7 @@ def _open_editor(stored: Mapping[str, object]) -> str:
     editor = load.environment().get("EDITOR") or load.environment().get("VISUAL") or None
     text = formats.to_yaml(stored, sort=True)
     edited = click.edit(text, editor=editor, extension=".yaml")
-    return text if edited is None else edited
+    return text if edited is None else edited  # None: the user has not saved the file
 
 
 def _save_to_temporary_file(text: str) -> str:
@@ -256,6 +260,7 @@ def render(
     restarts = parameter_check.restarts
     line = " ".join(("Stored.", *_describe_restarts(cluster.scope, restarts))) if changed else "Not changed"
     all_need_restart = bool(restarts) and all(restarts.values())  # then the command has waited for every member
+    # A member has the parameters for which it needs a restart, () if it needs none, or None if it did not say.
     needs_restart = {member: names for member, names in restarts.items() if names != ()}
     overridden = [
         {**override._asdict(), "members": list(members)} for override, members in parameter_check.overridden.items()
@@ -276,6 +281,7 @@ def _describe_restarts(scope: str, restarts: Restarts) -> Iterator[str]:
             members_by_parameters.setdefault(parameters, []).append(member)
     for parameters, members in members_by_parameters.items():
         yield f"{show_list(members)} {'needs' if len(members) == 1 else 'need'} a restart for {show_list(parameters)}."
+    # None means that the member did not say, and () that it needs no restart.
     unknown = [member for member, parameters in restarts.items() if parameters is None]
     unaffected = [member for member, parameters in restarts.items() if parameters == ()]
     if members_by_parameters:

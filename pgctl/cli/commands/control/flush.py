@@ -57,6 +57,7 @@ def _with_sentence(result: MemberResult, request_kind: str) -> MemberResult:
     subject = f"{request_kind} of {result.member}"
     if result.answer is ApiAnswer.WITHDRAWN:
         return result._replace(sentence=f"The {subject} was withdrawn.")
+    # `status` is the HTTP status of an agent's answer. A result without one comes from `_delete_request`.
     dcs_note = "" if result.status is not None else " in the DCS itself, because no agent answered"
     sentences = {
         RequestOutcome.DONE: f"The scheduled {subject} was cancelled{dcs_note}.",
@@ -73,9 +74,9 @@ def _interpret_answer(result: MemberResult) -> MemberResult:
         return result._replace(outcome=RequestOutcome.ALREADY)
     if result.is_unsupported:
         return result._replace(outcome=RequestOutcome.REFUSED, text="Patroni and earlier releases of pgctl cannot do that")
-    if result.answer is ApiAnswer.BUSY:
+    if result.answer is ApiAnswer.BUSY:  # the request is past its point of no return
         return result._replace(text=request_conflicts.too_late(result.member))
-    if result.outcome is RequestOutcome.SCHEDULED:
+    if result.outcome is RequestOutcome.SCHEDULED:  # the agent has accepted the withdrawal, but has not confirmed it
         return result._replace(outcome=RequestOutcome.UNKNOWN)
     return result
 
@@ -116,12 +117,13 @@ def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResul
     """Cancels the switchover through an agent, or in the DCS itself if no agent can.
 
     In a pair of clusters, the switchover may also be one to the *partner*, which is the cluster at the other site.
+    Such a switchover is recorded in the setting `pair`, not in the key `failover`, and only an agent can withdraw it.
     """
     scope = cluster.scope
     pair = cluster.settings.pair
     if pair is not None and pair.step is Step.HANDED_OVER and cluster.failover_request is None:
         return MemberResult(scope, RequestOutcome.REFUSED, f"it is too late: {scope} has handed over to {pair.partner}")
-    is_to_partner = pair is not None and bool(pair.stopping)
+    is_to_partner = pair is not None and bool(pair.stopping)  # `stopping` names the member that stops for it
     if cluster.failover_request is None and not is_to_partner:
         if pair is not None and not pair.is_primary:
             context.warn(f"a switchover from {pair.partner} to {scope} can be withdrawn only on a member of {pair.partner}")
@@ -140,6 +142,7 @@ def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResul
             return MemberResult(scope, RequestOutcome.UNKNOWN, request_conflicts.UNCONFIRMED)
         if not is_overlooked:
             return _interpret_answer(answer)._replace(member=scope)
+    # No agent has answered, or the one that did has overlooked the request.
     if is_to_partner:
         return MemberResult(scope, RequestOutcome.UNKNOWN, "the leader's agent has not withdrawn it")
     return _delete_request(context, cluster, is_under_way=is_under_way)

@@ -1,4 +1,8 @@
-"""`pgctl forget`: release everything that the cluster keeps for a permanently lost member."""
+"""`pgctl forget`: release everything that the cluster keeps for a permanently lost member.
+
+The leader drops the member's replication slot. On hosts from `pgctl setup`, the command then also takes the member out of
+the proxies, and out of the etcd that runs on the cluster's own hosts.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -34,7 +38,7 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     agent and its server first: the command refuses a member that still runs. It ends when the leader keeps nothing for
     the member any more.
     """
-    etcd_options = context.own_etcd
+    etcd_options = context.own_etcd  # None unless the DCS is the etcd of `pgctl setup`
     etcd_hosts = own_hosts.etcd_hosts()
     # The last word may name a host that runs only etcd, and so is not a member of the cluster.
     named_etcd_members: set[str] = set()
@@ -42,7 +46,8 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
         named_etcd_members = etcd_hosts.names(context, etcd_options) & set(words[-1:])
     cluster, names = target.read_target(context, words, lambda cluster: known_names(cluster, words) | named_etcd_members)
     is_etcd_member = bool(names) and named_etcd_members.issuperset(names)
-    if etcd_options and is_etcd_member and named_etcd_members.isdisjoint(known_names(cluster, words)):
+    is_only_in_etcd = is_etcd_member and named_etcd_members.isdisjoint(known_names(cluster, words))
+    if etcd_options and is_only_in_etcd:
         return _remove_from_etcd(context, etcd_options, names[0], force)
     names = tuple(dict.fromkeys(names))
     check_names(cluster, names)
@@ -79,7 +84,7 @@ def run(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> list
     _await_expiry_of_keys(context, cluster, names)
     context.sent_requests.append(f"forgetting of {', '.join(names)}")
     leader = cluster.leader_member
-    assert leader is not None
+    assert leader is not None  # `check_names` refuses a cluster without a leader
     results = []
     for name in names:
         timeout = cluster.settings.ttl + _ANSWER_TIMEOUT
@@ -173,7 +178,7 @@ def _await_expiry_of_keys(context: CommandContext, cluster: Cluster, names: Sequ
 
 def explain_result(name: str, result: MemberResult) -> MemberResult:
     """Turns the leader's answer into the result for the forgotten member."""
-    if result.status == 501:
+    if result.status == 501:  # Not Implemented
         text = f"{result.member} runs Patroni, or an older pgctl, and keeps the slot for `member_slots_ttl`"
         return MemberResult(name, RequestOutcome.REFUSED, text, result.status)
     remark = "" if result.answer is ApiAnswer.FORGOTTEN else result.text

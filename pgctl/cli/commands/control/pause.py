@@ -41,6 +41,7 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
         detail = "already so"
     else:
         action = f"{'pause' if paused else 'resume'} of {cluster.scope}"
+        # None deletes the setting.
         detail = settings_operations.change(context, cluster, {"pause": True if paused else None}, action)
     late_members = _await_agents(context, cluster, paused) if wait else ()
     sentence = _describe(cluster.scope, paused=paused, is_already_so=is_already_so, remark=detail)
@@ -61,6 +62,7 @@ def _await_agents(context: CommandContext, cluster: Cluster, paused: bool) -> tu
         context.print_status(f"waiting for {', '.join(late_members(latest))}" if late_members(latest) else "")
         return not late_members(latest)
 
+    # An agent applies the mode in its next cycle, and a cycle begins every `loop_wait` seconds.
     deadline = context.deadline(2 * cluster.settings.loop_wait + 5)
     return late_members(context.read_until(cluster.scope, deadline, have_all_applied))
 

@@ -1,7 +1,7 @@
 """`pgctl reinit`: replace a member's data by a new clone.
 
 The command first asks each member for its *plan*, which says what would happen to the present data. It shows that to the
-user, sends the requests as one step of a `procedure`, and with --wait follows the clones until the members stream.
+user, sends the requests, and with --wait follows the clones until the members stream.
 """
 
 from collections.abc import Mapping, Sequence
@@ -37,7 +37,7 @@ _NO_PLAN = "its agent does not say that it can keep them"
 class ClonePlans(NamedTuple):
     """This is what the members would do with their present data, after measuring their disks and the source.
 
-    Each mapping gives a reason by member name.
+    Each mapping gives a reason by member name. A member that is in no field keeps its data until the clone works.
     """
 
     refusals: dict[str, str]
@@ -64,16 +64,21 @@ class StateBefore(NamedTuple):
 
 @dataclass(frozen=True)
 class Reinitialization(Step[list[MemberResult]]):
-    """The step that has the members begin their clones, all at once."""
+    """The step that has the members begin their clones, all at once.
+
+    A `Runner` calls these methods. The step ends as soon as the members have answered, and does not wait for the clones.
+    """
 
     members: Sequence[Member]
     body: Reinitialize
     plans: ClonePlans
 
     def titles(self) -> tuple[str, str]:
+        """Returns, for the message after Ctrl-C, what was requested and what has not begun, which is nothing."""
         return f"reinitialization of {', '.join(member.name for member in self.members)}", ""
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
+        """Returns the arguments of the `pgctl flush` that withdraws the requests."""
         return *(member.name for member in self.members), "reinit"
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
@@ -183,6 +188,7 @@ def _await_streams(context: CommandContext, before: Cluster, results: Sequence[M
     if not cloned:
         return list(results)
     what_is_missing = outcome.await_service(context, before, cloned)
+    # `what_is_missing` is None if all is well. Only then is a new reading needed, to say who streams.
     latest = context.read_cluster(before.scope) if what_is_missing is None else before
 
     def with_stream_state(result: MemberResult) -> MemberResult:
@@ -268,7 +274,8 @@ def _with_started_sentence(result: MemberResult) -> MemberResult:
 def judge_progress(before: StateBefore, status: PeerStatus, explanation: Explanation) -> JobState:
     """Returns how far a member's reinitialization has got, by comparing its present status with that before the request.
 
-    While the server from before the request still runs, nothing has begun.
+    The evidence is tried in this order: a job that the agent runs, a new event about an attempt, and the server's state.
+    STARTED means that the work is under way. UNKNOWN means that there is no sign of it, so the caller waits a limited time.
     """
     if not status.answered:
         return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem})" if status.problem else "is unreachable"
@@ -276,21 +283,25 @@ def judge_progress(before: StateBefore, status: PeerStatus, explanation: Explana
         return RequestOutcome.STARTED, job
     attempt = _last_attempt(explanation)
     failure = explanation.last_failure
-    if attempt is not None and attempt != before.attempt:
+    is_new_attempt = attempt != before.attempt  # an older event says nothing about this request
+    if attempt is not None and is_new_attempt:
         if attempt.what == EventKind.CANCELLED:
             return RequestOutcome.FAILED, str(ApiAnswer.WITHDRAWN)
         if attempt.failed:  # its server may run again by now, on the former data
             return RequestOutcome.FAILED, failure or attempt.failed
-    if explanation.withheld:
+    if explanation.withheld:  # the agent holds back a step that cannot be undone
         return RequestOutcome.STARTED, f"waits, because {explanation.withheld}"
+    # Patroni reports neither jobs nor events, so only its state shows a failure.
     if status.patroni and is_failed_start(status.state):
         return RequestOutcome.FAILED, f"its server {state_phrase(status.state)}"
     if status.patroni and status.state == State.STARTING:  # Patroni also reports this while it retries a failing start
         return RequestOutcome.UNKNOWN, status.state
     if status.state != "running":
+        # While a clone is being made, the last failure is that of an earlier attempt.
         if failure and status.state != "creating replica":
             return RequestOutcome.FAILED, failure
         return RequestOutcome.STARTED, status.state
+    # The server runs. If it was started after the request, it runs on the new clone. Otherwise it is still the old one.
     if status.report.postmaster_start_time != before.status.report.postmaster_start_time:
         return RequestOutcome.DONE, "is reinitialized"
     if failure:  # such as a source that does not answer: then nothing is removed

@@ -56,7 +56,7 @@ def _ask_names(context: CommandContext, cluster: Cluster) -> tuple[str, str | No
     ask = partial(prompt.ask, hint=_HINT, wraps=not context.is_patronictl)
     name = ask(name_question)
     if name != cluster.scope:
-        return name, None
+        return name, None  # `check_names` refuses the wrong name, so further questions are pointless
     if ask(sentence_question.format(cluster=name, sentence=CONFIRMATION_SENTENCE)) != CONFIRMATION_SENTENCE:
         raise PgctlError("nothing was removed: that was not the sentence")
     leader_name = ask(leader_question) if cluster.leader else None

@@ -69,6 +69,7 @@ def restart(
     scheduled_at = times.parse(scheduled, context.local_time())
     restart_options = RestartOptions(scheduled_at=scheduled_at, **other_options)
     _check_options(restart_options, context.local_time())
+    # `--pending --force` is the form for cron, which mails any output. So without a terminal, progress is not printed.
     is_for_cron = restart_options.pending and (restart_options.force or prompt.assumes_yes()) and not verbose
     context.quiet = is_for_cron and context.output_format is Format.PRETTY and not sys.stdout.isatty()
     if options.is_for_fleet(everything, patterns, words):
@@ -78,12 +79,14 @@ def restart(
     restart_options = replace(restart_options, leader_only=chosen_names <= {cluster.leader_name})
     runner = Runner(context, cluster)
     is_unattended = is_for_cron and not sys.stdout.isatty()
+    # A scheduled restart is planned from the DCS alone. For an immediate one the members are asked for their status too.
     detail = Detail.KEYS if scheduled_at else Detail.STATUSES
     plan = runner.wait(partial(_plan, chosen_names, restart_options, is_unattended), detail)
     if not plan.members:
         _report_nothing_to_restart(context, cluster, role, pending=restart_options.pending)
         if restart_options.pending and runner.seen.restarted and not dry_run:  # somebody else has restarted servers
             return outcome.confirm(context, plan.before, runner.seen.restarted)
+        # With --pending it is normal that nothing is to be done. Otherwise the user has chosen a role that no member has.
         return ExitCode.DONE if restart_options.pending else ExitCode.FAILED
     return _forecast_and_restart(context, plan, runner, dry_run=dry_run)
 
@@ -110,6 +113,7 @@ def _forecast_and_restart(context: CommandContext, plan: RollingRestart, runner:
 
 def _report_nothing_to_restart(context: CommandContext, cluster: Cluster, role: str, *, pending: bool) -> None:
     context.print_message("No restart is pending." if pending else f"{cluster.scope} has no member with the role {role}.")
+    # A standby cluster cannot lower a limit such as max_connections below the value on its remote primary.
     if pending and (held_limits := restarts.held_by_remote_primary(cluster)):
         context.print_message(f"In {cluster.scope} {held_limits}: {restarts.LOWER_THERE_FIRST}.")
     context.print_output(member_operations.render((), already_printed=True))
@@ -128,13 +132,18 @@ def _plan(
     chosen_members = [member for member in target.select_members(current_cluster(seen)) if member.name in chosen_names]
     plan = RollingRestart.of(seen, chosen_members, restart_options)
     rolling_restart.check_no_failure(plan.before, plan.members, restart_options)
-    if restart_options.pending and not plan.members and (obstacle := await_others(seen, restart_options)) is not None:
-        if isinstance(obstacle, Wait):  # a server that starts has nothing pending, and has not had its turn yet
+    # A server reports no pending restart while it starts. So "nothing is pending" counts only once the restarts that others
+    # have requested are over. The obstacle is a `Wait` while one goes on, and a sentence if a server has stayed down.
+    seems_nothing_pending = restart_options.pending and not plan.members
+    if seems_nothing_pending and (obstacle := await_others(seen, restart_options)) is not None:
+        if isinstance(obstacle, Wait):
             return obstacle
         raise RequestRefused(f"nothing is restarted: {obstacle}", hint="`pgctl status` says more.")
+    # Another host's cron job may just have restarted a standby. It gets time to stream again, which spares a warning.
     would_mail_warnings = is_unattended and plan.members and restart_options.scheduled_at is None
     if would_mail_warnings and (wait := restart_forecast.await_streams(seen)):
         return wait
+    # A member that runs Patroni may not have read the changed settings yet, and would be missing from the plan.
     return rolling_restart.await_late_members(seen, restart_options) or plan
 
 

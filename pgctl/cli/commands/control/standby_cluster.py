@@ -65,6 +65,7 @@ def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **
     has not learned of it.
     """
     section = {key: value for key, value in remote.items() if value is not None}
+    # Without a remote primary, the command withdraws the emergency promotion of a cluster in a pair.
     if not section and (current := context.read_cluster(cluster)).settings.pair is not None:
         return other_site.roles().withdraw(context, current, force=force)
     if not any(remote[key] for key in ("host", "port", "restore_command")):
@@ -109,11 +110,14 @@ def run(
         raise RequestRefused(f"no demotion of {cluster.scope}", detail=f"it is paired with {pair.partner}", hint=hint)
     new_settings, _ = settings_document.read({"standby_cluster": change.section})
     if new_settings.standby_cluster == cluster.settings.standby_cluster:
-        if change.is_promotion and not dry_run:  # an earlier run may have been interrupted
+        # An earlier promotion may have been interrupted before its last step, which sets the superuser's password.
+        if change.is_promotion and not dry_run:
             other_site.remote().finish(context, cluster)
         return context.print_output(render(cluster, change, "already so", ""))
     check_possible(cluster, change)
     checks_remote_primary = change.is_promotion and not context.is_patronictl and not force
+    # The check refuses an unsafe promotion. It returns a sentence if the remote primary has stopped and all its WAL is here.
+    # That sentence replaces the usual warning that the remote primary is not stopped.
     no_loss_sentence = None
     if checks_remote_primary:
         no_loss_sentence = other_site.remote().check(context, cluster, allow_hazard=allow_hazard)
@@ -139,7 +143,7 @@ def _carry_out(context: CommandContext, cluster: Cluster, change: RoleChange) ->
     if missing is not None:
         detail = f"after {seconds} still missing: {missing}; `pgctl explain` says why, and it may still happen"
         return context.print_output(render(latest, change, "unknown", detail, ExitCode.UNKNOWN))
-    if change.is_promotion:
+    if change.is_promotion:  # data that came from a plain server lack the password of the agents' superuser
         other_site.remote().finish(context, latest)
     detail = f"{latest.leader_name} is the {change.leader_title} after {seconds}"
     output = render(latest, change, "done", f"{detail}, {remark}" if remark else detail)
@@ -166,7 +170,7 @@ def check_possible(cluster: Cluster, change: RoleChange) -> None:
 def describe_steps(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
     """Returns the steps to show before the confirmation."""
     leader = cluster.leader_name
-    if change.section is not None:
+    if change.section is not None:  # a demotion
         section = ", ".join(f"{key} {value}" for key, value in change.section.items())
         return (
             f"{leader} will be stopped and come back as the standby leader, with {section}. "
@@ -191,6 +195,7 @@ def _await_change(context: CommandContext, cluster: Cluster, change: RoleChange)
     waiting_for = partial(find_missing, cluster, change)
     cluster_monitor = ClusterMonitor(context, cluster, context.clock.now(), phases, waiting_for)
     stop_timeout = 0 if change.is_promotion else _STOP_TIMEOUT
+    # This allows for two leases of the leader and half a minute, and in a demotion also for the primary's shutdown.
     deadline = context.deadline(2 * cluster.settings.ttl + 30 + stop_timeout)
     while True:
         latest = cluster_monitor.read()

@@ -41,6 +41,7 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
     results = list(last_results.values())
     if member_operations.exit_code(results) is not ExitCode.DONE:
         context.warn(f"{current.scope} is in maintenance mode. {context.hint_if_interrupted}")
+    # These members have no key in the runner's last reading of the DCS, so they could not be asked to stop.
     unreachable = membership.silent_members(runner.seen.keys)
     results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in unreachable]
     results_with_sentences = [
@@ -60,6 +61,7 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     context.require_dcs()
     current = context.read_cluster(cluster)
     context.hint_if_interrupted = stop_and_start.AFTER_PARTIAL_START
+    # A cluster that is not in maintenance mode was not stopped, and its agents start their servers by themselves.
     steps = Runner(context, current).run(stop_and_start.next_start) if current.settings.pause else ()
     results = [result for step in steps for result in step]
     code = member_operations.exit_code(results)

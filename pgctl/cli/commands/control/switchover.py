@@ -3,6 +3,8 @@
 A *hazard* is something on the candidate, such as a missing locale or library, that would do harm after its promotion.
 Members find their hazards by *trials*, in which they try their databases. A hazard stops a switchover unless the user
 allows it. In a failover it is only a warning.
+
+The *forecast* says what the request is expected to cost: how long writes would wait, and what could be lost.
 """
 
 from collections.abc import Mapping
@@ -89,6 +91,7 @@ def switchover(
             wait=wait,
             force=flags["force"],
         )
+    # A request that names the present leader is a switchover, and one that names no leader is a failover.
     request = FailoverRequest(
         leader=leader or current.leader_name,
         candidate=candidate,
@@ -149,6 +152,7 @@ def _request(
         cluster, request, statuses, context.local_time(), action, in_patronis_words=context.is_patronictl
     )
     hazards = failover_checks.hazard_warnings(cluster, request_if_due_now, statuses)
+    # Under the name `patronictl` a hazard is only a warning, because scripts for that tool do not expect the refusal.
     if hazards and not context.is_patronictl and refuses_hazards:
         hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
         raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(hazards), hint=hint)
@@ -188,10 +192,14 @@ def _await_service(
     After a switchover the outcome is unknown if a member that answered before is late to follow the new leader. After a
     failover the former primary may need a rewind or a clone, which is not part of the result.
     """
+    # `result.late` names the members that did not stream from the new leader in time. A former leader that ran in failsafe
+    # mode, without the DCS, is not expected to.
     expected_back = statuses.keys() - {leader_without_dcs(cluster, statuses)}
-    if request.switchover and any(statuses[name].answered for name in result.late if name in expected_back):
+    expected_but_late = [name for name in result.late if name in expected_back]
+    if request.switchover and any(statuses[name].answered for name in expected_but_late):
         return ExitCode.UNKNOWN
     followers = tuple(member for member in cluster.members if member.name not in result.late)
+    # The late members are left out, so that they are not awaited a second time.
     return outcome.confirm(context, cluster._replace(members=followers))
 
 

@@ -22,7 +22,9 @@ from pgctl.model.values import addresses, json_values
 from pgctl.primitives.errors import UsageError
 
 _SESSION_ATTRS = {"leader": "read-write", "primary": "read-write", "replica": "standby", "standby": "standby"}
+"""This is libpq's `target_session_attrs` for each value of --role."""
 _SERVICES = {"leader": "primary", "primary": "primary", "replica": "replica", "standby": "replica"}
+"""This is the role of the Kubernetes Service for each value of --role."""
 _SHORT_TIMEOUTS_ADVICE = (
     "With these timeouts a client needs 5 s or more to leave a lost host. --short-timeouts keeps up with fast failover, "
     "but also ends some healthy sessions, and says which."
@@ -101,6 +103,7 @@ def dsn(
     if given_options := [name for name, value in driver_options.items() if value]:
         raise UsageError(f"--{given_options[0].replace('_', '-')} needs --for", hint="Name the driver, such as --for libpq.")
     current = context.read_keys(cluster)
+    # `dsn_lists_all_servers` is false under the name `patronictl`, whose scripts expect the address of one server.
     may_name_service = context.dsn_lists_all_servers and not member
     service = _kubernetes_service(context, current, role) if may_name_service else None
     hosts = [service] if service else select_hosts(current, role, member)
@@ -164,6 +167,7 @@ def find_destination(
     proxy = cluster.settings.proxy
     tls = _has_tls(cluster)
     pair = cluster.settings.pair
+    # `pair.leader` and `pair.proxy` describe the partner. With `host`, only that is named, and the partner does not matter.
     partner_lacks_proxies = pair is not None and bool(pair.leader) and not pair.proxy.hosts and not host
     if proxy is None or not proxy.hosts or partner_lacks_proxies:
         if host:
@@ -177,8 +181,9 @@ def find_destination(
     pooled = is_pooler_everywhere and pooler and not is_read_only
     direct_port = READ_PORT if is_read_only else WRITE_PORT
     port = POOLER_PORT if pooled else direct_port
+    # A site's `entries` are its virtual address, or else the addresses of all its proxies.
     local_hosts = (host,) if host else proxy.entries
-    local_endpoints = [(entry.strip("[]"), port) for entry in local_hosts]
+    local_endpoints = [(entry.strip("[]"), port) for entry in local_hosts]  # IPv6 without brackets
     partner_endpoints = [] if partner_proxy is None else [(entry, port) for entry in partner_proxy.entries]
     endpoints = _primary_site_first(cluster, local_endpoints, partner_endpoints)
     return Destination(endpoints, proxied=True, pooled=pooled, tls=tls)

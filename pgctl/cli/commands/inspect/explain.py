@@ -66,6 +66,7 @@ def find_members(context: CommandContext, words: Sequence[str]) -> tuple[Sequenc
     except StoreUnreachable as error:
         scope = context.configuration().scope
         reading = without_store.read(context, scope, error) if scope else None
+        # `earlier_cluster` is the cluster as an agent last read it, before the DCS stopped answering.
         if not reading or not reading.earlier_cluster:
             raise
         members_by_name = {str(member.name): member for member in reading.earlier_cluster.members}
@@ -83,6 +84,7 @@ def _problem_lines(reading: Reading, named_members: Sequence[Member]) -> list[st
     """
     verdict = judge.judge(reading)
     names = [member.name for member in named_members]
+    # `needs_person` has the problems and the risks. A finding whose member is "" concerns the whole cluster.
     findings = [finding for finding in verdict.needs_person if not named_members or finding.member in ("", *names)]
     return [verdict.headline, *verdict_view.finding_lines(findings), ""] if findings else []
 
@@ -93,7 +95,7 @@ def member_document(answer: CallResult) -> Mapping[str, object]:
     if answer.response is None:
         return {"name": name, "problem": answer.problem if answer.call.api_url else member_operations.NO_ADDRESS}
     document = answer.document
-    if "sentence" in document:
+    if "sentence" in document:  # only an explanation has the sentence of a rule
         return {"name": name, **document}
     report = report_document.read(document)
     if report.state is not None:  # Patroni answers any unknown path with its status

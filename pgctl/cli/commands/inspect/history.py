@@ -23,6 +23,7 @@ from pgctl.rest import schema
 _COLUMNS = ("TL", "LSN", "Reason", "Timestamp", "New Leader")
 _LOST_WAL_COLUMN = "Lost WAL"
 _UNKNOWN_TIME = datetime.min.replace(tzinfo=UTC)
+"""This stands for the time of a row that has none. It is earlier than any --since."""
 
 
 @options.command("history")
@@ -62,6 +63,7 @@ def history(
     try:
         current = context.read_keys(scope)
     except StoreUnreachable as error:
+        # Without the DCS, this host's agent can still supply the timeline history, but not the events.
         text = None if events else without_store.fetch_from_local_agent(context, scope, schema.HISTORY)
         if text is None:
             raise
@@ -109,10 +111,12 @@ def _render_leader_changes(
         first_row = _first_row_to_show(times_of_rows, since, limit)
         output = events_view.summary(changes[first_row:], event_history)
     else:
+        # The changes are reversed, so that the earliest one of each timeline is written last, and stays.
         start_by_timeline = {event.timeline: leader_change.time_of(event) for event in reversed(changes)}
         times_of_rows = [start_by_timeline.get(timeline, _UNKNOWN_TIME) for _, timeline in history.promotions]
         first_row = _first_row_to_show(times_of_rows, since, limit)
         output = render(history.promotions[first_row:], event_history)
+    # The output stands if it has rows, or if it is not `since` that has made it empty.
     if output.value or since is None or not times_of_rows:
         return output
     earlier = show_count(len(times_of_rows), "earlier change")
@@ -133,7 +137,7 @@ def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHi
 
     LSNs are X/Y for people, and else in bytes. The column for lost WAL is there only if some was lost.
     """
-    right_aligned = frozenset({0, 1})
+    right_aligned = frozenset({0, 1})  # the columns TL and LSN
     loss_by_timeline = {
         event.timeline: event.lost for event in event_history.events if event.what in LEADER_CHANGES and event.lost
     }
@@ -156,6 +160,7 @@ def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHi
         pretty_rows.append(tuple(pretty_row))
         tsv_rows.append(tuple(tsv_row))
         value.append(fields)
+    # A narrow terminal may leave out the column LSN, and wraps the column Reason.
     narrow = NarrowLayout(optional_columns=((1,),), wrapped_column=2)
     table = Table(columns, tuple(pretty_rows), right_aligned, narrow=narrow)
     tsv_table = Table(columns, tuple(tsv_rows), right_aligned)

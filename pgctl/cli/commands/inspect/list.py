@@ -82,6 +82,7 @@ def show(
     try:
         clusters = read_clusters(context, names, event_history=check or watch.is_on_terminal(context))
     except StoreUnreachable as error:
+        # Without the DCS, the agents can still be asked, but only about a single cluster.
         if len(set(names)) > 1:
             raise
         from pgctl.cli.views import without_store
@@ -120,7 +121,7 @@ def _print_last_events(context: CommandContext, clusters: Sequence[Cluster]) -> 
         return
     from pgctl.cli.views import events
 
-    free_lines = watch.lines_left() - 1
+    free_lines = watch.lines_left() - 1  # an empty line comes first
     for count in range(min(10, free_lines), 0, -1):
         text = formats.format_output(events.render(clusters[0].event_history, None, count), Format.PRETTY)
         if text.count("\n") <= free_lines:  # a long event takes several lines
@@ -129,7 +130,10 @@ def _print_last_events(context: CommandContext, clusters: Sequence[Cluster]) -> 
 
 
 def _show_all(context: CommandContext, patterns: Sequence[str], timestamp: bool, check: bool) -> tuple[ExitCode, None]:
-    """Shows every cluster in the DCS. A watch reads them once per interval, because some cluster changes all the time."""
+    """Shows every cluster in the DCS.
+
+    It returns no cluster to wait for, so a watch reads once per interval. Among many clusters, one changes all the time.
+    """
     from pgctl.cli.views import namespace
 
     rows = namespace.in_order(_rows_from_members(context, patterns) if check else _rows_from_dcs(context, patterns))
@@ -150,6 +154,7 @@ def _rows_from_dcs(context: CommandContext, patterns: Sequence[str]) -> "Iterato
             yield namespace.unread_row(*entry)
         else:
             context.warn(*entry.warnings)
+            # The picture is the state of the members as the keys show it. A drained standby may be absent without a problem.
             picture = pictures.draw(entry.cluster)
             excused = availability.may_be_absent(picture, context.clock.wall())
             yield namespace.cluster_row(picture, availability.problems(picture, excused))

@@ -37,11 +37,13 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     reading = survey.read(context, scope)
     dcs_hosts = (server.place for server in reading.dcs_servers.servers)  # such a host need not run PostgreSQL
     known_names = sorted({*reading.answer_by_name, *dcs_hosts})
+    # `reading.cluster` is None if the DCS does not answer. Then the name cannot be checked.
     if reading.cluster is not None and name not in known_names:
         raise PgctlError(f"{name} is not a member of {scope}", hint=f"Members are {', '.join(known_names)}.")
     if reading.cluster is not None and reading.cluster.settings.pair is not None:
         other_site.roles().warn_of_waiting_restart(context, reading.cluster)
     reasons = reboot.blockers(reading, name)
+    # If etcd runs on the cluster's hosts and its members could not be read, its quorum may depend on this host.
     if reading.cluster is not None and context.own_etcd and not reading.etcd_members:
         reasons += (reboot.ETCD_MEMBERS_UNREAD,)
     unchecked = () if reasons else reboot.unchecked_blockers(reading, name)

@@ -32,6 +32,8 @@ def psql(
     program and reads stdin: `pgctl psql < changes.sql`. If you name no user, and the server refuses psql's default login,
     the command logs in as this host's agent does.
     """
+    # These variables name files such as the password file. They are saved first, because pgctl may point them to copies when
+    # root becomes another user. psql gets the user's own values back.
     users_libpq_files = {name: path for name, path in load.environment().items() if name in privileges.LIBPQ_FILES}
     login = session.login(context, username, None, dbname)
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
@@ -39,6 +41,8 @@ def psql(
     servers = target.leader_first(current, target.server_addresses(current, member, role))
     hosts = ",".join(host for _, host, _ in servers)
     ports = ",".join(str(port) for _, _, port in servers)
+    # psql can try only one login, and cannot read root's password file once root has become another user. In these cases
+    # pgctl connects first, and passes on the login and the password that got in.
     if login.fallback or privileges.are_dropped():
         login = _find_accepted_login(login, servers)
     arguments = ["psql", "--host", hosts, "--port", ports]

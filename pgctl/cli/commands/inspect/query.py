@@ -76,7 +76,7 @@ def query(
         current = context.read_keys(cluster)
         servers = target.server_addresses(current, member, role)
         output = render(_query_first(servers, role, login, sql, timeout), format_value)
-        if context.output_format is Format.TSV and output.rows:
+        if context.output_format is Format.TSV and output.rows:  # `print_output` does not know --delimiter
             context.print_text(formats.to_tsv(output.rows, delimiter))
         else:
             context.print_output(output)
@@ -132,7 +132,9 @@ def _format_like_psql(value: object) -> str:
 def to_json_value(value: object) -> object:
     """Converts a value for JSON. A number stays one if JSON keeps its digits, and what JSON lacks becomes text."""
     if isinstance(value, Decimal):
-        return int(value) if value == value.to_integral_value() and abs(value) < 2**53 else str(value)
+        # Many readers of JSON keep a number as a double, which holds whole numbers exactly only up to 2**53.
+        is_exact_integer = value == value.to_integral_value() and abs(value) < 2**53
+        return int(value) if is_exact_integer else str(value)
     if isinstance(value, float) and not math.isfinite(value):
         return json.dumps(value)  # NaN, Infinity and -Infinity, as PostgreSQL spells them
     if isinstance(value, (datetime, date, time)):

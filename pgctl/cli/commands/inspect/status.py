@@ -48,7 +48,10 @@ def status(
 
 
 def _show(context: CommandContext, cluster: str | None, *, once: bool) -> tuple[ExitCode, Cluster | None]:
-    """Prints the verdict on one cluster. In a watch `once` is false, and the members do not try their databases again."""
+    """Prints the verdict on one cluster. `once` is false in a watch.
+
+    With `once` the members first repeat their *trials*: they try their databases, to find a missing locale or library.
+    """
     reading = survey.read(context, context.scope(cluster), trials=once, is_routine=True)
     return context.print_output(verdict_view.render(reading, judge.judge(reading))), reading.cluster
 

@@ -1,4 +1,8 @@
-"""`pgctl demo`: a cluster on this host, to try pgctl. Needs PostgreSQL and nothing else."""
+"""`pgctl demo`: a cluster on this host, to try pgctl. Needs PostgreSQL and nothing else.
+
+A demo's *plan* has its members, ports and passwords, and is kept in its directory. The *supervisor* is a separate process
+that runs the DCS and the agents. *Orphans* are processes that the supervisor of an earlier release has left running.
+"""
 
 import os
 import shlex
@@ -185,7 +189,7 @@ def _watch(demo_plan: Plan, location: DemoLocation, last_line: str) -> None:
         else:
             draw()
             files.wait_for_end(demo_plan.directory)
-            draw()
+            draw()  # the supervisor has ended, so this raises the ServerError
 
 
 def _open_context(demo_plan: Plan) -> CommandContext:
@@ -222,9 +226,10 @@ def stop(location: DemoLocation) -> ExitCode:
         if demo_plan := files.read_plan(location.directory):
             supervisor.stop_orphans(demo_plan, SystemClock())
     if demo_plan and location.user_file:
+        # The user's file may have another owner than the demo, so root acts as that file's owner here.
         with privileges.acting_for(privileges.nearest_existing(location.user_file)):
             files.remove_user_file(demo_plan, location.user_file)
-    still_runs = status(location) is ExitCode.DONE
+    still_runs = status(location) is ExitCode.DONE  # this also prints the demo's state
     return ExitCode.FAILED if still_runs else ExitCode.DONE
 
 
