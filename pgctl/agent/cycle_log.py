@@ -50,6 +50,7 @@ def format_line(view: View, decision: Decision, lease_left: float, failure: Answ
         "timeline": view.server.timeline or "",
         "lease": show_duration(lease_left, compact=True) if view.lease.held else "",
         "job": view.job.job.name if view.job is not None and not view.job.ended else "",
+        # "cut" says why the DCS could not be read, and "ended" why a failed effect has cut the cycle short.
         "cut": view.dcs_problem,
         "problem": "" if problem in decision.reason else problem,
         "ended": f"{failure.outcome} ({failure.reason})" if failure is not None else "",

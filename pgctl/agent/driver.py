@@ -1,6 +1,8 @@
 """The driver carries out the requests of a cycle. For each it calls a service, and answers applied, rejected or unknown.
 
-It never chooses, retries or skips a request. Requests that may block are grouped in *lanes*, such as the one for the DCS.
+It never chooses, retries or skips a request. Requests that may block are grouped in *lanes*, such as the one for the DCS;
+a lane runs one call at a time. A request's *budget* is the time that it may take. The *margin* is how long before the end of
+the lease the fence begins to stop the server.
 
 Invariant: a request that can make the server writable is refused unless a live fence is armed and more than the margin of
 the lease is left (`may_write`). Acquiring the leader lock arms the fence first. A write that gets no reply is answered
@@ -8,7 +10,8 @@ the lease is left (`may_write`). Acquiring the leader lock arms the fence first.
 
 Invariant: no request takes longer than its budget. All requests of a cycle share a third of the TTL, and a call that could
 hang runs in its own thread (`workers.timed_calls`). So a leader keeps the lock when its disk or name server hangs. A call
-that timed out keeps running, and no other call in its lane starts before it ends.
+that timed out keeps running, and no other call in its lane starts before it ends. Its result is a *late answer*, which a
+later request for the same work gets.
 """
 
 import logging
@@ -91,7 +94,7 @@ _COMPARISON_WITHIN = Seconds(15.0)
 """The seconds for comparing the WAL here with another server's. That takes several logins, perhaps at a distant site."""
 _COMPARISON_AWAITED = 2.0
 """A cycle waits this many seconds for such a comparison. A later cycle gets the answer to a slower one."""
-_REPEATED: dict[type, str] = {WriteConf: "configuration files", SetSlots: "replication slots"}
+_TASK_NAMES: dict[type, str] = {WriteConf: "configuration files", SetSlots: "replication slots"}
 """The cycles repeat these effects until they succeed. Their failures are reported like those of tasks with these names."""
 _WITHOUT_LANE = (
     ReadCluster,
@@ -144,9 +147,11 @@ class Driver:
         """These are the settings from the last read of the DCS."""
         self._calls = calls or TimedCalls(services.clock)
         self._server_state = ServerState(Phase.HUNG)
+        """The last state that was read. Before the first reading the server counts as hung."""
         self._server_read_at = Instant(0)
         self._cycle_deadline = Instant(0)
         self._logged_warnings: dict[str, str] = {}
+        """The last warning by subject, which is the class name of a failed request or a note about the slots."""
         self._logged_notes: tuple[str, ...] = ()
         self.quit_reason = ""
         """Once a cycle has decided to end the agent, this says why."""
@@ -158,6 +163,7 @@ class Driver:
         lease = self._services.lease.read()
         self._cycle_deadline = Instant(self._services.clock.now() + self.settings.ttl / 3)
         if self._lease_lasts(lease):
+            # The rules stop a primary when two margins of its lease are left, which is one margin before the fence would.
             must_stop_at = lease.deadline - 2 * leadership.margin(lease, self.settings)
             self._cycle_deadline = Instant(min(self._cycle_deadline, must_stop_at))
 
@@ -174,30 +180,40 @@ class Driver:
         return leadership.may_write(self._services, self.settings)
 
     def perform(self, request: Request[A]) -> A:
-        """Performs a request within the cycle's budget, and returns its answer."""
+        """Performs a request within the cycle's budget, and returns its answer.
+
+        A request that may block runs in its lane. If it times out or fails there, `_answer_after_error` gives the answer.
+        """
         if isinstance(request, _WITHOUT_LANE):
             return self._perform(request)  # type: ignore[no-any-return]
         if isinstance(request, ReleaseLease):
             self._prepare_release()
-        work_key: object = None  # a call that timed out earlier answers this request if its key is equal
+
+        # The key identifies the work. This request gets the late answer of an earlier call only if their keys are equal.
+        work_key: object = None
         if isinstance(request, WriteConf):
             self.conf_write_timed_out = False
             work_key = request  # if the same configuration is still being written, that write counts for this request
         lane = _LANES.get(type(request), _STORE)
+        # Work that is not on the DCS gets at most a sixth of the TTL, which is half of a cycle's time.
         budget = self._budget() if lane == _STORE else self._budget(self.settings.ttl / 6)
-        if lane in (_HISTORY, _MISSING_WAL):
-            # The other server may have changed since the cycles stopped asking.
+        compares_wal_with_other_server = lane in (_HISTORY, _MISSING_WAL)
+        if compares_wal_with_other_server:
+            # A late answer that no cycle has asked for lately is dropped, because the other server may have changed since.
             self._calls.forget(lane, unasked_for=_COMPARISON_WITHIN + self.settings.loop_wait)
             budget = Seconds(min(budget, _COMPARISON_AWAITED))
             state = self._server_state  # a late answer holds only for the data that were compared
             work_key = request, state.postmaster, state.phase, state.timeline, state.control
+
         try:
             answer = self._run_in_lane(lane, partial(self._perform, request), budget, work_key)
         except (StillRunning, ServerError) as error:
             return self._answer_after_error(request, error)  # type: ignore[no-any-return]
+
+        # The call has succeeded, so an earlier failure of this kind of request is over.
         last_warning = self._logged_warnings.pop(type(request).__name__, None)
-        if last_warning and type(request) in _REPEATED:  # the effect has failed before, and now works again
-            self._services.server.failures.clear(Subject.TASK, _REPEATED[type(request)])
+        if last_warning and type(request) in _TASK_NAMES:
+            self._services.server.failures.clear(Subject.TASK, _TASK_NAMES[type(request)])
         return answer  # type: ignore[no-any-return]
 
     def read_replication(self) -> ServerState:
@@ -240,22 +256,26 @@ class Driver:
         return self._calls.call(lane, work, Seconds(budget * 1.1), work_key)
 
     def _answer_after_error(self, request: Request[Any], error: Exception) -> Any:
-        """Returns the answer to a request that timed out, or that failed on the local server."""
+        """Returns the answer to a request that timed out, or that failed on the local server.
+
+        A reading gets the value that stands for "not known". An effect gets `unknown`, except in the lane CONFIGURATION.
+        """
         timed_out = isinstance(error, StillRunning)
         match request:
             case ReadUpstreamHistory() | ReadLeaderLease() | ReadLeaderSyncNames():
                 return None
             case FindMissingWal():
-                return ""
+                return ""  # no WAL segment is known to be missing
             case ReadActivity():
                 return f"could not read the server's activity: {error}"
             case WriteConf():
                 self.conf_write_timed_out = timed_out
         if _LANES.get(type(request)) != CONFIGURATION:
             return Answer(EffectOutcome.UNKNOWN, str(error))
-        # In this lane only a failed write of the configuration ends the cycle. Any other error is just reported.
+        # In this lane only a failed write of the configuration ends the cycle. Any other error is reported, and is
+        # answered `applied` so that the cycle goes on.
         self._warn_once(type(request).__name__, str(error))
-        if isinstance(error, ServerError) and (task_name := _REPEATED.get(type(request))):
+        if isinstance(error, ServerError) and (task_name := _TASK_NAMES.get(type(request))):
             expires_after = TOLERATED_S + self.settings.loop_wait
             self._services.server.failures.note(
                 Subject.TASK, task_name, error, tolerated=TOLERATED_S, expires_after=expires_after
@@ -351,7 +371,7 @@ class Driver:
         return Seconds(min(time_left, self.settings.retry_timeout if limit is None else limit))
 
     def _member_budget(self) -> Seconds:
-        """Returns the time that other members have for their answers."""
+        """Returns the time that other members have for their answers. A short TTL leaves less time for them."""
         return self._budget(1.0 if self.settings.ttl <= 10 else 2.0)
 
     def _dcs_read_budget(self) -> Seconds:
@@ -384,7 +404,10 @@ class Driver:
         return replace(state, probe=probe, read_at=self._server_read_at)
 
     def _read_server(self, read: Callable[[Seconds], ServerState]) -> ServerState:
-        """Reads the server's state. After a timeout it counts as hung, but a leader uses the last state for one TTL."""
+        """Reads the server's state, and remembers it.
+
+        After a timeout the server counts as hung. Only a leader goes on with the last state, for up to one TTL.
+        """
         budget = self._budget(5.0)
         clock = self._services.clock
         try:
@@ -435,7 +458,8 @@ class Driver:
         """Starts the job, unless it would make the server writable without a lease, or could collide with a late call."""
         if job.makes_writable and not self.may_write():
             return Answer(EffectOutcome.REJECTED, "the lease has nearly expired, or the fence process is not running")
-        if not isinstance(job, Stop) and self._calls.busy(CONFIGURATION):  # a late write could overwrite the job's files
+        # A late write could overwrite the job's files. A stop starts all the same.
+        if not isinstance(job, Stop) and self._calls.busy(CONFIGURATION):
             return Answer(EffectOutcome.REJECTED, f"{CONFIGURATION} is still running")
         if isinstance(job, Rebuild) and self._calls.busy(_REMOVAL):
             return Answer(EffectOutcome.REJECTED, f"{_REMOVAL} is still running")

@@ -52,8 +52,9 @@ def withdraw_stale_request(services: Services, cluster: Cluster) -> None:
 
 
 def wait_for_next_leader(services: Services) -> None:
-    """Publishes that the leader lock is released, and returns once it is taken, or after long enough.
+    """Waits for a few seconds at most until another member holds the leader lock, if this one has just handed it over.
 
+    Each reading of the DCS is published, so that the REST API answers that this member is no longer the leader.
     No cycle runs meanwhile, because it would start the server as a standby. Raises no PgctlError.
     """
     published = services.published_state.read()
@@ -81,7 +82,11 @@ class ExitSwitchover:
         self._is_answered = False
 
     def may_exit(self) -> bool:
-        """Returns whether this agent may exit. The first call requests the switchover, if one is possible."""
+        """Returns whether this agent may exit. A leader's first call requests the switchover, if one is possible.
+
+        A leader may exit once its request is answered, or the deadline has passed. The deadline is postponed while the stop
+        of the server makes progress, and while the candidate catches up.
+        """
         if not self._services.lease.read().held:
             return True
         now = self._services.clock.now()
@@ -104,6 +109,7 @@ class ExitSwitchover:
         may_lose_slots = cluster is None or any(member.unready_slots for member in cluster.members)
         may_have_hazard = cluster is None or any(member.hazard for member in cluster.members)
         request = FailoverRequest(self._services.name, allow_slot_loss=may_lose_slots, allow_hazard=may_have_hazard)
+        # The command itself never expires, because `may_exit` limits the wait.
         command = Command(
             operations.SWITCHOVER, request, self._on_reply, deadline=Instant(math.inf), requested_by=REQUESTED_BY
         )

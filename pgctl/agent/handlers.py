@@ -1,4 +1,8 @@
-"""This table says which function handles each REST operation of the core. `shared.handlers` explains the columns."""
+"""This table says which function handles each REST operation of the core.
+
+A `check` runs first, in the REST server's thread, and may answer at once. An `in_loop` function runs in the loop's thread,
+between two cycles. A `beside_loop` function is for long work, and runs in another thread.
+"""
 
 from collections.abc import Callable
 
@@ -39,7 +43,8 @@ def core_handlers(send_test_alert: Callable[[], Notified]) -> Handlers:
         Handler(operations.COMPLETE_DRAIN, in_loop=drain.complete),
         Handler(operations.END_DRAIN, in_loop=drain.end),
         Handler(operations.NOTIFY, beside_loop=lambda *_: send_test_alert()),
-        Handler(operations.CITUS, check=lambda _: Reply(200, "OK")),  # as by any member that is not a Citus coordinator
+        # Patroni's operations for Citus are only acknowledged, as on any member that is not a Citus coordinator.
+        Handler(operations.CITUS, check=lambda _: Reply(200, "OK")),
         Handler(operations.MPP, check=lambda _: Reply(200, "OK")),
         Handler(operations.SIGTERM, check=lambda _: UNSUPPORTED),
     )

@@ -2,6 +2,10 @@
 
 The lease, the failsafe promise, the fence and the watchdog must change together, and only this module changes them so.
 
+The *fence* is a process that stops the server a *margin* before the lease ends, and the *watchdog* resets the machine if
+that fails. In failsafe mode, a leader that cannot reach the DCS stays the leader for as long as all other members
+*promise* not to take over.
+
 Invariant: acquiring the lock arms the fence first. If the server already accepts writes, the fence is armed even before the
 key is requested. The lock is refused without a live fence, or while a promise binds this member. A release that gets no
 reply counts as done, because another member may be the leader by now.
@@ -58,9 +62,11 @@ def acquire(services: Services, request: HoldLease | ReclaimLease, settings: Set
     """Asks the DCS for the leader lock, unless the server would be unguarded or this member has promised not to."""
     if not services.fence.alive():
         return Answer(EffectOutcome.REJECTED, "the fence process is not running")
+    # `request.arm` is False for a standby leader: its server accepts no writes, and needs no fence or watchdog.
     watchdog_error = services.watchdog.unusable_reason(settings.ttl) if request.arm else None
     if watchdog_error is not None:
         return Answer(EffectOutcome.REJECTED, f"the watchdog that is required cannot be used: {watchdog_error}")
+    # This returns why a promise forbids the attempt, or else notes the attempt until `end_attempt`.
     binding_promise = services.promise.begin_attempt(services.clock.now())
     if binding_promise is not None:
         return Answer(EffectOutcome.REJECTED, binding_promise)
@@ -88,6 +94,7 @@ def _write_leader_key(services: Services, request: HoldLease | ReclaimLease, set
         return services.store.reclaim_leader(services.name, request.revision, ttl=ttl, budget=budget)
 
     def on_applied(key: Applied) -> None:
+        # If the reply has no deadline, the key expires with this member's session in the DCS.
         services.lease.hold(key.deadline or services.lease.session, settings.margin)
         if request.arm:
             arm(services, settings)
@@ -158,7 +165,7 @@ def check_watchdog(services: Services, settings: Settings) -> str | None:
         return watchdog.unusable_reason(settings.ttl)
     if not watchdog.open:
         _reopen_watchdog(services, settings)
-    if watchdog.missing:
+    if watchdog.missing:  # it is required, and still not open
         return watchdog.unusable_reason(settings.ttl) or "it is not open"
     return None
 
@@ -179,9 +186,9 @@ def _margin_with_watchdog(services: Services, settings: Settings) -> float:
 
 
 def end_isolated(services: Services, settings: Settings) -> None:
-    """Ends the lease of a leader that is about to be deposed, so that the fence stops its server now.
+    """Shortens the lease of a leader that reaches neither the DCS nor another host, so that the fence stops its server now.
 
-    Any thread may call this.
+    With fast failover, the other members are about to depose such a leader. Any thread may call this.
     """
     fence_margin = margin(services.lease.read(), settings)
     shortened_lease = services.lease.limit(Instant(services.clock.now() + fence_margin), fence_margin)
@@ -199,7 +206,7 @@ def ask_members(services: Services, request: AskMembers, budget: Seconds) -> Fai
     calls = [ApiCall.for_operation(member, operations.PROMISE, failsafe.write(request.ping)) for member in members]
     accepted = []
     refused = []
-    offers = []
+    offers = []  # with its promise, a member may offer to take over from this leader
     for result in services.client.call_all(calls, budget=budget):
         name = result.call.name
         response = result.response

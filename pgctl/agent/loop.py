@@ -66,6 +66,7 @@ class Loop:
         self._has_completed_cycle = False
         self._recent_cycle_starts: deque[Instant] = deque(maxlen=_MOST_CYCLES_A_SECOND)
         self._failures = 0
+        """How many cycles in a row have failed."""
         self._wake_at = Instant(0)
         """The next cycle starts at this time, unless the loop is woken earlier."""
         self._not_before = Instant(0)
@@ -197,7 +198,7 @@ class Loop:
                 request = requests.send(self._driver.perform(request))
             except StopIteration as end:
                 result: CycleResult = end.value
-                self._services.jobs.forget(initial_view.job)
+                self._services.jobs.forget(initial_view.job)  # if that job had ended, this cycle has seen its result
                 return result
 
     def _initial_view(self) -> View:
@@ -255,6 +256,7 @@ class Loop:
     def _plan_next_cycle(self, result: CycleResult, now: Instant) -> None:
         """Sets the time of the next cycle, and whether the server is probed until then."""
         decision = result.decision
+        # With a watched view, `_wait` probes the server between the cycles.
         self._watched_view = replace(result.view, memory=decision.memory) if decision.watch_server else None
         if result.failure is None:
             self._failures = 0
@@ -267,7 +269,7 @@ class Loop:
         lease_has_ended = result.view.lease.held and not self._services.lease.read().held
         lost_lock = lease_has_ended and not released_lock
         command_waits = not self._services.command_queue.empty
-        if lost_lock or command_waits:
+        if lost_lock or command_waits:  # neither may wait for the time that the decision has set
             self._wake_at = now
         if (executor_due_in := self._executor.wake_in()) is not None:
             self._wake_at = min(self._wake_at, Instant(now + executor_due_in))

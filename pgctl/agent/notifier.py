@@ -2,7 +2,7 @@
 
 An *alert* reports a change of the cluster's health to a webhook or a command. The *heartbeat* is a regular request to a URL,
 whose receiver raises an alarm when the requests stop. Every agent runs this task; `verdict.alerts` and `verdict.heartbeat`
-decide what is sent, and which one member sends it.
+decide what is sent, and which one member, the *sender*, sends it.
 """
 
 import logging
@@ -41,6 +41,7 @@ class Notifier:
         self._services = services
         self._members = MemberPoller(services.client, services.clock, schema.DETAILED_FOR_POLLS)
         self._state = Alerting(restarted=True)
+        """What this member knows of the alerts so far. `restarted` says that the agent may have forgotten earlier ones."""
         self._next_heartbeat_at = 0.0
         self._heartbeat_failure = ""
 
@@ -65,6 +66,7 @@ class Notifier:
         self._services.published_state.alerts = (alert_fields | heartbeat_fields) or None
 
     def _send_heartbeat(self, url: str) -> None:
+        """Sends the heartbeat if this member is its sender, and sets the time of the next one."""
         started_at = self._services.clock.now()
         if not self._is_heartbeat_sender():
             self._heartbeat_failure = ""
@@ -85,8 +87,10 @@ class Notifier:
         return heartbeat.should_send(self._services.name, self._read_cluster(self._members))
 
     def _send_due_alert(self, target: Notify) -> None:
+        """Updates the state of the alerts from a new reading of the cluster, and delivers the alert that is due, if any."""
         services = self._services
         if not (target.url or target.command):
+            # Alerts are off, so the agent has forgotten none. But that is certain only once the settings were read.
             is_dcs_unread = services.published_state.last_cluster is None
             self._state = Alerting(restarted=is_dcs_unread)
             return
@@ -117,13 +121,14 @@ class Notifier:
             answers.append(self._deliver(target, alerts.sample_alert(services.name, reading)))
         if target.heartbeat:
             answers.append(self._send_http("the heartbeat URL", target.heartbeat))
+        # The receivers work, so earlier failures are over, and an alert that waits for a retry may go at once.
         self._state = self._state._replace(failure="", retry_at=0.0)
         self._heartbeat_failure = ""
         self._publish_state(target)
         return Notified(answers=tuple(answers))
 
     def _is_reported_healthy(self) -> bool:
-        """Returns whether the member that sends the alerts confirms that all is well, so that this one need not poll all."""
+        """Asks the alerts' sender, and returns whether it confirms that all is well. Then no other member need be polled."""
         answer = self._poll_member(alerts.trusted_sender(self._state))
         return answer is not None and alerts.confirms_calm(self._state, answer)
 
@@ -155,6 +160,7 @@ class Notifier:
         return self._read_cluster(members, has_current_lsn=published.positions_at >= started_at)
 
     def _read_cluster(self, members: MemberPoller, *, has_current_lsn: bool = False) -> Reading:
+        """Polls the other members, and returns the reading that the alerts and the heartbeat are judged by."""
         published = self._services.published_state
         clock = self._services.clock
         cluster = published.last_cluster

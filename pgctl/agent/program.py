@@ -81,7 +81,7 @@ def parse_arguments(words: Sequence[str]) -> Arguments:
 
 def main(words: list[str] | None = None) -> int:
     """Runs the program, and returns its exit code."""
-    if words is None:  # the program itself, not a call from another one
+    if words is None:  # this runs as a program of its own, so it may change the whole process
         privileges.enable_protection()
         offload.enable()
     arguments = parse_arguments(sys.argv[1:] if words is None else words)
@@ -101,7 +101,7 @@ def main(words: list[str] | None = None) -> int:
             arguments.file = units.patroni_config_file(unit, environment)
         if arguments.validate_config:
             return validate(arguments.file, environment, listen_ports=not arguments.ignore_listen_port)
-        if init.is_process_one():
+        if init.is_process_one():  # in a container, process 1 must reap orphans, so the agent runs as its child
             return init.run(lambda: run(arguments.file, environment))
         return run(arguments.file, environment)
     except PgctlError as error:
@@ -122,6 +122,7 @@ def write_private(path: str, text: str) -> None:
     """Writes a file that only its owner can read. Raises ConfigError, also if the file is not empty."""
     with explained(f"cannot write {path}", kind=ConfigError):
         create_flags = 0 if os.path.lexists(path) else os.O_CREAT | os.O_EXCL
+        # Root first becomes the user who controls the file, or the directory in which it is created.
         privileges.act_for(privileges.nearest_existing(path) if create_flags else path)
         descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC | create_flags, 0o600)
         with open(descriptor, "w", encoding="utf-8") as file:

@@ -48,8 +48,12 @@ def record(error: PgctlError, path: str | None, environment: Mapping[str, str]) 
 
 
 def _has_agent(cluster: Cluster, name: str, data_dir: str) -> bool:
-    """Returns whether another process is the member's agent. Its key alone outlives an agent, and proves nothing."""
-    if data_dir and data_dir_lock.agent_pid(data_dir) not in (0, os.getpid()):
+    """Returns whether another process is the member's agent.
+
+    Such an agent has locked the data directory, or listens at the member's REST address. The member's key alone proves
+    nothing, because it outlives an agent.
+    """
+    if data_dir and data_dir_lock.agent_pid(data_dir) not in (0, os.getpid()):  # 0 stands for no agent
         return True
     member = cluster.member(name)
     api = addresses.host_port(member.api_url or "") if member is not None else None
@@ -64,7 +68,7 @@ def task(services: SharedServices) -> Task:
 
     def end_refusal() -> None:
         if (cluster := services.published_state.last_cluster) is not None:
-            _record_start_outcome(services.store, cluster, services.clock, services.name, "")
+            _record_start_outcome(services.store, cluster, services.clock, services.name, failure="")
 
     return Task("end of refusal", end_refusal, _COUNTS_AS_STARTED_AFTER, is_on_record, delay=_COUNTS_AS_STARTED_AFTER)
 

@@ -20,6 +20,7 @@ def split_reloadable(new: Configuration, running: Configuration) -> tuple[Config
 
     The configuration to apply is `new`, except that such settings keep their values from `running`.
     """
+    # Of the agent's own section only the tags and the site can change. The server's two directories cannot change.
     agent = running.agent._replace(tags=new.agent.tags, site=new.agent.site)
     postgres = replace(new.postgres, data_dir=running.postgres.data_dir, config_dir=running.postgres.config_dir)
     store = new.store._replace(scope=running.store.scope)

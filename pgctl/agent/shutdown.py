@@ -8,7 +8,7 @@ member key wakes the leader, which answers at once. The agent waits two `loop_wa
 anyway, as it must when the DCS is unreachable.
 
 Invariant: the leader key is released only after the server is proven stopped; the fence then has nothing left to guard.
-Without that proof key and fence stay, and the fence stops the server.
+Without that proof the key and the fence stay, and the fence stops the server.
 
 A member that is still the leader at this point has found no candidate for a switchover (`exit_switchover`). If the cluster
 has other members, its key is left to expire. That gives a returning member time to save WAL that the others lack. In a
@@ -74,7 +74,7 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
         _restore_withheld_upstream(services, driver)
         return
     show_progress()
-    interrupted = services.jobs.running is not None
+    interrupted = services.jobs.running is not None  # whether this shutdown cuts a job short
     services.jobs.cancel("the agent ends")
     wait_for_job(_JOB_WITHIN)
     last_job = services.jobs.latest()
@@ -122,6 +122,7 @@ def request_sync_release(services: Services, driver: Driver, wait_for_change: Ca
                     log.info("no longer a synchronous standby  took=%.2fs", services.clock.now() - started_at)
                 return
             if not has_requested:
+                # The request is a change of the tags in this member's key.
                 member = member_key.member(with_reading(services.published_state.read().view, cluster))
                 services.store.write_member(
                     member._replace(tags=sync_release.release_tags(member.tags)),
@@ -139,7 +140,7 @@ def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[flo
     """Stops the server while the lease is still renewed. Returns its state, or None if it still runs."""
     stop_timeout = driver.settings.primary_stop_timeout or _STOP_WITHIN
     if services.server.probe(_CALL_BUDGET).running:
-        services.jobs.forget(services.jobs.latest())
+        services.jobs.forget(services.jobs.latest())  # no cycle is left to take the ended job's result
         stop = Stop(
             rule=AT_AGENT_EXIT,
             mode=StopMode.FAST,
@@ -147,6 +148,7 @@ def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[flo
             checkpoint_timeout=stop_timeout / 2,
             timeout=stop_timeout,
         )
+        # A timeout that the operator has set is `firm`: it also ends a shutdown checkpoint that makes progress.
         services.jobs.start(replace(stop, firm=bool(driver.settings.primary_stop_timeout)))
         wait_for_job(1.5 * stop_timeout + 20.0)  # the limits of the checkpoint and of the stop, and some slack
     server = services.server.probe(_CALL_BUDGET)
@@ -197,6 +199,7 @@ def _publish_stopped_member(
     """
     published = services.published_state.read()
     view = as_last_read(published.view) or with_reading(published.view, services.store.read(budget=_CALL_BUDGET))
+    # The decision has the newer list of this member's own events, because the view is from before the cycle decided.
     memory = view.memory if published.decision is None else view.memory.put(published.decision.memory.of(OwnEvents))
     view = replace(view, server=stopped_server, job=None, memory=memory)
 

@@ -1,7 +1,7 @@
 """Performs a cycle's writes to the DCS, except those of its own leader key, and answers applied, rejected or unknown.
 
 Invariant: a write without a reply is `unknown`, whether or not it was sent. The next read of the DCS shows its outcome.
-Nothing here repeats a write.
+Nothing here repeats a write. An `Answer` that names no outcome is `applied`, and lets the cycle go on.
 """
 
 import logging
@@ -83,6 +83,7 @@ def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Sec
 
 
 def _publish_member(services: Services, request: PublishMember, ttl: Seconds, budget: Seconds) -> Answer:
+    """Writes the member key, and notes until when the DCS keeps it. A deadline of 0 stands for one that is not known."""
     return attempt_write(
         lambda: services.store.write_member(request.member, ttl=ttl, budget=budget),
         lambda applied: services.lease.granted(applied.deadline or Instant(0)),
@@ -122,7 +123,7 @@ def _write_event_history(services: Services, request: WriteEventHistory, budget:
     )
     if answer.outcome is not EffectOutcome.APPLIED:
         log.info("the event history could not be written, and is tried again: %s", answer.reason)
-    return Answer(reason=answer.reason)
+    return Answer(reason=answer.reason)  # `applied`, whatever the outcome was
 
 
 def attempt_write(

@@ -277,6 +277,7 @@ class Agent:
             systemd.notify(self._environment, systemd.READY)
 
     def _reload(self) -> tuple[str, ...]:
+        """Reads the configuration, hands each part of the agent its section, and logs and returns what was not applied."""
         failures = self.services.server.failures
         try:
             new, needs_restart = reload.split_reloadable(local.read(self._path, self._environment), self._configuration)
@@ -286,8 +287,9 @@ class Agent:
             failures.note(Subject.FILES, "agent", PgctlError(str(error), hint="Correct that, and run `pgctl reload`."))
             raise
         failures.clear(Subject.FILES, "agent")
-        for subject in NOT_REPEATED:
+        for subject in NOT_REPEATED:  # errors of work that may never run again, so that no success would clear them
             failures.clear(subject)
+
         self.services.client.adopt(client)
         if new.log != self._configuration.log:
             self._set_up_logs(new.log)
@@ -300,6 +302,7 @@ class Agent:
         self.loop.host = member_config(new)
         self.loop.memory = self.loop.memory._replace(conf=None)  # so that the next cycle writes the server's files again
         self._configuration = new._replace(store=store)
+
         log.info("the configuration was read again  source=%s", new.source)
         for warning in filter(None, (*new.warnings, new.rest.warning)):
             log.warning("%s", warning)
@@ -339,6 +342,7 @@ class Agent:
                 trial.snapshot(budget=budget)
                 if new.store != running:
                     trial.check_members_rights(new.agent.name, budget=budget)
+            # Some kinds of DCS cannot change their login while they run. That matters only if the section has changed.
             if self.services.store.log_in_with(this_host.member_section(new)) or new.store == running:
                 return new.store, ()
         except (StoreUnreachable, OutcomeUnknown, ConfigError) as error:
@@ -352,6 +356,7 @@ class Agent:
         host, and a leader that cannot reach the DCS needs this member's REST API before its lease ends.
         """
         promise = self.services.promise.read()
+        # A promise without `ping` is only assumed after a reboot, and proves nothing.
         if promise is not None and promise.ping is not None and self.services.clock.now() < promise.until:
             return None
         try:

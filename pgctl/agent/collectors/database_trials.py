@@ -1,7 +1,8 @@
 """Decides when the trial of each database is due, and keeps the results.
 
 A *trial* opens a session in a database, and checks that it could be used after a promotion. A server may have thousands of
-databases, so each *round* tries only a few of them. An inconclusive trial leaves the database's last result in place.
+databases, so each *round* tries only a few of them. A trial is *inconclusive* if it meets a passing error; the database's
+last result then stays. It is *skipped* if it fails for a reason that concerns only the agent's own session.
 """
 
 import math
@@ -37,6 +38,7 @@ class DatabaseTrials:
         """What was read in each database."""
         self._failures_by_database: Mapping[str, tuple[FailedTrial, ...]] = {}
         self._tried_at: dict[str, float] = {}
+        """When each database was last tried. It is minus infinity for one that never was, so that it sorts first."""
         self._are_all_requested = False
         self._are_some_requested = False
         self.untried: frozenset[str] = frozenset()
@@ -56,7 +58,7 @@ class DatabaseTrials:
 
     @property
     def may_skip_a_round(self) -> bool:
-        """Returns whether all databases have passed, and half as many rounds would still visit each in time."""
+        """Returns whether rounds may come half as often: all databases have passed, and they are few enough for that."""
         return not self.untried and not self._failures_by_database and len(self._tried_at) <= _ROUNDS_FOR_ALL // 2
 
     def request_all(self, now: float) -> None:
@@ -103,7 +105,11 @@ class DatabaseTrials:
         self._tried_at = {name: self._tried_at.get(name, -math.inf) for name in names}
 
     def _next_round(self, instance: Instance) -> list[str]:
-        """Returns the databases to try in this round. The one whose last trial is oldest comes first."""
+        """Returns the databases to try in this round. The one whose last trial is oldest comes first.
+
+        The agent's own database is always among them. The limited places for the others go to failing databases, then to
+        untried ones, then to those whose turn it is in the *rotation*, which visits all databases over many rounds.
+        """
         oldest_first = sorted(self._tried_at, key=lambda name: self._tried_at[name])
         if self._are_all_requested:
             return oldest_first
@@ -122,6 +128,7 @@ class DatabaseTrials:
         return [name for name in oldest_first if name in due]
 
     def _try_database(self, instance: Instance, name: str, session: Connection | None) -> None:
+        """Runs one trial, and keeps its failures and what it has read. Raises ServerError if it is inconclusive."""
         report, raw_failures = trials.try_database(instance, name, session)
         if raw_failures or name in self._failures_by_database:
             failures = tuple(without_secrets(instance, failure) for failure in raw_failures)

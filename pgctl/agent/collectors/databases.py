@@ -1,5 +1,8 @@
 """Observes the server's catalogs, statistics and data files, and runs the trials of its databases (`database_trials`).
 
+A *trial* opens a session in a database, and checks that it could be used after a promotion. Each run of this collector is a
+*round*, which usually tries only a few databases; a *full round* tries them all.
+
 A page is *suspect* if the server's log has reported it as invalid, and *damaged* once the agent has verified that itself.
 """
 
@@ -52,6 +55,7 @@ class Databases(Collector):
         self._trials = DatabaseTrials(self._publish_progress)
         self._published_failures = self._trials.failures
         self._last_full_round_key: object = None
+        """The value of `_full_round_key` at the last full round."""
         self._catalogs_read_at = -_CATALOGS_GOOD_FOR
         self._suspect_pages: deque[Page] = deque(maxlen=_MOST_PAGES)
         self._damaged_pages: tuple[Page, ...] = ()
@@ -87,11 +91,11 @@ class Databases(Collector):
             self._trials.request_all(instance.clock.now())
         elif trigger is Trigger.ROUTINE_REQUEST:
             self._trials.request_some()
-        if view.server.start_error:
+        if view.server.start_error:  # the cause may be gone although no configuration file has changed
             self._files.needs_recheck = True
         volumes = data_check.volumes(instance, tail.files(instance))
         self._publish(view, MemberReport(obstacles=data_check.obstacles(instance.data_dir), volumes=volumes), "data files")
-        self._checksum_failures = None
+        self._checksum_failures = None  # `_read_server` sets it again if the server answers
         self._query(partial(self._read_server, view), _QUERIES_WITHIN)
         self._verify_pages(view, instance)
         self._publish_checksum_failures(view)
@@ -102,6 +106,7 @@ class Databases(Collector):
         return self._checksum_failures is not None and not self._damaged_pages and not view.server.start_error
 
     def _read_server(self, view: View, conn: Connection, deadline: Instant) -> None:
+        """Reads and publishes all that needs a session, and then runs this round's trials."""
         self._read_catalogs(view, conn, deadline)
         names = observations.databases(conn, deadline)
         with suppress(ServerError):
@@ -134,6 +139,7 @@ class Databases(Collector):
     def _publish_progress(self) -> None:
         """Publishes how far the trials are. A changed outcome does not wait for the end of a long round."""
         published = self._services.published_state
+        # While `failed_trials` is None, no round has published its result for the running server yet.
         if self._trials.failures != self._published_failures and published.observations.failed_trials is not None:
             self._publish_trials(published.last_view)
         progress = MemberReport(trials_left=self._trials.left, untried_databases=len(self._trials.untried))
@@ -144,6 +150,7 @@ class Databases(Collector):
         previously_damaged = self._damaged_pages
         suspects = [self._suspect_pages.popleft() for _ in range(len(self._suspect_pages))]
         pages = list(dict.fromkeys((*previously_damaged, *suspects)))[:_MOST_PAGES]
+        # `is_sound` returns None for a page that is empty or no longer exists, which is not damaged either.
         self._damaged_pages = tuple(page for page in pages if data_check.is_sound(instance.data_dir, page) is False)
         if previously_damaged and not self._damaged_pages:
             self._is_repair_new = True

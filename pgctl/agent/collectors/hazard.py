@@ -35,10 +35,14 @@ class OwnHazard(Collector):
         self._last_compared_fields = _compared_fields(NO_REPORT)
 
     def condition(self, view: View) -> object:
+        """Returns the leader's name, so that the comparison runs while there is a leader, and at once for a new one."""
         return view.last_read.leader_name if view.last_read else None
 
     def follow_observations(self) -> None:
-        """Plans a run if this member's observations have changed. Requested trials end with a run, so they need none."""
+        """Plans a run if this member's observations have changed.
+
+        No run is planned while a client's request repeats the trials, because that request ends by running this collector.
+        """
         own_report = self._services.published_state.observations
         if _compared_fields(own_report) != self._last_compared_fields and not own_report.trials_under_way:
             self.bring_forward()
@@ -52,7 +56,7 @@ class OwnHazard(Collector):
             self._hazard = hazard
             self._services.published_state.collected.put(self.name, Part(MemberReport(hazard=hazard)))
             self._services.wakeup.set()
-        is_known_to_be_safe = hazard == ""
+        is_known_to_be_safe = hazard == ""  # it is None if the comparison was not possible
         if not is_known_to_be_safe:
             return SOON
         return _SHORT_INTERVAL if view.settings.proxy or self._is_incomplete else None
@@ -77,9 +81,11 @@ class OwnHazard(Collector):
         # A server that has just started has had no trials yet. A leader that runs Patroni never has any.
         leader_lacks_trials = not answer.patroni and answer.report.failed_trials is None
         self._is_incomplete = own_report.failed_trials is None or leader_lacks_trials
+        # No hazard was found. But without both sides' trials, that does not prove that a hazard of the trials is gone.
         last_hazard_needs_trials = self._hazard not in ("", hazards.Hazard.PROXY)
         return None if self._is_incomplete and last_hazard_needs_trials else ""
 
 
 def _compared_fields(report: MemberReport) -> object:
+    """Returns those of a member's observations on which its hazard depends."""
     return report.proxy, report.failed_trials, report.collations

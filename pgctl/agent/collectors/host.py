@@ -39,7 +39,7 @@ class ConfigurationFiles(Collector):
     def __init__(self, services: SharedServices) -> None:
         super().__init__(services)
         self._unedited_stamp: object = None
-        """The value of `edits.stamp` when no edit was last found. The files are searched again only once it differs."""
+        """The files' fingerprint when a search last found no edit. They are searched again only once it differs."""
         self._report = NO_REPORT
         self.needs_recheck = False
         """If true, the next run lets PostgreSQL check the files even if none has changed."""
@@ -47,7 +47,7 @@ class ConfigurationFiles(Collector):
     def collect(self, view: View, _trigger: Trigger) -> float | None:
         server = self._services.server
         conf = view.memory.conf
-        if conf is None:
+        if conf is None:  # no cycle has written the server's configuration yet, or it is to be written again
             return SOON
         stamp = edits.stamp()
         with suppress(ServerError):
@@ -56,10 +56,11 @@ class ConfigurationFiles(Collector):
                 # Edits are checked in every run, because new cluster settings can resolve one while the files stay the same.
                 self._unedited_stamp = None if self._report.edits else stamp
             self._publish(view, self._report)
-        if self._report.edits:  # a start would first overwrite those files
+        if self._report.edits:  # a check of these files would say nothing, because a start would first overwrite them
             return SOON
         force = self.needs_recheck
         self.needs_recheck = False
-        if server.watch_files(conf, force=force):
+        has_new_result = server.watch_files(conf, force=force)  # PostgreSQL checks whether it could start with the files
+        if has_new_result:
             self._services.wakeup.set()
         return SOON if view.server.start_error else None

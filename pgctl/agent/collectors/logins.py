@@ -1,5 +1,8 @@
 """Tries the logins that this member would need after a change of primary: for replication, and for pg_rewind.
 
+Each attempt is a *trial*. A failure has a `sqlstate` if the other server has refused the login, and none if that server was
+not reached.
+
 It also verifies this server's copy of each page that another member reports as damaged, to show where a sound copy exists.
 """
 
@@ -46,6 +49,7 @@ class Logins(Collector):
         """The failures by trial and member. A trial whose outcome is unknown keeps the last one."""
 
     def condition(self, view: View) -> object:
+        """Returns a value that changes with this server and with the running upstreams, so that each change causes a run."""
         running = [(member.name, member.conn_url) for member in _possible_upstreams(view) if member.state == State.RUNNING]
         server = super().condition(view)
         return (server, running) if server else None
@@ -67,7 +71,10 @@ class Logins(Collector):
         return min(intervals, default=None)
 
     def _try_logins(self, instance: Instance, targets: list[Upstream], *, rewind: bool) -> None:
-        """Connects to each of these members, as a standby would, and with `rewind` also as pg_rewind would."""
+        """Connects to each of these members, as a standby would, and with `rewind` also as pg_rewind would.
+
+        The failures replace those in `self._failures`.
+        """
         attempts: dict[str, Callable[[Instance, Upstream], FailedTrial | None]] = {Trial.REPLICATION: trials.try_replication}
         if rewind:
             attempts[Trial.REWIND] = trials.try_rewind
@@ -77,12 +84,13 @@ class Logins(Collector):
                 key = trial, upstream.name
                 try:
                     failure = attempt(instance, upstream)
-                except ServerError:
+                except ServerError:  # the outcome is unknown, so the last one stays
                     failure = self._failures.get(key)
                 if failure is not None:
                     failures[key] = database_trials.without_secrets(instance, failure)
                     if trial == Trial.REPLICATION and not failure.sqlstate:  # the server was not reached at all
                         break
+        # A server refuses a password whose VALID UNTIL has passed as if it were wrong, so the expiry is looked up here.
         if refused_roles := [failure.role for failure in failures.values() if failure.sqlstate]:
             with suppress(ServerError):
                 expired = trials.expired_roles(instance, refused_roles)

@@ -25,6 +25,7 @@ class OtherAgents(Collector):
         super().__init__(services)
         self._started_at = services.clock.now()
         self._failing_since: Mapping[ApiCall, float] = {}
+        """The calls that failed in the last run, each with the time of its first failure in a row."""
 
     def condition(self, view: View) -> object:
         return view.cluster is not None
@@ -48,7 +49,7 @@ class OtherAgents(Collector):
         unreached = tuple(
             UnreachedAgent(call.name, call.address, problem, round(now - self._failing_since[call]))
             for call, problem in problems.items()
-            if call in self._failing_since
+            if call in self._failing_since  # it failed in the previous run too
         )
         self._failing_since = {call: self._failing_since.get(call, now) for call in problems}
         uptime = round(now - self._started_at)

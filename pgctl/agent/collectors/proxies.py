@@ -1,4 +1,8 @@
-"""Observes whether clients get through the proxies, and whether this host has the virtual address."""
+"""Observes whether clients get through the proxies, and whether this host has the virtual address.
+
+A probe lists the addresses through which no server answers as `dead`, and the members whose port for the proxies accepts no
+connection as `unreached`.
+"""
 
 from pgctl.agent.collectors.collector import Collector, Trigger
 from pgctl.agent.shared.services import SharedServices
@@ -37,7 +41,7 @@ class Proxies(Collector):
         self.confirm_address(view)
 
     def confirm_address(self, view: View) -> None:
-        """Publishes whether the virtual address is still here. Any thread may call it."""
+        """Publishes whether this host has the virtual address, and had it in the last two runs. Any thread may call it."""
         is_held = all(self._held_address) and _holds_address(view.last_read)
         self._publish(view, MemberReport(holds_address=is_held), "virtual address")
 
@@ -52,7 +56,7 @@ class Proxies(Collector):
         if cluster is None or proxy is None or not membership.is_leading(cluster.leader_member):
             return None
         leader = cluster.leader_name or ""
-        if cluster.settings.standby_cluster:  # its ports for writes need not lead anywhere
+        if cluster.settings.standby_cluster:  # it has no primary, so its ports for writes need not lead anywhere
             current = ProxyProbe(leader, unreached=_unreached_members(proxy))
         else:
             current = probe(proxy, leader)

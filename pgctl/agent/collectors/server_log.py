@@ -80,7 +80,7 @@ class LogWatch:
         """False until the files have been read once with the present data directory. A crash in them is not recent."""
         self._read_at = 0.0
         self._unconfirmed_crashes: list[tuple[ErrorMessage, float]] = []
-        """The messages of crashes for which there is no other evidence yet, each with a time before it was logged."""
+        """The messages of crashes that have no other evidence yet, each with the time of the read before it was logged."""
 
     def poll(self, view: View) -> tuple[ErrorMessage, ...]:
         """Reads what is new in the log, and returns the messages that explain the member's present troubles."""
@@ -110,6 +110,7 @@ class LogWatch:
         return pages
 
     def _read_log(self, instance: Instance, now: float) -> None:
+        """Reads the new lines, and sorts them into error messages, crashes to confirm, workers' errors and suspect pages."""
         logged = self._tail.read_and_truncate(instance)
         for message in complaints.pick(logged, instance.passwords):
             if message.subject != Subject.CRASH:
@@ -129,13 +130,14 @@ class LogWatch:
         After a crash the postmaster writes its new shared memory and its status to postmaster.pid. So for a running server
         the evidence is a change of that file after the message. A message without evidence is forgotten after a minute.
         """
-        evidence_at = now
+        evidence_at = now  # a server that is down confirms every message
         if self._unconfirmed_crashes and phase in (Phase.PRIMARY, Phase.STANDBY):
             with suppress(OSError):
                 evidence_at = instance.pid_file.stat().st_mtime + 1  # some file systems keep whole seconds
         for message, logged_after in self._unconfirmed_crashes:
             if logged_after <= evidence_at:
                 self._tally.add(message, now)
+        # Only the messages that are neither confirmed nor too old keep waiting.
         oldest = max(evidence_at, now - _CONFIRMED_WITHIN)
         self._unconfirmed_crashes = [
             (message, logged_after) for message, logged_after in self._unconfirmed_crashes if logged_after > oldest

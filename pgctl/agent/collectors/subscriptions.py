@@ -52,13 +52,14 @@ class SubscriptionWatch:
         A subscription fails if its worker has exited or counted an error. The failure ends once the same worker is in both
         samples, and is no longer in the same transaction.
         """
+        # Samples that are too close together could miss a worker's restart, so the later one is ignored.
         if workers and now - self._sampled_at < _MIN_SAMPLE_INTERVAL:
             return
         self.is_suspicious = False
         for name in self._workers.keys() - workers.keys():
             self._failures.clear(Subject.SUBSCRIPTION, name)
         for name, worker in workers.items():
-            previous = self._workers.get(name, worker)
+            previous = self._workers.get(name, worker)  # a new subscription is compared with itself
             has_exited = worker.pid is None or worker.pid != previous.pid
             if has_exited or worker.errors > previous.errors:
                 self.is_suspicious = True

@@ -33,6 +33,7 @@ def tasks(services: SharedServices) -> list[Task]:
     other_agents = OtherAgents(services)
     # Each of these may use what those before it have observed.
     trial_collectors = (ServerLog(services, databases, subscriptions), databases, files, Logins(services), hazard)
+    # When each kind of request last repeated the trials. The initial value lets the first request through.
     repeated_at = dict.fromkeys(Trigger, -_TRIALS_GOOD_FOR)
 
     def renew_observations() -> None:
@@ -54,6 +55,7 @@ def tasks(services: SharedServices) -> list[Task]:
             repeated_at[trigger] = services.clock.now()
             published.collected.put("request", Part(MemberReport(trials_under_way=False)))
 
+    # The REST API calls the first two hooks for a client. The third runs whenever a collector has published.
     published.renew_observations = renew_observations
     published.repeat_trials = repeat_trials
     published.collected.on_change = hazard.follow_observations

@@ -1,6 +1,7 @@
 """Checks and stores a change of the cluster's settings.
 
-A change is refused if it has a value that no member could use, or a parameter that the local server rejects.
+A change is refused if it has a value that no member could use, or a parameter that the local server rejects. Settings
+that can run programs or read files may be changed only by a client that has logged in or is local (`may_name_programs`).
 """
 
 import logging
@@ -49,6 +50,7 @@ def change(
     cluster = store.read(budget=budget())
     current = settings_copy if cluster.config is None else cluster.config
     try:
+        # A client may send back the placeholders that it was shown for secrets; they stand for the stored values.
         body = secret_settings.restore(command.body, current or {})
     except RequestRefused as error:
         return Reply(400, f"{error.message}. {error.hint}")
@@ -61,12 +63,13 @@ def change(
         requested, _ = merge.patch_settings(current, body)
         kind = config_owners.kind_of_patch(body)
     try:
+        # In a pair of clusters at two sites, some settings belong to the agents or to the primary cluster's operator.
         new_settings = config_owners.permitted_document(current, requested, kind)
     except RequestRefused as error:
         return Reply(409, f"{error.message}. {error.hint}")
     success = Reply(200, json_values.dump(secret_settings.for_accounts(new_settings)), JSON)
     if cluster.config is not None and merge.equal_as_text(cluster.config, new_settings):
-        return success
+        return success  # nothing changes, so there is nothing to check or to write
     if (refusal := _refuse_change(command, ask_server, current or {}, new_settings)) is not None:
         return refusal
     outcome = store.change_config(cluster, new_settings, kind, budget=budget(), by=command.requested_by)

@@ -32,6 +32,7 @@ def begin(executor: CommandExecutor, command: Command[BeginDrain], view: View) -
         drain = Drain(command.requested_by, now, host=address[0] if address else "", nofailover=view.host.never_leads)
     if request.dry_run:
         return Reply(200, "nothing was changed")
+    # A member that has become the leader again is no longer completely drained.
     stays_complete = drain.complete and cluster.leader_name != request.member
     drain = drain._replace(until=now + request.seconds, complete=stays_complete)
     return _write_drain(executor, cluster, request.member, drain, command.requested_by)

@@ -129,7 +129,7 @@ class CommandExecutor:
             self._command_deadline = Instant(self.clock.now() + view.settings.ttl / 3)
             handler = self._handlers[operation]
             answer = handler.in_loop(self, command, view) if handler.in_loop else None
-            if answer is None and handler.beside_loop:
+            if answer is None and handler.beside_loop:  # long work, which runs in another thread
                 answer = self._begin_long(handler, command)
         except Refused as refused:
             answer = refused.reply
@@ -189,14 +189,16 @@ class CommandExecutor:
         is_scheduled = request.scheduled_at is not None
         now = datetime.fromtimestamp(self.clock.wall(), UTC)
         is_failover = command.operation is operations.FAILOVER
+        # A client that repeats the switchover which is under way only waits for its result.
         if not is_failover and request_conflicts.is_already_under_way(cluster, request, now):
             return self.await_new_leader(command, request, cluster.leader_name)
-        statuses = None
+        statuses = None  # the members' present state says nothing about a switchover that is scheduled for later
         if not is_scheduled:
             statuses = switchover_check.fetch_statuses(cluster, request, view, self.client, self.budget(2.0))
         if refusal := switchover_check.refusal(cluster, request, statuses, now, failover=is_failover):
             return refusal
         if statuses is not None:
+            # If the request names only a site, one of that site's members becomes its candidate.
             request = sites.with_candidate(cluster, request, statuses)
         outcome = self.write_request(cluster, request)
         if not isinstance(outcome, Applied):
@@ -319,6 +321,8 @@ class CommandExecutor:
             self._request_scheduled(restart, view)
 
     def _request_scheduled(self, restart: ScheduledRestart, view: View) -> None:
+        """Passes a scheduled restart that is due to the next cycle, as a request."""
+        # The request expires when it is too late, but a synchronous standby also gets the time to be released first.
         timeout = scheduled_restart.MAX_LOOPS_LATE * view.settings.loop_wait + sync_release.release_timeout(view.settings)
         request = RestartRequest(self.requests.next_id, restart.timeout, by=restart.by)
         self._scheduled_request_id = request.id
@@ -327,6 +331,7 @@ class CommandExecutor:
     def _advance_rolling_restart(self, view: View, job: JobState | None) -> None:
         """Takes the next step of a scheduled restart of several members. `view` must be of a cycle that has just ended."""
         request_id = self._scheduled_request_id
+        # During this member's turn, a request that is no longer current has either become a job or ended without one.
         if self.schedule.is_restarting and not self.requests.is_current(request_id):
             if view.ended is not None and view.ended.job.request_id == request_id:
                 self.schedule.end_turn(succeeded=view.ended.achieved)
@@ -363,5 +368,6 @@ def _upgrade_subscriber_refusal(view: View) -> str | None:
     plan = view.last_read.upgrade if view.last_read is not None else None
     if plan is None or not plan.is_upgrade_subscriber(view.me):
         return None
+    # The `keeper` stays on the former version after an upgrade, so that the cluster can roll back.
     fix = "`pgctl upgrade --finish` makes it a standby" if plan.keeper else "wait for the end of the upgrade"
     return f"its server only follows another major version: {fix}"

@@ -28,6 +28,7 @@ def blocker(cluster: Cluster, view: View, name: str) -> str | None:
 
 def reply_once_forgotten(view: View, name: str) -> Reply | None:
     """Returns the reply once the cluster keeps nothing for the member, and None until then."""
+    # Only a leader that has just read the DCS and its server's slots can tell what is left.
     if not was_read(view) or not view.leads or not view.server.queried:
         return None
     cluster = view.cluster

@@ -50,9 +50,11 @@ class MemberRequests:
         self.current: MemberRequest | None = None
         self._deadline = Instant(0)
         self._deferred: ReinitRequest | None = None
+        """The last request that was deferred. The current request is deferred if it is this same object."""
         self._last_started: MemberRequest | None = None
         """The last request for which a job has started."""
         self._withdrawn_id = 0
+        """The id of the last request that was withdrawn, or 0. Ids begin at 1."""
         self._refusal: str | None = None
         """Why the last cycle has refused the current request, if it has."""
         self._job_after_cycle: JobState | None = None
@@ -97,7 +99,7 @@ class MemberRequests:
             return False
         if request is self.current:
             self.current = None
-        if self._withdrawn_id != request.id:
+        if self._withdrawn_id != request.id:  # a repeated withdrawal makes no second event
             self._withdrawn_id = request.id
             self._ended.add(EventKind.CANCELLED, request, ended_by=by)
         return True
@@ -110,13 +112,16 @@ class MemberRequests:
         self._refusal = next((effect.reason for effect in decision.effects if isinstance(effect, RefuseRequest)), None)
 
     def find_reply(self, view: View, request_id: int, reply_for_job: Callable[[JobState], Reply | None]) -> Reply | None:
-        """Returns the reply to a request, or None while it is not known. Once there is a job, `reply_for_job` decides."""
+        """Returns the reply to a request, or None while it is not known. Once there is a job, `reply_for_job` decides.
+
+        This also defers a reinitialization that the cycle has held back.
+        """
         if self._withdrawn_id == request_id:
             return Reply(503, ApiAnswer.WITHDRAWN)
         if view.job is not None and view.job.job.request_id == request_id:
             return reply_for_job(view.job)
         if not self.is_current(request_id):
-            return None
+            return None  # its job is not in a view yet, or the request has ended and its command will time out
         if isinstance(self.current, ReinitRequest) and irreversible.problem(view) is not None:
             return self._defer(self.current, view)
         if self._refusal is not None:

@@ -1,7 +1,9 @@
 """Keeps this member's scheduled restart from its request to its end.
 
 A *single* restart concerns only this member, and `scheduled_restart` decides when it is due. In a *rolling* restart several
-members take turns, and `restart_turns` decides on each step. Only a rolling restart has a `stage`.
+members take turns, and `restart_turns` decides on each step. Only a rolling restart has a `stage`: a member is
+WAITING, has CLAIMED its turn, and is then RESTARTING. After a success its schedule is removed. After a failure it stays
+FAILED until the other members have seen that and given up.
 """
 
 import logging
@@ -56,7 +58,7 @@ class RestartSchedule:
             return _TURN_POLL_INTERVAL
         if self.restart is None:
             return None
-        return max(0.05, restarts.due_at(self.restart) - wall)
+        return max(0.05, restarts.due_at(self.restart) - wall)  # the minimum keeps an overdue restart from a busy loop
 
     def restore(self, view: View) -> None:
         """Adopts the schedule in this member's key, once after the agent's start, so that a schedule outlives an agent."""
@@ -68,7 +70,7 @@ class RestartSchedule:
             return
         self.put(member.scheduled_restart)
         log.info("took over a scheduled restart from the previous agent: %s", member.scheduled_restart.schedule)
-        if self.is_restarting:
+        if self.is_restarting:  # the previous agent ended during its turn
             self._ended.add(EventKind.DROPPED, member.scheduled_restart, why="its agent ended before the result was known")
             self.end_turn(succeeded=False)
 
@@ -88,18 +90,21 @@ class RestartSchedule:
     def advance_rolling_restart(self, view: View, *, busy: bool) -> ScheduledRestart | None:
         """Takes one step in a restart of several members, and returns the restart if it is to begin now."""
         restart = self.restart
+        # The history keeps the cycles frequent (`wake_in`). It is dropped only after a cycle has run without the schedule,
+        # because the next member waits for that cycle to publish the end of this member's turn.
         if restart is None and view.host.scheduled_restart is None:
-            self._turn_history = None  # only now, because the next member waits for the cycle that publishes the end
+            self._turn_history = None
         if restart is None or restart.stage is None:
-            return None
+            return None  # there is no rolling restart
         has_begun = self._turn_history is not None
         if not has_begun and view.wall < restarts.due_at(restart):
             return None
+
         self._turn_history = restart_turns.observe(restart, view, self._turn_history)
         if restart.stage is Stage.FAILED and restart_turns.have_all_given_up(restart, view):
             self.restart = None
         if restart.stage in (Stage.FAILED, Stage.RESTARTING):
-            return None
+            return None  # FAILED is final, and `end_turn` ends RESTARTING
         stage = restart_turns.next_stage(restart, view, self._turn_history, busy=busy)
         if isinstance(stage, Dropped):
             self._drop(restart, stage)
@@ -107,6 +112,7 @@ class RestartSchedule:
             self.restart = restart._replace(stage=stage)
         if stage is not Stage.RESTARTING or view.cluster is None:
             return None
+        # This member's turn begins. The order of the turns names it twice if it must restart again after the leader.
         self._has_second_turn = restarts.scheduled_turns(view.cluster).count(view.me) > 1
         return restart
 
@@ -117,6 +123,7 @@ class RestartSchedule:
         if not succeeded:
             self.restart = restart._replace(stage=Stage.FAILED)
         elif self._has_second_turn:
+            # The second turn depends only on a pending restart. The old start time would make it count as obsolete.
             second_restart = restart._replace(restart_pending=True, postgres_version=None, postmaster_start_time=None)
             self.restart = second_restart._replace(stage=Stage.WAITING, second_turn=True)
         else:

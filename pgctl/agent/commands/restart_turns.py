@@ -32,6 +32,7 @@ class TurnHistory(NamedTuple):
     A restart counts as progress however long it takes, because that member's own agent ends one that is stuck.
     """
     stages: tuple[tuple[str, Stage | None], ...] = ()
+    """The name and the stage of each other member, at the last reading."""
     restarted: frozenset[str] = frozenset()
     """The other members that have claimed a turn or have restarted."""
     longest_gap: float = 0.0
@@ -43,8 +44,9 @@ def observe(restart: ScheduledRestart, view: View, previous: TurnHistory | None)
 
     An agent that started after the due time has not read the DCS since then, so that time counts towards `longest_gap`.
     """
+    # The due time is on the wall clock, and is converted to the clock of `view.now`.
     due_at = Instant(view.now - (view.wall - restarts.due_at(restart)))
-    history = previous or TurnHistory(due_at, view.now)
+    history = previous or TurnHistory(read_at=due_at, progressed_at=view.now)
     history = history._replace(longest_gap=max(history.longest_gap, view.now - history.read_at))
     if not was_read(view):
         return history
@@ -65,6 +67,7 @@ def next_stage(restart: ScheduledRestart, view: View, history: TurnHistory, *, b
     `busy` says that the member has another job or request.
     """
     settings = view.settings
+    # During so long a gap, another member's claim may have appeared and vanished unseen.
     if history.longest_gap > max(settings.ttl / 2, scheduled_restart.MAX_LOOPS_LATE * settings.loop_wait):
         return Dropped(f"its agent did not read the DCS for {show_duration(history.longest_gap)}")
     if not was_read(view):
@@ -75,13 +78,14 @@ def next_stage(restart: ScheduledRestart, view: View, history: TurnHistory, *, b
     if this_member is None or this_member.scheduled_restart != restart:
         return None  # the other members cannot see the present stage yet
     if busy or this_member.state in restarts.IN_TRANSITION or not _is_next(view, history):
-        return Stage.WAITING
+        return Stage.WAITING  # this also gives up a claim
     if restarts.unfinished_restarts(view.cluster, history.restarted):
-        return None
+        return None  # another member has claimed a turn or is still restarting
     if this_member.state != State.RUNNING:
         return Dropped(f"{view.me} {state_phrase(this_member.state)}")
     if (reason := scheduled_restart.reason_to_drop(restart, view)) is not None:
         return Dropped(reason)
+    # It is this member's turn. It claims the turn first, and begins once a later reading shows that claim.
     return Stage.RESTARTING if restart.stage is Stage.CLAIMED else Stage.CLAIMED
 
 
@@ -113,6 +117,8 @@ def _is_next(view: ReadView, history: TurnHistory) -> bool:
     turns = restarts.scheduled_turns(cluster)
     if not turns or turns[0] != view.me:
         return False
+    # A standby that has not yet replayed the leader's lowered limits, such as max_connections, would start with the old
+    # ones. So it waits for its replay, but only for a while.
     may_wait_for_replay = view.since(history.progressed_at) < restarts.REPLAY_WITHIN + view.settings.loop_wait
     return not (may_wait_for_replay and restarts.has_to_replay(cluster, view.me))
 

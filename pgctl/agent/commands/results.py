@@ -21,11 +21,11 @@ def switchover_reply(view: View, close_reason: str, request: FailoverRequest, fo
     if cluster is None or cluster.leader is None:
         return None
     failure = ApiAnswer.SWITCHOVER_FAILED if request.switchover else ApiAnswer.FAILOVER_FAILED
-    verb = "switched" if request.switchover else "failed"
+    verb = "switched" if request.switchover else "failed"  # as in "switched over" and "failed over"
     leader = cluster.leader.name
     if leader == former_leader:
         if cluster.failover_request is not None:
-            return None
+            return None  # the request is still open
         return Reply(503, f"{failure}: {close_reason}" if close_reason else failure)
     member = cluster.leader_member
     if member is None or (cluster.settings.standby_cluster is None and member.role != Role.PRIMARY):
@@ -50,8 +50,10 @@ def reload_reply(view: View, not_applied: tuple[str, ...], reloaded_at: Instant)
     The reply lists the settings that are not in effect. `not_applied` has a sentence for each that the agent did not apply.
     """
     server = view.server
+    # A reload clears `memory.conf`, and the cycle that writes the server's files sets it again.
     awaits_conf_write = view.memory.conf is None and server.running and view.now <= reloaded_at + _RELOAD_WITHIN
-    if view.now <= reloaded_at or awaits_conf_write:
+    is_view_from_before_reload = view.now <= reloaded_at
+    if is_view_from_before_reload or awaits_conf_write:
         return None
     sentences = list(not_applied)
     sentences.extend(f"the server cannot take {parameter}" for parameter in server.rejected_parameters)

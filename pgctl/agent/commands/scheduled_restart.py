@@ -37,8 +37,8 @@ def from_request(request: Restart, view: View, by: str) -> ScheduledRestart:
     postmaster = view.server.postmaster
     start_time = postmaster.start_time if postmaster else None
     if request.in_turn and request.restart_pending:
-        # Without a start time, another restart does not make this one obsolete. That restart may leave settings pending,
-        # and the leader must not get them first.
+        # A changed start time makes a scheduled restart obsolete. But a rolling restart for pending settings must outlast
+        # another restart of this server, which may leave settings pending: the leader must not get them first.
         start_time = None
     scheduled_at, _ = json_values.timestamp(request.schedule)
     return ScheduledRestart(
@@ -62,6 +62,7 @@ def unmet_condition(restart: ScheduledRestart, view: View) -> str | None:
         return f"the server's version is not below {restart.postgres_version}"
     if restart.restart_pending and not server.pending_restart:
         return "no restart is pending" if server.queried else "the server cannot be asked whether a restart is pending"
+    # A standby cannot lower a limit such as max_connections before the primary has, so a restart would change nothing.
     if restart.restart_pending and restarts.are_all_blocked(server.pending_restart):
         return "the lowered limits wait for the primary's"
     return None

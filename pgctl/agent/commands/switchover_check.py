@@ -35,6 +35,8 @@ def fetch_statuses(
         leader_matters = sync_candidate.is_pending(cluster, request) or failsafe.is_any_member_bound(view)
         names = (request.candidate, cluster.leader_name if leader_matters else None)
         to_ask = [member for member in to_ask if member.name in names]
+    # A member is bound by its promise to a leader in failsafe mode. That leader may still serve although its key has
+    # expired, so the members that could be that leader are asked too.
     if failsafe.is_any_member_bound(view):
         to_ask += [member for member in membership.possible_failsafe_leaders(cluster) if member not in to_ask]
     statuses = {status.name: status for status in client.status(to_ask, budget=budget)}
@@ -50,13 +52,14 @@ def refusal(
     failover: bool,
 ) -> Reply | None:
     """Returns the reply that refuses the request, or None. A scheduled request has no `statuses`: only the DCS counts."""
+    # A member that answers as the leader in failsafe mode counts as the leader, although it has no leader key.
     cluster = election.with_failsafe_leader(cluster, (statuses or {}).values())
     problems = rejections(cluster, request, now=now, statuses=statuses, failover=failover)
     if not problems:
         return None
     log.info("refused: %s", "; ".join(f"{problem.text} {problem.hint}".strip() for problem in problems))
     first_problem = problems[0]
-    if not first_problem.rests_on_answers:
+    if not first_problem.rests_on_answers:  # the problem lies in the request, and not in the candidates' state
         return Reply(first_problem.status, first_problem.text)
     # The client may reach a member that this agent does not, so it needs the hint to understand the refusal. The body must
     # stay Patroni's text, so the hint is only in a header.

@@ -1,7 +1,8 @@
 """This module withdraws a switchover, a restart or a reinitialization that is scheduled, waits, or is being prepared.
 
 The point of no return is the moment at which the job begins to stop the server. Only the agent that runs the job can tell
-whether that has passed (`Jobs.withdraw`), so only its answer promises that the server keeps running.
+whether that has passed (`Jobs.withdraw`), so only its answer promises that the server keeps running. A *handover* is
+the leader's stop of its server for a switchover.
 """
 
 from datetime import UTC, datetime
@@ -27,7 +28,7 @@ def withdraw_switchover(executor: CommandExecutor, command: Command[None], view:
     cluster = executor.read_cluster()
     now = datetime.fromtimestamp(executor.clock.wall(), UTC)
     pair = cluster.settings.pair
-    if pair is not None and pair.stopping:
+    if pair is not None and pair.stopping:  # the name of the member that is to stop for a switchover to the partner
         return _withdraw_switch_to_partner(executor, command, FailoverRequest(pair.stopping, pair.partner))
     if cluster.failover_request is None:
         return Reply(404, "no switchover is scheduled")
@@ -42,7 +43,7 @@ def withdraw_switchover(executor: CommandExecutor, command: Command[None], view:
     if not is_under_way:
         return Reply(200, "scheduled switchover deleted")
     if not is_leader:
-        return Reply(202, request_conflicts.UNCONFIRMED)
+        return Reply(202, request_conflicts.UNCONFIRMED)  # the leader may be past the point of no return
     _confirm_after_next_cycle(executor, command)
     return None
 
@@ -88,12 +89,12 @@ def withdraw_restart(executor: CommandExecutor, command: Command[None], view: Vi
         schedule.cancel(command.requested_by)
     request = executor.requests.find_open(RestartRequest)
     if request is not None and executor.requests.withdraw(request, command.requested_by):
-        schedule.restart = None  # its turn has not failed, so the other members keep theirs
+        schedule.restart = None  # in a rolling restart, the turn ends without a failure, so the others go on
         _confirm_after_next_cycle(executor, command)
         return None
     if is_scheduled:
         return Reply(200, "scheduled restart deleted")
-    if request is not None or schedule.is_restarting:
+    if request is not None or schedule.is_restarting:  # it is past the point of no return
         return Reply(409, f"restart {ApiAnswer.BUSY}")
     return Reply(404, "no restarts are scheduled")
 

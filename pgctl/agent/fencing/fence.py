@@ -2,17 +2,18 @@
 
 Invariant: nothing may make the server writable unless a live fence is armed for the lease that allows it (`alive`, `arm`).
 
-`guard` describes what the fence does. This module only writes the record that the fence reads. Two threads write it, so each
-write is one pwrite under one lock: the cycle calls `arm` and `disarm`, the lease renewal calls `move` and `tick`. `move`
-never arms the fence, because the reply to a renewal may arrive after the fence was disarmed.
+The *fence* is a separate process (`guard`). While it is *armed*, it stops the server a *margin* before the lease's deadline.
+This module only writes the *record*, a small file from which the fence reads those three values. Two threads write it, so
+each write is one pwrite under one lock: the cycle calls `arm` and `disarm`, the lease renewal calls `move` and `tick`.
+`move` never arms the fence, because the reply to a renewal may arrive after the fence was disarmed.
 
 A restarted agent finds the previous agent's fence, armed for the old lease, and adopts it: the record keeps its deadline and
 gets the new agent's pid. The agent neither extends nor disarms the fence before it has read the DCS. So a restart does not
 interrupt the server, and an agent that fails earlier changes nothing. An expired lease applies only to the server that ran
 under it; a server that was started in another way is left alone.
 
-Having been started does not prove that the fence is alive. It writes a mark beside the record at each check. A fence that
-stops writing its mark is killed and replaced.
+Having been started does not prove that the fence is alive. At each check it writes a *mark* beside the record: the time, its
+pid and a checksum of its data directory's path. A fence that stops writing its mark is killed and replaced.
 """
 
 import fcntl
@@ -50,7 +51,10 @@ class Fence:
         """When the fence was last armed and woken."""
 
     def adopt(self) -> None:
-        """Opens the record, keeps its contents, and writes this agent's pid into it. Raises ServerError."""
+        """Opens the record, keeps its contents, and writes this agent's pid into it. Raises ServerError.
+
+        An armed record is disarmed if nothing is left for it to guard.
+        """
         path = f"{self._run_dir}/{RECORD_FILE}"
         hint = "The run directory must be writable and have disk space for one block."
         with self._lock, explained(f"could not prepare the fence's record {path}", hint=hint):
@@ -67,10 +71,11 @@ class Fence:
     def _is_obsolete(self, record: FenceRecord) -> bool:
         """Returns whether the previous agent and its lease have ended, and no server process of that lease is left."""
         if fence_record.now_ns() < record.deadline - record.margin or fence_record.is_agent_running(record):
-            return False
+            return False  # the fence has not had to act yet, or the previous agent still runs
         postmaster = signals.postmaster_pid(self._data_dir)
         if postmaster:
             return not fence_record.lease_covers(record, postmaster)
+        # Backends may have outlived their postmaster, and could still commit.
         return not signals.child_pids(self._data_dir, postmaster=0, executable="")
 
     def start(self) -> None:
@@ -90,6 +95,7 @@ class Fence:
         now = fence_record.now_ns()
         armed = self._record.armed
         is_recent = fence_record.is_mark_recent(now, marked_at, self._armed_at, armed=armed)
+        # `start_ticks` is 0 if no process has that pid.
         return is_recent and data_dir_checksum == self._data_dir_checksum and signals.start_ticks(pid) != 0
 
     @property
@@ -110,7 +116,7 @@ class Fence:
             self._record.deadline = _ns(deadline)
             self._record.margin = _ns(margin)
             self._tick()
-        if was_disarmed:
+        if was_disarmed:  # a disarmed fence sleeps for longer between its checks
             self.wake()
 
     def wake(self) -> None:

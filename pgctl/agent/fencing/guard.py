@@ -141,7 +141,10 @@ class ServerStopper:
         self.shutdown: PendingShutdown | None = None
 
     def effective_record(self, record: FenceRecord) -> FenceRecord:
-        """Returns the record to act on. While a shutdown is under way, an extension of the lease is ignored."""
+        """Returns the record to act on. While a shutdown is under way, an extension of the lease is ignored.
+
+        This also forgets the shutdown once its postmaster has exited or the fence is disarmed.
+        """
         if self.shutdown is None:
             return record
         if not record.armed or not self.shutdown.is_postmaster_running():
@@ -151,9 +154,13 @@ class ServerStopper:
         return self.shutdown.record if was_lease_extended else record
 
     def act(self, latest_record: FenceRecord, now: int) -> None:
-        """Takes the step that is due. Nothing here waits longer than a sixth of the margin."""
+        """Takes the step that is due. Nothing here waits longer than a sixth of the margin.
+
+        `latest_record` is what the agent wrote last. If the lease was extended after a shutdown had begun, the steps follow
+        the older record until the server is stopped. The agent is not killed then, since it has just renewed the lease.
+        """
         record = self.effective_record(latest_record)
-        if record.deadline != self.deadline or not record.armed:
+        if record.deadline != self.deadline or not record.armed:  # the steps start again for each new deadline
             self.deadline = record.deadline
             self.last_step = NOTHING
             self.is_server_gone = False
@@ -161,12 +168,16 @@ class ServerStopper:
         step = due_step(record, now)
         if step == NOTHING:
             return
-        postmaster = postmaster_pid(self.data_dir)
+
+        postmaster = postmaster_pid(self.data_dir)  # 0 if none is running
         if postmaster and not lease_covers(record, postmaster):
-            self.is_server_gone = True  # PostgreSQL does not start while anything of the former server is left
+            # Somebody else has started this server, so it is left alone. The lease's server is gone, because PostgreSQL
+            # does not start while any process of a former server is left.
+            self.is_server_gone = True
             return
         if step == FAST_SHUTDOWN and self.last_step < FAST_SHUTDOWN and postmaster:
             self.request_fast_shutdown(postmaster, record, now)
+        # The kill is repeated at each check until no process is left. Backends may outlive their postmaster.
         if step >= KILL_SERVER and (postmaster or not self.is_server_gone):
             self.kill_server(postmaster, record, now)
         was_lease_extended = record is not latest_record
@@ -197,7 +208,12 @@ class ServerStopper:
         send(postmaster, SIGINT)
 
     def kill_server(self, postmaster: int, record: FenceRecord, now: int) -> None:
-        """Kills the whole process tree. Before the deadline the postmaster first gets a moment for an immediate shutdown."""
+        """Kills the whole process tree. Before the deadline the postmaster first gets a moment for an immediate shutdown.
+
+        The postmaster is frozen so that it forks no more, then its children are killed, and then the postmaster itself.
+        `postmaster` is 0 if only orphans may be left. This sets `is_server_gone`.
+        """
+        # The grace is a small part of the time that is left, so that the kill still comes well before the deadline.
         grace = min(record.deadline - now, record.margin) // 6
         if postmaster and grace > 0 and self.last_step < KILL_SERVER:
             write_log(
@@ -206,7 +222,7 @@ class ServerStopper:
             )
             send(postmaster, SIGQUIT)
             wait_for_exit(postmaster, grace)
-        if postmaster and start_ticks(postmaster):
+        if postmaster and start_ticks(postmaster):  # `start_ticks` is 0 once the process has exited
             send(postmaster, SIGSTOP)
         killed = 0
         for _ in range(10):  # the list is read again until it is empty, but a process that hangs must not hold the fence
@@ -240,6 +256,7 @@ class AgentWatch:
         self.identity = (0, 0)
         """The pid and the start time of the agent to which `pidfd` belongs."""
         self.pidfd = -1
+        """This descriptor becomes readable when the agent exits. It is -1 while no running agent is known."""
         self.wakeup_pipe = wakeup_pipe
         self.poller = select.poll()
         self.poller.register(wakeup_pipe, select.POLLIN)
@@ -256,7 +273,7 @@ class AgentWatch:
                 return False
             self.identity = identity
             self.poller.register(self.pidfd, select.POLLIN)
-            if start_ticks(record.agent_pid) != record.agent_started:
+            if start_ticks(record.agent_pid) != record.agent_started:  # another process has reused the pid
                 self.close_pidfd()
         return self.pidfd >= 0
 
@@ -265,7 +282,7 @@ class AgentWatch:
         for file, _ in self.poller.poll(timeout_ns / 10**6):
             if file == self.wakeup_pipe:
                 os.read(file, 512)
-            else:
+            else:  # the agent has exited
                 self.close_pidfd()
 
     def close_pidfd(self) -> None:
@@ -318,7 +335,11 @@ def open_signal_pipe(signal_number: int) -> int:
 
 
 def guard_server(run_dir: str, data_dir: str, lock: int, record_file: int) -> None:
-    """Checks, acts and waits until nothing is left to guard."""
+    """Repeats the fence's check until nothing is left to guard.
+
+    Each check reads the record, writes the *mark* that shows the agent that the fence is alive, and takes the step that is
+    due. If the agent is gone, the fence also closes its watchdog and exits, each as soon as that is safe.
+    """
     boot = boot_id()
     record = read_record(record_file, boot) or FenceRecord()
     stopper = ServerStopper(data_dir)
@@ -339,6 +360,7 @@ def guard_server(run_dir: str, data_dir: str, lock: int, record_file: int) -> No
                 close_watchdog(run_dir)
             if may_exit(latest, now_ns(), stopper):
                 return
+        # A shutdown that is under way keeps its older deadline, so the next step may be due by either record.
         effective = stopper.effective_record(latest)
         agent.wait(min(next_check_in(latest, now_ns()), next_check_in(effective, now_ns())))
 

@@ -39,8 +39,9 @@ def _read_first_block(path: str) -> bytes:
 
 
 def _stat_fields(pid: int) -> list[bytes]:
-    """Returns the fields of /proc/PID/stat from the state on, or none if the process is gone. See proc_pid_stat(5)."""
+    """Returns the fields of /proc/PID/stat from the state on, or [] if the process is gone. See proc_pid_stat(5)."""
     try:
+        # The state follows the program's name, which is in parentheses and may itself contain spaces and parentheses.
         return _read_first_block(f"/proc/{pid}/stat").rpartition(b")")[2].split()
     except OSError:
         return []
@@ -84,6 +85,7 @@ def _has_working_directory(pid: int, directory: str) -> bool:
 def postmaster_pid(data_dir: str) -> int:
     """Returns the pid in `postmaster.pid` if that process is running in the data directory, and 0 otherwise."""
     try:
+        # A server in single-user mode writes its pid as a negative number.
         pid = abs(int(_read_first_block(f"{data_dir}/postmaster.pid").partition(b"\n")[0]))
     except (OSError, ValueError):
         return 0

@@ -7,6 +7,8 @@ Three guards back each other up. The agent steps down cleanly. The fence stops t
 watchdog covers a frozen machine, or a dead fence. Each must act before the next, and all before another member may become
 the leader.
 
+To *ping* the device is to restart its timer. Writing the *magic character* before the device is closed stops the timer.
+
 * The device is pinged when the DCS or the members have extended the lease, and only if the reset after this ping would
   still come before the lease ends. The lease counts from before the request was sent. A late reply causes no ping, so the
   previous ping still counts.
@@ -92,9 +94,9 @@ class Watchdog:
             if not self.open:
                 return deadline
             try:
-                if self._requested_timeout != requested_timeout(self._section, ttl):
+                if self._requested_timeout != requested_timeout(self._section, ttl):  # the TTL or the section has changed
                     self._set_timeout(ttl)
-                elif self._clock.now() + self._timeout <= deadline:
+                elif self._clock.now() + self._timeout <= deadline:  # the reset would still come before the lease ends
                     self._device.ping()
                     self._leadership_ends_at = Instant(self._clock.now() + self._timeout - slack(self._timeout))
             except OSError as error:
@@ -112,7 +114,7 @@ class Watchdog:
             if not self.open and not self._mark.exists():
                 return
             try:
-                if not self.open:
+                if not self.open:  # a previous agent has left the timer running, and only an open device can be stopped
                     self._device.open()
                 if not self._device.close():
                     log.warning("this watchdog cannot be stopped: it was pinged once more, and will reset the machine")
@@ -172,7 +174,7 @@ class Watchdog:
 
 
 def slack(timeout: int) -> int:
-    """Returns how many seconds before the reset agent and fence must be done: a sixth of the timeout, from 1 to 3.
+    """Returns the seconds between the end of leadership and the machine's reset: a sixth of the timeout, from 1 to 3.
 
     The fence closes the device only after it has seen server and agent dead, which takes time on a busy machine.
     """

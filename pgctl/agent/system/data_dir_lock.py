@@ -46,12 +46,15 @@ _LOCK_WAIT = Seconds(3.0)
 def held(instance: Instance, patience: Seconds = _LOCK_WAIT) -> Iterator[None]:
     """Holds the locks. Raises ConfigError if another agent does, ServerError if a server in another container does."""
     with _bind_socket(instance.section.data_dir), _wait_for_locks(instance, patience):
+        # A running server gets a lock of its own, which outlives this agent. That is repeated at the end, for a server
+        # that was started by hand meanwhile, in maintenance mode.
         server_lock.keep_for_running_server(instance)
         yield
-        server_lock.keep_for_running_server(instance)  # one that was started by hand, in maintenance mode
+        server_lock.keep_for_running_server(instance)
 
 
 def _wait_for_locks(instance: Instance, patience: Seconds) -> ExitStack:
+    """Tries to take the locks for `patience` seconds. The last attempt raises its error."""
     for _ in retry.attempts(patience, instance.clock):
         with suppress(ConfigError, ServerError):
             return _lock(instance.data_dir)
@@ -59,7 +62,10 @@ def _wait_for_locks(instance: Instance, patience: Seconds) -> ExitStack:
 
 
 def _lock(data_dir: Path) -> ExitStack:
-    """Takes the locks on the file system, or none of them."""
+    """Takes the locks on the file system, and returns the stack that releases them.
+
+    If another agent or its server holds one, this raises and keeps none. A path that cannot be locked at all is skipped.
+    """
     with ExitStack() as locks:
         errors = [_flock(locks, data_dir, data_dir, os.O_RDONLY | os.O_DIRECTORY)]
         if not os.path.ismount(data_dir.resolve()):  # a file next to a mount point would not be on the volume
@@ -108,7 +114,10 @@ def _socket_name(data_dir: str) -> str:
 
 
 def _bind_socket(data_dir: str) -> socket.socket:
-    """Binds the abstract name. Raises ConfigError if another agent has it."""
+    """Binds the abstract name. Raises ConfigError if another agent has it.
+
+    If the name cannot be bound for another reason, this returns an unbound socket, and only the file locks protect.
+    """
     name = _socket_name(data_dir)
     lock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     try:
@@ -119,7 +128,7 @@ def _bind_socket(data_dir: str) -> socket.socket:
             return lock
         lock.close()
         pid, uid = _socket_holder(name)
-        if uid not in (os.getuid(), 0):
+        if uid not in (os.getuid(), 0):  # neither this user nor root
             log.warning("user %s holds the lock of this data directory, but cannot run its agent: ignored", uid)
             return socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
         raise _other_agent_error(data_dir, f"its process is {pid}" if pid else "") from error

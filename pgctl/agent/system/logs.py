@@ -37,6 +37,7 @@ class TextFormatter(logging.Formatter):
         self._tracebacks = _shows_tracebacks(section)
 
     def format(self, record: logging.LogRecord) -> str:
+        # The base class would append the traceback unescaped, so it gets a copy of the record without the exception.
         copy = logging.makeLogRecord(record.__dict__ | {"exc_info": None, "exc_text": None})
         if not record.exc_info:
             return super().format(copy)

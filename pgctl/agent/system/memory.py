@@ -4,6 +4,7 @@ import ctypes
 import gc
 
 _M_ARENA_MAX = -8
+"""This is glibc's number for the option of mallopt that limits the number of arenas."""
 
 
 def use_one_arena() -> None:

@@ -21,7 +21,7 @@ def notify(environment: Mapping[str, str], state: str) -> None:
     address = environment.get("NOTIFY_SOCKET", "")
     if not address.startswith(("/", "@")):
         return
-    if address.startswith("@"):
+    if address.startswith("@"):  # an abstract socket, whose name begins with a NUL byte
         address = "\0" + address[1:]
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as connection:

@@ -44,7 +44,8 @@ def is_replaced(pid: int) -> bool:
 def replaced_proxies(now: float, units: Path = _UNIT_CGROUPS, path: str = "/usr/sbin:/usr/bin") -> tuple[str, ...]:
     """Returns the running proxies whose program was installed after they had started.
 
-    HAProxy and keepalived have privileges, so the agent may not see which file they run.
+    The times are compared because `is_replaced` does not work here: HAProxy and keepalived have privileges, so the agent
+    may not see which file they run. `now` is the wall clock's time, and `units` holds the cgroups of systemd's services.
     """
     replaced = []
     for name, relevant_start in _RELEVANT_START.items():
