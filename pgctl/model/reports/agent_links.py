@@ -13,8 +13,8 @@ _NOTICED_WITHIN = 10.0
 def unreached_by(observer: str, cluster: Cluster, answers: Mapping[str, PeerStatus]) -> Iterator[UnreachedAgent]:
     """Yields the agents that the member `observer` cannot reach although they run.
 
-    An agent that has only just started is left out, because its restart explains that. If an agent does not report its
-    uptime, it counts as running once its key in the DCS would otherwise have expired.
+    `answers` has the status that the caller itself got from each member. An agent runs if it has answered the caller. One
+    that has only just started is left out, because `observer` may have tried it while it was down.
     """
     unreached_agents = answers[observer].report.unreached_agents if observer in answers else None
     for agent in unreached_agents or ():
@@ -22,6 +22,7 @@ def unreached_by(observer: str, cluster: Cluster, answers: Mapping[str, PeerStat
         if answer is None or not answer.answered:
             continue
         uptime = answer.report.agent_uptime_s
+        # An agent that reports no uptime must have run all along if its key in the DCS has outlasted the ttl meanwhile.
         has_renewed_key = agent.for_s > cluster.settings.ttl + cluster.settings.loop_wait
         was_running = has_renewed_key if uptime is None else uptime >= _NOTICED_WITHIN
         if was_running:

@@ -45,7 +45,7 @@ class EtcdHost(NamedTuple):
 
 
 def describe_tolerance(members: Sequence[EtcdStatus]) -> str:
-    """Says how many members may fail, and which do not answer."""
+    """Says how many more etcd members may fail without a loss of quorum, and which do not answer."""
     unreachable = [member.name for member in members if member.problem]
     tolerated_failures = (len(members) - 1) // 2 - len(unreachable)
     if tolerated_failures < 1:
@@ -73,7 +73,13 @@ def largest_database_size(members: Sequence[EtcdStatus]) -> int:
 def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, snapshot: bool = True) -> EtcdHost:
     """Returns the report of host `name`, which has version `installed`. `snapshot` says whether its etcd has written one.
 
-    Members of etcd may differ by one minor version, and etcd cannot be downgraded.
+    The report's `problem` is the first of these reasons against restarting this etcd with the installed version:
+
+    1. An etcd member is unreachable.
+    2. The installed version is older than the running one, and etcd cannot be downgraded.
+    3. An etcd member is two or more minor versions behind, and members may differ by only one.
+    4. An etcd member runs a patch release from which the upgrade is not supported.
+    5. The new version needs a snapshot, and this etcd has written none.
     """
     this_member = next((member for member in members if member.name == name), EtcdStatus(name, ""))
     unreachable = [member.name for member in members if member.problem]

@@ -25,7 +25,10 @@ class DataVerdict(NamedTuple):
 
 
 class TaskReport(NamedTuple):
-    """A task and its last run. A time is None if there is no such run."""
+    """A task, which is work beside the agent's loop, with its present, next and last run.
+
+    The times are in seconds. Each is None if there is no such run.
+    """
 
     name: str = ""
     running_s: float | None = None

@@ -19,7 +19,8 @@ from pgctl.primitives.units import Instant
 class Lag(NamedTuple):
     """How far the standby cluster is behind, as the primary measures it.
 
-    `seconds` and `size` (in bytes) are of the WAL that it has not replayed, and the others of that which has not arrived.
+    `seconds` and `size` measure the WAL that the standby cluster has not replayed. `missing_seconds` and `missing_size`
+    measure the WAL that it has not even received. Sizes are in bytes.
     """
 
     seconds: float = 0.0
@@ -29,7 +30,10 @@ class Lag(NamedTuple):
 
 
 class Report(NamedTuple):
-    """What one member reports of its cluster. The state and positions are of its own server, so only the leader's count."""
+    """What one member reports of its cluster. In the docstrings of the fields "it" is that member.
+
+    The state and the WAL positions are those of the member's own server, so they matter only if it is the leader.
+    """
 
     pair_id: str
     cluster: str
@@ -70,9 +74,9 @@ class Report(NamedTuple):
     settings: Mapping[str, object] | None = None
     """`/config`, from the leader of the primary cluster."""
     findings: Mapping[str, object] | None = None
-    """The results of its `observations.Trial`s, as `report_document.write_pgctl_fields` writes them."""
+    """The results of its trials: tests in advance of what must work after a promotion. The keys are as in its status."""
     hazard: str = ""
-    """The `hazards.Hazard` that its cluster's DCS shows for a promotion of that cluster."""
+    """Why its cluster would be a bad primary even with all WAL, as that cluster's DCS shows it. It is a `hazards.Hazard`."""
     logical_slots: tuple[str, ...] = ()
     """The logical slots of its server. They do not move to the other site."""
     from_repository: str = ""
@@ -89,7 +93,7 @@ class Contact(NamedTuple):
 
     pair_id: str = ""
     report: Report | None = None
-    """The last report of the partner's leader, or of another member if that one does not answer."""
+    """The last report of the partner's leader, or of another member if the leader does not answer."""
     heard_at: Instant | None = None
     asked_since: Instant | None = None
     """Since when this agent has asked without an answer."""
@@ -137,10 +141,11 @@ def read_report(value: object) -> Report | None:
 
 def write_report(report: Report) -> dict[str, object]:
     """Returns the report for JSON. It leaves out empty fields, except those in which 0 differs from unknown."""
-    plain = json_values.fields(pair_setting.to_mapping(report._replace(settings=None)))
+    # `to_mapping` drops empty values at any depth. That would change the settings, so they are added afterwards.
+    non_empty = json_values.fields(pair_setting.to_mapping(report._replace(settings=None)))
     lag = None if report.lag is None else report.lag._asdict()
     kept_if_zero = {"cleared_ago": report.cleared_ago, "lag": lag, "settings": report.settings}
-    return {**plain, **{name: value for name, value in kept_if_zero.items() if value is not None}}
+    return {**non_empty, **{name: value for name, value in kept_if_zero.items() if value is not None}}
 
 
 def link_of(contact: Contact, now: Instant) -> Link | None:

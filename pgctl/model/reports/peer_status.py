@@ -74,7 +74,7 @@ class PeerStatus:
     detached: bool | None = None
     """The member's server has no upstream, so it confirms no synchronous commit."""
     next_record_end: Lsn | None = None
-    """Where the incomplete record at the end of the member's WAL would end. See `ServerState.next_record_end`."""
+    """Where the incomplete record at the end of the member's WAL would end. The missing WAL before that holds no commit."""
     last_promotion: History = History()
     """The last entry of the DCS's `/history`, as the member has recorded it in its data directory."""
     unbound: bool | None = None
@@ -119,6 +119,7 @@ class PeerStatus:
     @property
     def has_probed(self) -> bool:
         """Whether `state` is an observation. Before its first cycle an agent reports a stopped server, whatever runs."""
+        # Only pgctl's agent reports `looked_age_s`, and it reports a `rule` from its first cycle on.
         is_before_first_cycle = self.report.rule is None and self.report.looked_age_s is not None
         return bool(self.state) and not (is_before_first_cycle and self.state == State.STOPPED)
 
@@ -127,7 +128,8 @@ class PeerStatus:
 
     def lacks(self, position: int) -> int:
         """Returns the bytes of WAL that the member lacks up to this flushed position, or 0 if they complete no record."""
-        if position < (self.next_record_end or 0):
+        completes_no_record = position < (self.next_record_end or 0)
+        if completes_no_record:
             return 0
         return lsns.lag(position, self.position)
 

@@ -63,7 +63,10 @@ class ClonePlan(NamedTuple):
         return self.method_obstacle or self.lack_of_space
 
     def why_not_kept(self, *, can_set_aside: bool) -> str | None:
-        """Returns why the present data must be deleted first. If they can be renamed, only disk space can be a reason."""
+        """Returns why the present data must be deleted first, or None if they can be kept.
+
+        `can_set_aside` says that they can be renamed. That frees their path for the clone method, but frees no disk space.
+        """
         return self.lack_of_space if can_set_aside else self.data_go_first
 
 
@@ -72,14 +75,19 @@ def plan(
 ) -> ClonePlan:
     """Returns the plan for a clone onto these volumes.
 
-    The present data are deleted first only if the clone is known to fit then, or if an operator accepts their loss.
-    `unmeasured` says why the size of the source is unknown. The size of the present data then serves as an estimate.
+    The plan answers two questions. Does the clone fit beside the present data? If not, they would have to be deleted first.
+    And does it fit at all, in their place? If not, it is refused.
+
+    `method_obstacle` says why the clone method needs the present data deleted first in any case. `unmeasured` says why the
+    size of the source is unknown. The size of the present data then serves as an estimate. With `loss_accepted` an operator
+    accepts that the present data are deleted for a clone that may not fit.
     """
     lack_of_space = None
     for volume in volumes:
         needed = _HEADROOM * (volume.present if unmeasured else volume.least)
         if volume.present and needed > volume.usable:
             lack_of_space = lack_of_space or volume.shortage(needed)
+    # A clone that fails after the deletion leaves the member without data. So its highest estimate must fit then.
     must_fit_at_worst = bool(method_obstacle or lack_of_space) and not loss_accepted
     refusal = why_too_large(volumes, at_worst=must_fit_at_worst)
     if refusal is None and must_fit_at_worst and lack_of_space and unmeasured:
@@ -88,7 +96,10 @@ def plan(
 
 
 def why_too_large(volumes: Sequence[Volume], *, at_worst: bool = False) -> str | None:
-    """Returns why the clone does not fit even in the place of the present data, or None if it does."""
+    """Returns why the clone does not fit even in the place of the present data, or None if it does.
+
+    With `at_worst` the highest estimate of the clone's size counts, and otherwise the lowest.
+    """
     for volume in volumes:
         needed = volume.most if at_worst else volume.least
         if needed > volume.usable + volume.present:

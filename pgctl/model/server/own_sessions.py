@@ -15,9 +15,10 @@ _SETTINGS = {
     "role": "none",
 }
 _SUPERUSER_SETTINGS = {"event_triggers": "off", "pg_stat_statements.track": "none"}
-"""A login trigger must not fire: it may write, or fail on a standby. Only the options of the login come early enough.
+"""A login trigger must not fire: it may write, or fail on a standby. A SET after the login would come too late for that.
 
-Every statement that pg_stat_statements tracks waits while that rewrites its file of query texts, which can take seconds.
+Every statement that pg_stat_statements tracks waits while the extension rewrites its file of query texts. That can take
+seconds.
 """
 _FIRST_VERSION = {"idle_session_timeout": 14, "transaction_timeout": 17, "event_triggers": 17}
 """Setting → the first major version that has it. An earlier one refuses a login that names it."""
@@ -35,7 +36,7 @@ def statements_after_login(major: int) -> str:
 
 
 def options(major: int = 0, *, superuser: bool = False) -> str:
-    """Returns the value of libpq's `options` for a server of this version or later."""
+    """Returns the value of libpq's `options` for a server of this major version or later. 0 means that it is unknown."""
     settings = _SETTINGS | _SUPERUSER_SETTINGS if superuser else _SETTINGS
     supported = {name: value.replace(" ", "\\ ") for name, value in settings.items() if major >= _FIRST_VERSION.get(name, 0)}
     return " ".join(f"-c {name}={value}" for name, value in supported.items())

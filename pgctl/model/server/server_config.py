@@ -60,9 +60,7 @@ class KnownTimelines(NamedTuple):
 class ServerConfig:
     """The wanted configuration. `standby` False means: no recovery settings, no signal file.
 
-    A standby without `upstream` replays what it has and what restore_command brings. `postgresql` is the dynamic
-    section of `/config`; `postgresql.pg_options` merges it with the host's own section. `sync_names` None leaves
-    synchronous_standby_names to the operator's own parameter; "" removes it.
+    A standby without `upstream` replays what it has and what restore_command brings.
     """
 
     standby: bool = True
@@ -72,6 +70,7 @@ class ServerConfig:
     held_back: bool = False
     """The standby must receive no WAL, because pg_resetwal was run on its upstream. Its data directory is marked so."""
     sync_names: str | None = None
+    """The value of synchronous_standby_names. None leaves it to the operator's own parameter, and "" removes it."""
     hot_standby_feedback: bool = False
     sync_slots: bool = False
     """The standby's server keeps failover slots in step (PostgreSQL 17), unless the operator says otherwise."""
@@ -91,6 +90,7 @@ class ServerConfig:
     discard_log: bool = False
     """WAL is never archived, because no server must be restored from it."""
     postgresql: Mapping[str, object] = field(default_factory=empty_mapping)
+    """The section `postgresql` of `/config`. It is merged with that of the member's own file when it is applied."""
     restore_command: str | None = None
     archive_cleanup_command: str | None = None
     recovery_min_apply_delay: str | None = None
@@ -105,9 +105,9 @@ class ServerConfig:
     settings: Mapping[str, object] | None = None
     """`/config`, of which a copy is kept beside the data; None leaves the copy as it is."""
     last_promotion: History | None = None
-    """The last line of `/history`, which is kept there too; None leaves it as it is."""
+    """The last line of `/history`, of which a copy is kept beside the data; None leaves it as it is."""
     kept_names: KeptNames | None = None
-    """The names in `/sync` and `/status`, which are kept there too; None leaves them as they are."""
+    """The names in `/sync` and `/status`, of which a copy is kept beside the data; None leaves the copy as it is."""
 
 
 class OverriddenSetting(NamedTuple):
@@ -133,7 +133,7 @@ class WantedSlot:
     database: str | None = None
     plugin: str | None = None
     failover: bool = False
-    """PostgreSQL 17: standbys keep it in step."""
+    """It is a failover slot, which the standbys' servers synchronize themselves (PostgreSQL 17)."""
 
 
 @dataclass(frozen=True, slots=True)

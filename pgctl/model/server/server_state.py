@@ -1,6 +1,6 @@
 """The state of the local PostgreSQL server at one moment: plain values.
 
-`postgresql.process.probe` reads it, `ha` decides on it, and the REST API shows it. Absent means "not known at this moment".
+`postgresql.process.probe` reads it, `ha` decides on it, and the REST API shows it. None means "not known at this moment".
 """
 
 from collections.abc import Mapping
@@ -217,7 +217,7 @@ class ServerState:
     """For a server that is down or starting: the end of its WAL on disk. None if unknown, or for an incomplete base backup.
     """
     next_record_end: Lsn | None = None
-    """Where the record would end that has only begun after the last complete one, if the server gets no more WAL.
+    """For a server that gets no more WAL: where the incomplete record at the end of its WAL would end.
 
     An open transaction has its WAL flushed by whole pages. So a position that was published or confirmed may lie inside
     that record, and after a crash the WAL ends before that position, though no commit is missing.
@@ -272,7 +272,7 @@ class ServerState:
     lost_data: bool = False
     """The server still runs, although its data directory is gone, unreadable or replaced. Its phase is HUNG."""
     held_back: bool = False
-    """See `ServerConfig.held_back`."""
+    """The data directory is marked to receive no WAL, because pg_resetwal was run on this standby's upstream."""
     standby_signal: bool = False
     replace_diverged: bool = True
     """remove_data_directory_on_diverged_timelines is not off."""
@@ -343,7 +343,7 @@ class ServerState:
         """Returns the state with these newer positions, unless they are of another postmaster or role."""
         if not self.is_source_of(positions):
             return self
-        # A standby may stream a later timeline than it replays.
+        # A standby may stream a later timeline than it replays, so the higher one counts. None stands for unknown.
         positions = positions._replace(timeline=max(positions.timeline or 0, self.timeline or 0) or None)
         newer = {name: value for name, value in positions._asdict().items() if name not in ("start_time", "stream_ended")}
         if positions.stream_ended and self.replication_state == "streaming":

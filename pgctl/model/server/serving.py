@@ -24,7 +24,7 @@ _SENTENCES = {
 
 
 class FailedProbe(NamedTuple):
-    """A cause that has held without a break `since` then. Its text does not change with time."""
+    """A probe that has failed for the same `cause` without a break, from the time `since`. Its text has no duration."""
 
     cause: Cause
     since: Instant
@@ -35,11 +35,11 @@ class FailedProbe(NamedTuple):
 
 
 class ProbeResult(NamedTuple):
-    """What the probe has found so far."""
+    """The findings of the probe, by which the agent tests its server with a new login and with a write to its disk."""
 
     login: FailedProbe | None = None
     write: FailedProbe | None = None
-    """A test write that failed, or that has not ended yet, however young it is."""
+    """A test write that failed, or that is still under way, even if it has only just begun."""
     busy: str = ""
     """Why the last login failed, if that was for load, such as too many clients or a lock."""
 

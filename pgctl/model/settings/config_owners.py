@@ -9,7 +9,7 @@ writes. Every write that is not a step of that protocol is checked here.
     `OWN_SETTINGS` and `postgresql.poolers`                 the operator of this cluster
     all others                                              in a pair the operator of the primary cluster
 
-The protocol's keys decide which site accepts writes. So each write compares the revision against which it was checked.
+The protocol's keys decide which site accepts writes. So a write succeeds only if `/config` is unchanged since the check.
 """
 
 from collections.abc import Mapping
@@ -37,6 +37,7 @@ class Change(Enum):
 
 
 def kind_of_patch(patch: Document) -> Change:
+    """Returns what kind of write an operator's patch is. A patch that sets `pair` to null ends the pair."""
     return Change.UNPAIRING if "pair" in patch and patch["pair"] is None else Change.EDIT
 
 
@@ -45,17 +46,20 @@ def permitted_document(stored: Document | None, requested: Document, change: Cha
 
     Raises RequestRefused if it changes another owner's key, or would store the placeholder of a secret.
     """
-    if change not in (Change.PROTOCOL, Change.RECONCILIATION):  # only an operator's settings can have placeholders
+    # An operator may send back settings that were shown with placeholders in the place of their secrets.
+    if change not in (Change.PROTOCOL, Change.RECONCILIATION):
         requested = secret_settings.restore(requested, stored or {})
-    if stored is None or change is Change.PROTOCOL:
+    if stored is None or change is Change.PROTOCOL:  # there is nothing to protect yet, or the owner itself writes
         return requested
     protocol_settings = {key: stored[key] for key in _PROTOCOL_KEYS if key in stored}
+    # A reconciliation is never refused, but the protocol's keys stay as they are stored.
     if change is Change.RECONCILIATION:
         return {key: value for key, value in requested.items() if key not in _PROTOCOL_KEYS} | protocol_settings
     settings, _notes = settings_document.read(protocol_settings)
     pair = settings.pair
     if pair is None:
-        if requested.get("pair") is not None and "pair" not in stored:  # an unreadable record may be repaired
+        # Outside a pair the operator owns every key, and may repair an unreadable `pair`, but may not add one.
+        if requested.get("pair") is not None and "pair" not in stored:
             raise _refusal("this cluster has no partner", "Leave out the setting pair, which the agents keep.")
         return requested
     if change is Change.UNPAIRING:
@@ -64,7 +68,8 @@ def permitted_document(stored: Document | None, requested: Document, change: Cha
         return _without_slot_of_pair(requested)
     document = {**protocol_settings, **requested} if change is Change.REPLACEMENT else requested
     _check_owners(pair, stored, document)
-    return {**document, "pair": stored["pair"]}  # the check would not notice a 1 that has become "1"
+    # The check compares values as text, and would not notice a 1 that has become "1". So the stored `pair` is kept.
+    return {**document, "pair": stored["pair"]}
 
 
 def _without_slot_of_pair(document: Document) -> Document:

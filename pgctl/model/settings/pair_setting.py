@@ -1,6 +1,6 @@
 """The setting `pair`: the partner of this cluster at another site, and which of the two may accept writes. Pure.
 
-It is part of `/config`, so that it changes together with `standby_cluster` in one compared write. The agents write it, by
+It is part of `/config`, so that it changes together with `standby_cluster` in one compare-and-swap. The agents write it, by
 the protocol in `pgctl.pair.rules.protocol`.
 
 The two clusters change roles by a planned *switch*, or by an *emergency promotion* without the partner's consent. Each
@@ -40,7 +40,10 @@ class Term(NamedTuple):
     forced: bool = False
     """The term began with an emergency promotion, or with its withdrawal. So the other cluster may have diverged."""
     declined: str = ""
-    """Why the other cluster has declined the previous term. With this term it gives the right to accept writes back."""
+    """Why the cluster that the previous term named has declined or withdrawn it. Empty for an ordinary term.
+
+    That cluster has begun this term to give the right to accept writes back.
+    """
     since: float = 0.0
     """When it began, in seconds since 1970."""
 
@@ -53,7 +56,8 @@ class Term(NamedTuple):
     def rank(self) -> tuple[int, bool, bool, "Term"]:
         """The sort key of this term. Of two different terms, one is always the higher.
 
-        With equal numbers an emergency promotion wins, because it makes the other cluster keep its WAL.
+        With equal numbers an emergency promotion wins, because it makes the other cluster keep its WAL. Next, a term wins
+        that does not give back the right to accept writes. The term's other fields only break a remaining tie.
         """
         return self.number, self.forced, not self.declined, self
 
@@ -88,7 +92,7 @@ class Pair(NamedTuple):
     stopping: str = ""
     """The member that was asked to stop for a switch."""
     requests: int = 0
-    """How many switches were requested here, so that a command recognizes the failure of its own."""
+    """How many switches were requested here, so that a command can tell whether `failure` is about its own request."""
     failure: str = ""
     """Why the last request for a switch was withdrawn."""
     leader: str = ""
@@ -116,8 +120,9 @@ class Pair(NamedTuple):
 
         That is not so if the partner has never had a leader, or if an operator has declared it lost.
         """
-        has_existed = bool(self.leader) or self.term.number > 1 or not self.first
-        return has_existed and not self.partner_lost
+        # The partner has had a leader if it has reported one, if the roles have changed, or if it is the older cluster.
+        partner_has_had_leader = bool(self.leader) or self.term.number > 1 or not self.first
+        return partner_has_had_leader and not self.partner_lost
 
     def may_open(self, timeline: int) -> bool:
         """Returns whether this cluster may open that timeline. Both share one archive, so they use alternate numbers."""

@@ -130,6 +130,7 @@ _IGNORED_PARAMETERS = {
 _SAME_FOR_ALL_ROLES = ("hba_file", "ident_file", "restore_command", "archive_cleanup_command", "recovery_min_apply_delay")
 
 _METHOD_FLAGS = ("no_leader", "no_params", "keep_data")
+"""The boolean keys in the section of a clone method."""
 _HBA_TYPES = ("local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc")
 _HBA_INCLUDES = ("include", "include_if_exists", "include_dir")
 _HBA_ADDRESS = r"(?a:[\d.]+|[\da-fA-F.]*:[\da-fA-F:.]*)\Z"
@@ -178,7 +179,10 @@ def changed_rules(before: Mapping[str, object], after: Mapping[str, object]) -> 
 
 
 def changed_keys(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
-    """Returns a section with the other keys that `after` adds or changes, as far as a member's own file may replace them."""
+    """Returns a section with the keys that `after` adds or changes, and that a member's own file may override.
+
+    The keys that hold server parameters are left out: `changed_parameters` compares those one by one.
+    """
     keys_for_both = (key.name for key in TABLE if key.scope == "B" and key.name not in PARAMETERS)
     return {key: after[key] for key in keys_for_both if after.get(key) not in (None, before.get(key))}
 
@@ -274,8 +278,10 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
 
 
 def _where_it_belongs(name: str, settings: Collection[str], *, local: bool) -> str | None:
-    """Returns the `proper_section` of a misplaced key. In the local file the cluster's settings are in `bootstrap.dcs`."""
+    """Returns where a misplaced key should be written, in the `local` file or else in the DCS; None if it is unknown."""
     section = proper_section(name, settings)
+    # The local file has the cluster's settings under `bootstrap.dcs`. Only a parameter that the agent does not manage can be
+    # set for one member, in the file's own postgresql.parameters.
     is_cluster_wide = section != "postgresql.parameters" or name.lower() in managed_parameters.NAMES
     if section is not None and local and is_cluster_wide:
         return "bootstrap.dcs" if section == "the top level" else f"bootstrap.dcs.{section}"
@@ -329,9 +335,10 @@ def hba_error(line: str) -> str | None:
         return None
     if words[0] not in _HBA_TYPES:
         return f"{_quoted(words[0])} is not a connection type: use one of {', '.join(_HBA_TYPES)}"
+    # A line is `local DATABASE USER METHOD`, or `host DATABASE USER ADDRESS [MASK] METHOD`.
     has_mask = len(words) > 3 and re.match(_HBA_ADDRESS, words[3])
     address_fields = 2 if has_mask else 1
-    method_index = 3 if words[0] == "local" else 3 + address_fields  # it follows the type, the database and the user
+    method_index = 3 if words[0] == "local" else 3 + address_fields
     if len(words) <= method_index:
         return "has too few fields"
     return None if words[method_index] in _HBA_METHODS else f"{_quoted(words[method_index])} is no authentication method"

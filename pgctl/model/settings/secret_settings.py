@@ -1,5 +1,8 @@
 """Hides the secrets in the cluster's settings, and keeps their placeholders from being stored. Pure.
 
+An *access file* lets a person or a job use the REST API from another host. Such a client sees a *placeholder* for each
+secret, and may send it back in edited settings.
+
 `quoting` decides what a secret is. This module adds only the URLs of `notify`, each of which is a secret as a whole.
 """
 
@@ -42,11 +45,12 @@ def restore(requested: Document, stored: Document) -> Document:
 
 
 def _hide(value: object, path: KeyPath) -> object:
-    if path == ("witness_sites",):  # its keys are the names of hosts
+    """Returns the value that the settings have at `path`, with a placeholder for each secret in it."""
+    if path == ("witness_sites",):  # its keys are the names of hosts, which must not be taken for names of secrets
         return value
     if isinstance(value, Mapping):
         return {name: _hide(inner, (*path, str(name))) for name, inner in value.items()}
-    if value in (None, "") or isinstance(value, bool):
+    if value in (None, "") or isinstance(value, bool):  # such a value reveals nothing, whatever its name
         return value
     if quoting.is_secret_name(path[-1]):
         return HIDDEN
@@ -55,7 +59,8 @@ def _hide(value: object, path: KeyPath) -> object:
     if not isinstance(value, str):
         return value
     if path[0] != "notify":
-        return quoting.without_secrets(value)
+        return quoting.without_secrets(value)  # a text may contain a secret, as a command or a connection string does
+    # Under `notify` every URL is a secret, also one inside the command.
     return HIDDEN_URL if path[-1] in _SECRET_URLS else quoting.without_secrets(quoting.without_urls(value, HIDDEN_URL))
 
 
@@ -68,16 +73,18 @@ def _has_placeholder(value: object) -> bool:
 
 
 def _restore(requested: object, stored: object, path: KeyPath) -> object:
+    """Does what `restore` does for the two values at `path`."""
     if requested == stored or not _has_placeholder(requested):
         return requested
     if isinstance(requested, Mapping):
         stored_section = json_values.fields(stored)
         return {name: _restore(inner, stored_section.get(name), (*path, str(name))) for name, inner in requested.items()}
-    if stored is not None and requested in (HIDDEN, _hide(stored, path)):
+    is_sent_back_unchanged = stored is not None and requested in (HIDDEN, _hide(stored, path))
+    if is_sent_back_unchanged:
         return stored
     if isinstance(requested, list | tuple) and isinstance(stored, list | tuple):
         return _restore_items(requested, stored, path)
-    raise _refusal(path)
+    raise _refusal(path)  # the text around the placeholder was edited, or no secret is stored here
 
 
 def _restore_items(requested: Sequence[object], stored: Sequence[object], path: KeyPath) -> list[object]:
@@ -86,7 +93,7 @@ def _restore_items(requested: Sequence[object], stored: Sequence[object], path: 
     An item is recognized by its text, because lines may have been added or moved. So a changed line gets no secret.
     """
     originals: dict[str, object] = {}  # the stored items, by how they look with their secrets hidden
-    ambiguous = set()
+    ambiguous = set()  # the looks that several stored items share, although their secrets differ
     for item in stored:
         shown = repr(_hide(item, path))
         if originals.setdefault(shown, item) != item:

@@ -1,6 +1,8 @@
 """The kinds of settings, and a lenient reader for each kind. `settings_table` gives them their names. Pure.
 
-A reader returns (value, its error or ""), or raises ValueError if the value cannot be used at all.
+A reader takes a stored value, and returns the value to use and an error. The error is "" unless the reader had to leave out
+a part of the value. If nothing of the value can be used, the reader raises ValueError. Either error is the rest of a
+sentence that begins with the setting's name.
 """
 
 import math
@@ -123,11 +125,12 @@ MAXIMUM: Mapping[Kind, int] = {
 def plain_number(kind: Kind, value: object) -> object:
     """Converts a text, which may have a unit, to a bare number. Returns any other value unchanged."""
     parse = _PARSERS.get(kind)
-    if not isinstance(value, str) or kind not in MAXIMUM:
+    is_numeric_kind = kind in MAXIMUM
+    if not isinstance(value, str) or not is_numeric_kind:
         return value
     try:
         text = value.strip()
-        if text.isdecimal() and not text.startswith("0"):
+        if text.isdecimal() and not text.startswith("0"):  # a leading zero may mean an octal number
             return int(text)  # this raises ValueError for more than 4300 digits
         has_unit = text[-1:].isalpha()
         if parse is None or not has_unit:
@@ -333,7 +336,7 @@ _LOGICAL_SLOT_KEYS = ("database", "plugin")
 def slot_errors(slots: Mapping[str, object], matchers: tuple[Mapping[str, object], ...]) -> Iterator[str]:
     """Yields a sentence for each error in the values of `slots` and `ignore_slots`, before they are stored.
 
-    An entry passes if every member, pgctl or Patroni, does what it says. So `type: Physical` is refused and not understood:
+    An entry passes if every member, pgctl or Patroni, does what it says. So `type: Physical` is refused, not corrected:
     a member that runs Patroni would drop that slot. Entries already in the DCS are read leniently, by
     `ha.slots.wanted_slots`.
     """
@@ -341,7 +344,8 @@ def slot_errors(slots: Mapping[str, object], matchers: tuple[Mapping[str, object
         if isinstance(slot, Mapping):
             errors = tuple(_key_errors(slot, ("type", "cluster_type", *_LOGICAL_SLOT_KEYS))) or _missing_key_errors(slot)
             yield from (f"slots.{name}: {why}" for why in errors)
-        elif slot is False or slot not in (None, 0):  # null and 0 mean a physical slot; false could mean none
+        # Null and 0 mean a physical slot. False equals 0 in Python, but is refused, because it could mean "no slot".
+        elif slot is False or slot not in (None, 0):
             yield f"slots.{name} must be a mapping such as {{type: physical}}, not {show_value(slot)}"
     for matcher in matchers:
         yield from (f"ignore_slots: {why}" for why in _key_errors(matcher, ("name", "type", *_LOGICAL_SLOT_KEYS)))
@@ -364,7 +368,8 @@ def _key_errors(entry: Mapping[str, object], known: tuple[str, ...]) -> Iterator
 
 
 def _missing_key_errors(slot: Mapping[str, object]) -> tuple[str, ...]:
-    """Returns what a logical slot lacks. Without a `type`, `database` or `plugin` shows that a logical one is meant."""
+    """Returns what a logical slot lacks. A slot without a `type` counts as logical if it has a `database` or a `plugin`."""
     missing = [key for key in _LOGICAL_SLOT_KEYS if not slot.get(key)]
-    is_logical = slot.get("type") == "logical" or (not slot.get("type") and len(missing) < len(_LOGICAL_SLOT_KEYS))
+    has_logical_key = len(missing) < len(_LOGICAL_SLOT_KEYS)
+    is_logical = slot.get("type") == "logical" or (not slot.get("type") and has_logical_key)
     return (f"a logical slot needs {' and '.join(missing)}",) if is_logical and missing else ()

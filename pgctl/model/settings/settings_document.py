@@ -21,9 +21,15 @@ def read(
 ) -> tuple[Settings, tuple[str, ...]]:
     """Returns the settings in effect, and a note on each value that is not taken as written.
 
-    Without a document `previous` stays in effect. An unusable value does not affect the others. It is replaced by the
-    leader's substitute, else by the one in `previous`, else by the largest allowed number or the default. A value below
-    its minimum counts as the minimum.
+    `previous` are the settings that were in effect so far. Without a document they stay in effect. An absent setting gets
+    its default, and a value below its minimum counts as the minimum.
+
+    An unusable value does not affect the others. The first of these takes its place:
+
+    1. The value that the leader uses instead, and has published (`leader_substitutes`), so that all members agree.
+    2. The value in `previous`.
+    3. The largest allowed number, if the value is a number that is too large.
+    4. The default.
 
     The minimums of ttl, loop_wait and retry_timeout are lower than Patroni's 20, 1 and 3. pgctl renews the lease on its own
     timer and not in the cycle, so a lease of 5 s is safe.
@@ -33,8 +39,9 @@ def read(
         return before, ()
     values, rejected, remarks = _read_values(document)
     leader_values, _, _ = _read_values(leader_substitutes)
-    for name, _ in rejected:  # an absent setting gets its default, not the previous value
-        if name not in values:
+    for name, _ in rejected:
+        is_unusable = name not in values  # otherwise the value was only corrected
+        if is_unusable:
             maximum = _maximum_if_too_large(BY_NAME[name], document) if previous is None else None
             local_substitute = getattr(before, name) if maximum is None else maximum
             values[name] = leader_values.get(name, local_substitute)
@@ -68,7 +75,7 @@ def repair_timing(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[f
 
     So a lease outlasts a cycle in which two operations on the DCS take as long as they may.
     """
-    if 1 + 2 * retry_timeout > ttl:
+    if 1 + 2 * retry_timeout > ttl:  # even the lowest loop_wait, 1 s, is not enough
         return ttl, 1, (ttl - 1) // 2
     return ttl, min(loop_wait, ttl - 2 * retry_timeout), retry_timeout
 
@@ -92,6 +99,7 @@ def errors(document: Mapping[str, object]) -> tuple[str, ...]:
         *(f"standby_cluster: {why}" for why in postgresql_section.unknown_key_errors(standby_cluster, standby_cluster_keys)),
         *(f"postgresql.{key}: {why}" for key, why in postgresql_section.errors(section, local=False, settings=names)),
     ]
+    # The three times are compared only if each is valid by itself. Otherwise the note would quote values that nobody wrote.
     if not any(BY_NAME[name].kind is Kind.TIMING for name, _ in rejected):
         _settings, timing_notes = _with_valid_timing(Settings(**values))
         sentences.extend(timing_notes)
@@ -151,9 +159,12 @@ def _maximum_if_too_large(row: Setting, document: Mapping[str, object]) -> objec
 
 
 def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[str, str]], list[str]]:
-    """Returns the values by name, the pairs (name, error), and remarks on older names. Null counts as absent.
+    """Reads each setting by itself, and returns three results. Null counts as absent.
 
-    A setting may have both a value and an error, as when it was raised to its minimum. One without a value is unusable.
+    - `values` has the usable values by name.
+    - `rejected` has (name, error) for each value that is not taken as written. If the name is in `values` too, the value was
+      corrected, as by raising it to its minimum. Otherwise the value is unusable.
+    - `remarks` has a sentence for each setting that is written under an older name.
     """
     values: dict[str, Any] = {}
     rejected: list[tuple[str, str]] = []
@@ -164,6 +175,7 @@ def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[t
             remarks.append(f"{key} is an older name of {row.name}")
         if value is None:
             continue
+        # One bad value must not spoil the whole section `postgresql`, so `_parameter_errors` checks that section.
         malformed = None if row.name == "postgresql" else next(plain_values.errors(value), None)
         try:
             if malformed is not None:
@@ -194,6 +206,7 @@ def _stored_name_and_value(row: Setting, document: Mapping[str, object]) -> tupl
     names = (*row.older, row.name) if row.older_wins else (row.name, *row.older)
     for name in names:
         value = document.get(name)
+        # An older name that takes precedence must not hide the present one if it is merely empty.
         is_given = bool(value) if row.older_wins else value is not None
         if is_given:
             return name, value

@@ -73,12 +73,15 @@ class Settings(NamedTuple):
 
     @property
     def stop_timeout(self) -> float:
-        """Seconds for an orderly shutdown: a standby or a session that hangs must not keep the server from coming back."""
+        """Seconds for an orderly shutdown.
+
+        There is a limit even if the setting is 0, because a standby or a session that hangs must not keep the server down.
+        """
         return self.primary_stop_timeout or 30.0
 
     @property
     def probe_interval(self) -> float:
-        """Seconds between two probes of a running server. A server that fails them for as long is reported."""
+        """Seconds between two probes of a running server. A server that fails its probes for this long is reported."""
         return self.primary_probe_timeout / 3
 
     @property
@@ -100,7 +103,7 @@ class Settings(NamedTuple):
 
     @property
     def margin(self) -> float:
-        """The margin for a lease of `ttl`; see the function `margin`."""
+        """How many seconds before the end of its lease a primary is stopped, if the lease was not renewed."""
         return margin(self.ttl)
 
 

@@ -28,7 +28,10 @@ class Status(NamedTuple):
     retain_slots: tuple[str, ...] = ()
     lost_slots: tuple[str, ...] = ()
     local_commits: str = ""
-    """See `ServerState.local_commits`. It is here because it must outlast the leader's key."""
+    """What lowers the leader's synchronous_commit so that commits wait for no standby, in words.
+
+    It is stored here because it must outlast the leader's key.
+    """
     current_site: str | None = None
     """The site of the last leader."""
 
@@ -65,6 +68,7 @@ class Cluster(NamedTuple):
     history: History = History()
     timeline_claim: TimelineClaim = TimelineClaim()
     failsafe: Mapping[str, str] | None = None
+    """`/failsafe`: name → API URL of the members that a leader asks if it cannot reach the DCS."""
     event_history: EventHistory = EventHistory()
     upgrade: UpgradePlan = UpgradePlan()
     revisions: Mapping[str, Revision] = MappingProxyType({})
@@ -116,7 +120,7 @@ class Cluster(NamedTuple):
         return member.site if member is not None else None
 
     def is_drained(self, name: str) -> bool:
-        """Returns whether a drain keeps that member out of service now.
+        """Returns whether a drain keeps that member out of service now. An operator drains a member to work on its host.
 
         An incomplete drain counts only while another member is the leader. So a leader that is being drained can take its
         lock back if its switchover fails.
@@ -159,7 +163,11 @@ class Cluster(NamedTuple):
         return identifier if identifier.isdigit() and len(identifier) >= 10 else None
 
     def backend_crash_counts(self, wall: float) -> Mapping[str, int]:
-        """Returns each member's number of crashes in the present series of `BackendCrashes`, if there is one."""
+        """Returns how often a backend has crashed on each member, or nothing if no member has had a crash recently.
+
+        A query that crashes one primary may be retried on the next, so the crashes of all members form one series. `wall` is
+        the present time, in seconds since 1970.
+        """
         by_member = {str(member.name): member.backend_crashes for member in self.members if member.backend_crashes.times > 0}
         series_continues = any(crashes.is_recent(wall) for crashes in by_member.values())
         return {name: crashes.times for name, crashes in sorted(by_member.items())} if series_continues else {}

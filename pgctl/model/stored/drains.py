@@ -47,7 +47,7 @@ Drains = Mapping[str, Drain]
 
 
 class Closing(Enum):
-    """Which sessions of a drained standby are ended."""
+    """Which sessions of a drained standby the agent ends. Each value includes those of the one before it."""
 
     NONE = auto()
     IDLE = auto()

@@ -1,5 +1,7 @@
 """The request of a leader that cannot reach the DCS, and the promise of a member that accepts it. Pure.
 
+In failsafe mode such a leader stays the primary as long as all members *promise* not to take over. Its request is a `Ping`.
+
 The document is the body of `POST /failsafe`. pgctl adds the key `pgctl` with the leader's TTL in seconds, so that a member
 which has read another TTL promises for long enough; Patroni ignores the key.
 """
@@ -33,10 +35,11 @@ class Ping:
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """This member does not take over before `until`.
+    """This member's promise not to take over. It is either known or forgotten.
 
-    If `ping` is None, the machine was rebooted, and the member has forgotten what it promised. Then `until` is the latest
-    time at which it can have made a promise, and any such promise expires one TTL later.
+    - A known promise has the `ping` that asked for it, and ends at `until`.
+    - A forgotten promise has no `ping`: the machine was rebooted, so the member does not know what it has promised. Then
+      `until` is the latest time at which it can have made a promise, and any such promise ends one TTL later.
     """
 
     until: Instant
@@ -47,7 +50,7 @@ class Promise:
     """The sender of `ping` has stopped being the leader, so `until` was moved to an earlier time."""
 
     def end(self, settings: Settings) -> Instant:
-        """Returns when the promise ends. One that a reboot has made unknown counts only in failsafe mode."""
+        """Returns when the promise ends. That is time 0 for a forgotten promise outside failsafe mode."""
         if self.ping is not None:
             return self.until
         return Instant(self.until + settings.ttl) if settings.failsafe_mode else Instant(0)
@@ -64,13 +67,16 @@ class Offer(NamedTuple):
     request: int
     """This is the revision of `/failover`."""
     accepts_losses: bool = False
+    """The request is a manual failover, not a switchover, so the candidate need not have all WAL."""
 
 
 class HandoverReport(NamedTuple):
-    """A leader in failsafe mode reports what has become of the last offer that it acted on. `request` is 0 before any."""
+    """What has become of the last `Offer` that a leader in failsafe mode acted on, as that leader reports it."""
 
     request: int = 0
+    """The revision of `/failover` in that offer, or 0 if there has been no offer."""
     resigned: bool = False
+    """The leader has given up its role, so that the candidate can take over."""
     failure: str = ""
 
     @property

@@ -31,7 +31,7 @@ def reports_stream(version: str) -> bool:
 
 
 def omits_stream(member: Member) -> bool:
-    """Returns whether it may stream although its key does not say so."""
+    """Returns whether a standby may stream although its key does not say so, because its Patroni is too old to say."""
     is_standby = member.state == State.RUNNING and member.role != Role.PRIMARY
     return is_standby and not member.replication_state and member.version is not None and not reports_stream(member.version)
 
@@ -55,8 +55,8 @@ def archive_problems(cluster: Cluster) -> tuple[str, ...]:
 def silent_members(cluster: Cluster) -> dict[str, str]:
     """Returns the API URL, or "", of each member that has no key but is still known.
 
-    Such a member holds the leader key, is synchronous, is in the failsafe topology, or has a retained slot. A former leader
-    counts only while its slot is kept; without one it left on purpose.
+    Such a member holds the leader key, is named in `/sync` or `/failsafe`, or has a slot that `/status` still retains. Only
+    `/failsafe` gives a URL. A former leader that only the histories name does not count: it has left on purpose.
     """
     names_with_key = {member.name.lower() for member in cluster.members}
     failsafe = (cluster.failsafe or {}) if cluster.settings.failsafe_mode else {}
@@ -66,7 +66,7 @@ def silent_members(cluster: Cluster) -> dict[str, str]:
     if slots_without_member := [slot for slot in cluster.status.retain_slots if slot not in member_slots]:
         names_by_slot = {slot_name(name): name for name in (*_names_in_histories(cluster), *urls) if name}
         for slot in slots_without_member:
-            urls.setdefault(names_by_slot.get(slot, slot), "")
+            urls.setdefault(names_by_slot.get(slot, slot), "")  # the slot's name stands in for an unknown member's
     return {name: url for name, url in urls.items() if name and name.lower() not in names_with_key}
 
 
@@ -84,9 +84,14 @@ def _names_in_histories(cluster: Cluster) -> list[str]:
 
 
 def last_leader(cluster: Cluster) -> str:
-    """Returns the leader, or the last one if there is none; empty if the DCS does not say."""
+    """Returns the leader, or the last one if there is none; empty if the DCS does not say.
+
+    The sources are tried in this order: the leader key, a promotion that is not recorded yet, the event history, `/sync`,
+    and `/history`.
+    """
     last_promoted = cluster.history.lines[-1].leader if cluster.history.lines else ""
-    # A leader writes its claim and `/sync` before its promotion, and may lose the DCS before it reports that.
+    # Before its promotion a leader claims the next timeline's number in the DCS, and writes `/sync`. It may lose the DCS
+    # before it records the promotion in `/history`.
     claim = cluster.timeline_claim
     is_unreported = claim.timeline > cluster.history.timeline and cluster.sync.leader == claim.member
     unreported_leader = claim.member if is_unreported else None
@@ -101,6 +106,7 @@ def last_leader(cluster: Cluster) -> str:
 
 def with_silent(cluster: Cluster) -> tuple[Member, ...]:
     """Returns all members, also the silent ones, of which only the name and perhaps the API URL are known."""
+    # A major upgrade changes the system identifier, so a member may have either one meanwhile.
     identifier = None if cluster.upgrade.open else cluster.known_identifier
     cluster_id = ClusterId(cluster.scope, identifier or "")
     members_without_key = (

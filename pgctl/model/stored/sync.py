@@ -1,6 +1,7 @@
 """Synchronous replication: the state published in `/sync`, and `synchronous_standby_names`. Pure.
 
-`ha.sync.planner` states the invariant between the two.
+The two must agree so that any member that `/sync` allows to be promoted has every acknowledged commit. `ha.sync.planner`
+sees to that.
 
 `FIRST n` and `ANY n` give the same guarantee: n of the listed standbys have confirmed. They differ in which standbys
 PostgreSQL waits for when more than n are connected. Source: PostgreSQL 15, 20.6.2 and 27.2.8.
@@ -14,7 +15,7 @@ from typing import NamedTuple
 from pgctl.model.values.pg_syntax import quoted
 
 PLACEHOLDER = "__patroni_strict_sync_replica_placeholder__"
-"""A name that no member may have. A server that waits for it confirms no commit."""
+"""A name that no member may have. A primary that waits for a standby of this name acknowledges no commit."""
 
 LONGEST_NAME = 63
 """The bytes that PostgreSQL keeps of an application_name, which identifies a standby."""
@@ -67,11 +68,12 @@ def is_shown_as(name: str, application_name: str) -> bool:
 
 
 class SyncState(NamedTuple):
-    """The key `/sync`: its leader, the synchronous standbys, and as `quorum` the votes that a candidate needs."""
+    """The key `/sync`: the leader that maintains it, and its synchronous standbys."""
 
     leader: str | None = None
     standbys: tuple[str, ...] = ()
     quorum: int = 0
+    """How many other listed members must confirm that a candidate is not behind them. With 0 each may be promoted alone."""
 
     @property
     def active(self) -> bool:

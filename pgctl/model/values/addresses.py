@@ -22,7 +22,8 @@ def split(address: str, port: int) -> tuple[str, int] | None:
     address = address.strip()
     if _IPV6.match(address):
         host, _, last_group = address.rpartition(":")
-        ends_in_port = re.match(_PORT, last_group) and _IPV6.match(host) and (host.count(":") == 7 or "::" in host)
+        has_all_groups = host.count(":") == 7 or "::" in host  # eight groups, or `::` for the missing ones
+        ends_in_port = re.match(_PORT, last_group) and _IPV6.match(host) and has_all_groups
         return (host, int(last_group)) if ends_in_port else (address, port)
     match = _ADDRESS.match(address)
     if match is None:

@@ -1,7 +1,10 @@
 """Converts between JSON and typed values, by their annotations. Pure.
 
 A `Form` converts the values of one type. A `Codec` derives the form of a named tuple or a collection from the forms of its
-parts. A value that is missing or has a wrong type is treated in one of three ways:
+parts. For example, the form of `tuple[Page, ...]` reads a JSON list, and gives each item to the form of the named tuple
+`Page`, which reads an object and gives its fields to the forms of `str` and `int`.
+
+A value that is missing or has a wrong type is treated in one of three ways. A codec for the third is called *strict*.
 
 - In a member's report it is unknown, because the member may run Patroni or another release (`REPORTED_FORMS`).
 - In a stored document it is the field's default, because the rest of the document must still be read (`read_stored`).
@@ -50,13 +53,18 @@ class Codec(NamedTuple):
     """Reading raises ValueError for a value of a wrong type, instead of returning None."""
 
     def form(self, kind: Any) -> Form[Any]:
-        """Returns the form of a type. `kind` may also be a form, which a strict codec makes strict."""
+        """Returns the form for the annotation `kind`.
+
+        `kind` may also be a ready-made `Form`. Like any other form, a strict codec makes it raise for a wrong value.
+        """
         arguments = get_args(kind)
-        if get_origin(kind) is Annotated:
-            return self.form(arguments[1])
-        is_optional = type(None) in arguments
+        if get_origin(kind) is Annotated:  # `Annotated[float, Form(...)]`
+            annotated_form = arguments[1]
+            return self.form(annotated_form)
+        is_optional = type(None) in arguments  # `X | None`
         if is_optional and kind not in self.forms:
             required_form = self.form(arguments[0])
+            # A lenient form returns None for null anyway, but a strict one would raise.
             return _allowing_null(required_form) if self.is_strict else required_form
         form = kind if isinstance(kind, Form) else self._derive_form(kind)
         return _refusing_wrong_values(form) if self.is_strict else form
@@ -66,13 +74,14 @@ class Codec(NamedTuple):
         return {name: self.form(field_type) for name, field_type in kind.__annotations__.items() if name not in without}
 
     def _derive_form(self, kind: Any) -> Form[Any]:
+        """Returns the form that `forms` has for the type, or else builds one from the forms of the type's parts."""
         if kind in self.forms:
             return self.forms[kind]
         origin = get_origin(kind)
         arguments = get_args(kind)
-        if origin is tuple:
+        if origin is tuple:  # `tuple[X, ...]`
             return _list_form(self.form(arguments[0]))
-        if origin is Mapping:
+        if origin is Mapping:  # `Mapping[str, X]`
             return _object_form(self.form(arguments[1]))
         if origin is Literal:
             return _choice_form(arguments)
@@ -81,7 +90,7 @@ class Codec(NamedTuple):
         return self._record_form(kind)
 
     def _record_form(self, kind: Any) -> Form[Any]:
-        """Returns the form of a named tuple. A missing field gets its default. Without one, the whole value is wrong."""
+        """Returns the form of a named tuple. A missing field gets its default, or makes the record wrong if it has none."""
         forms = self.field_forms(kind)
         required = forms.keys() - kind._field_defaults.keys()
         omitted_values = (None, "") if kind in self.sparse_records else ()
@@ -90,6 +99,7 @@ class Codec(NamedTuple):
             if not isinstance(raw, (dict, Mapping)):
                 return None
             if self.is_strict:
+                # A required field is read even if it is missing, so that the error names it.
                 names = [name for name in forms if name in required or raw.get(name) is not None]
                 return kind(**{name: read_field(forms[name], raw, name) for name in names})
             values = _read_known_fields(forms, raw)
@@ -114,6 +124,7 @@ def read_field(form: Form[T], document: Mapping[str, object], name: str) -> T | 
 
 
 def _read_known_fields(forms: Mapping[str, Form[Any]], document: Mapping[str, object]) -> dict[str, object]:
+    """Returns the values of the fields that can be read. A field that is missing or has a wrong type is left out."""
     return {name: value for name, form in forms.items() if (value := form.read(document.get(name))) is not None}
 
 
@@ -208,7 +219,8 @@ def read_stored(kind: Callable[..., T], raw: object, **given: object) -> T:
 def _stored_fields(kind: Any, given: tuple[str, ...]) -> tuple[Mapping[str, Form[Any]], Mapping[str, object]]:
     """Returns the forms of the fields that are not given, and the empty value of each one that has no default."""
     forms = Codec(_STORED_FORMS).field_forms(kind, without=given)
-    if not hasattr(kind, "_field_defaults"):
+    is_named_tuple = hasattr(kind, "_field_defaults")
+    if not is_named_tuple:
         return forms, {}
     required = forms.keys() - kind._field_defaults.keys()
     return forms, {name: _empty_value(kind.__annotations__[name]) for name in required}

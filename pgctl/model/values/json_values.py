@@ -38,7 +38,7 @@ def load(text: str) -> object:
             value = _replace_lone_surrogates(value)
     except (ValueError, RecursionError):
         return None
-    has_many_brackets = text.count("[") + text.count("{") > DEEPEST
+    has_many_brackets = text.count("[") + text.count("{") > DEEPEST  # with fewer it cannot be too deep
     return None if has_many_brackets and too_deep(value) else value
 
 
@@ -129,6 +129,7 @@ def integer(value: object) -> int | None:
         return int(value) if value.is_integer() else None
     if isinstance(value, str):
         digits = value.strip()
+        # A number of 64 bits has at most 20 digits.
         is_integer = len(digits) <= 20 and digits.isascii() and digits.removeprefix("-").isdigit()
         return int(digits) if is_integer else None
     return value if isinstance(value, int) else None
@@ -181,7 +182,7 @@ def timestamp(value: object) -> tuple[datetime | None, str]:
         return None, "the scheduled time is not a text"
     try:
         parsed = datetime.fromisoformat(value.strip())
-        parsed.astimezone(UTC)
+        parsed.astimezone(UTC)  # this raises for a time so extreme that it cannot be converted
     except (ValueError, OverflowError):
         return None, f'"{value}" is not a time in ISO 8601'
     return (parsed, "") if parsed.tzinfo is not None else (None, f'"{value}" has no time zone')

@@ -13,6 +13,8 @@ _INVALID_CHARACTER = "[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff\ufffd\ufffe\ufff
 _NUMBER = r"(?a)\s*[-+]?(\d+\.?\d*([eE][-+]?\d+)?|[Ii]nfinity|NaN)\s*[A-Za-z]*\s*\Z"
 """A number with an optional unit, such as `1e400` or `5 MB`. The first group is the number."""
 _LARGEST = 2**64
+_LONG_TEXT = 5000
+"""A text of this many characters or more is not examined for being a number."""
 
 
 def error(value: object) -> str | None:
@@ -20,7 +22,7 @@ def error(value: object) -> str | None:
     if isinstance(value, str):
         if invalid := re.search(_INVALID_CHARACTER, value):
             return f"has the character {invalid[0]!a}, which is not valid text"
-        number = re.match(_NUMBER, value) if len(value) < 5000 else None
+        number = re.match(_NUMBER, value) if len(value) < _LONG_TEXT else None
         if number is not None and not math.isfinite(float(number[1])):
             return f"is {value.strip()[:20]}, which is no number"
         return None

@@ -1,6 +1,8 @@
 """The DCS key `/history`, which has a line for each timeline that has ended, oldest first. Pure.
 
-A timeline number is *skipped* if a member claimed it for a promotion that never ended. It gets a line too, for Patroni.
+Before a promotion a member *claims* the number of its new timeline in the DCS. If that promotion never ends, the next one
+takes a higher number, and the claimed one is *skipped*. A skipped number gets a line too, because Patroni expects no gaps.
+If timeline 3 ends at 0/50 and 4 is skipped, the lines are (3, 0/50) and (4, 0/50), and the cluster is on timeline 5.
 """
 
 from collections.abc import Mapping
@@ -9,16 +11,20 @@ from typing import NamedTuple
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Switch, TimelineHistory
 
+_ALL_FIELDS = 5
+"""The number of fields in a complete line: timeline, LSN, reason, time and leader."""
+
 
 class HistoryLine(NamedTuple):
-    """The end of `timeline` at `lsn`. `leader` was promoted then. `fields` is the number of fields in the stored line."""
+    """The end of `timeline` at `lsn`, where `leader` was promoted."""
 
     timeline: int
     lsn: Lsn
     reason: str
     timestamp: str = ""
     leader: str = ""
-    fields: int = 5
+    fields: int = _ALL_FIELDS
+    """How many of the fields above the stored line has. It may lack the last ones."""
 
 
 class History(NamedTuple):
@@ -29,7 +35,7 @@ class History(NamedTuple):
 
     @property
     def timeline(self) -> int:
-        """The cluster's timeline; 0 when unknown (no constraint)."""
+        """The cluster's timeline, which follows the last one that has ended. It is 0 if the history is unknown."""
         if not self.known:
             return 0
         return self.lines[-1].timeline + 1 if self.lines else 1
@@ -38,7 +44,7 @@ class History(NamedTuple):
     def timeline_history(self) -> TimelineHistory:
         """The ancestors of the cluster's timeline, as a server's history file lists them.
 
-        Skipped numbers, which end where they begin, are left out.
+        Skipped numbers are left out. The line of such a number has the same LSN as the line before it.
         """
         switches = []
         previous_lsn = None
@@ -53,7 +59,8 @@ class History(NamedTuple):
         """Each timeline that really ended, with the number of the one that followed. Skipped numbers are left out."""
         promotions: list[tuple[HistoryLine, int]] = []
         for line in self.lines:
-            if line.reason == SKIPPED_REASON and promotions:  # the previous promotion jumped over this number
+            if line.reason == SKIPPED_REASON and promotions:
+                # The previous promotion jumped over this number. Its time and leader are on the last of its lines.
                 ended, _ = promotions.pop()
                 promotions.append((ended._replace(timestamp=line.timestamp, leader=line.leader), line.timeline + 1))
             else:
@@ -89,7 +96,7 @@ def updated_history(
     ]
     lines = _without_gaps(server_lines, server_history.timeline, stored_lines)
     if lines and not lines[-1].leader:
-        lines[-1] = lines[-1]._replace(timestamp=lines[-1].timestamp or timestamp, leader=leader, fields=5)
+        lines[-1] = lines[-1]._replace(timestamp=lines[-1].timestamp or timestamp, leader=leader, fields=_ALL_FIELDS)
     return History(tuple(lines[-limit:] if limit > 0 else lines), known=True)
 
 

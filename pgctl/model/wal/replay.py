@@ -1,6 +1,7 @@
 """Estimates how long a standby must replay its WAL before it can accept writes. Pure.
 
 Promotion waits for the end of replay. That is fast where pages are in memory, and slow where they are read from the disk.
+A standby's *backlog* is the WAL that it has received and not replayed yet.
 """
 
 from typing import NamedTuple
@@ -70,7 +71,8 @@ class CatchUp(NamedTuple):
         """
         best, previous, latest = self
         stands_still = latest.replayed == best.replayed and latest.at - best.at > _NEGLIGIBLE_REPLAY_S
-        return latest.replayed >= previous.received or (stands_still and latest.backlog < _PART_OF_A_RECORD)
+        waits_for_rest_of_record = stands_still and latest.backlog < _PART_OF_A_RECORD
+        return latest.replayed >= previous.received or waits_for_rest_of_record
 
     @property
     def is_stalled(self) -> bool:
@@ -79,7 +81,7 @@ class CatchUp(NamedTuple):
 
     @property
     def seconds_left(self) -> float:
-        """The seconds that a promotion would spend on replay, at the speed that was last seen, or else at a low one."""
+        """The seconds that a promotion would spend on replay, at the speed since the `best` sample, or else at a low one."""
         replayed = lag(self.latest.replayed, self.best.replayed)
         speed = replayed / (self.latest.at - self.best.at) if replayed else SLOW_REPLAY
         return self.latest.backlog / speed

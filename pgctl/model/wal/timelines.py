@@ -65,7 +65,8 @@ def show(history: TimelineHistory) -> str:
 def with_ordered_switches(history: TimelineHistory) -> TimelineHistory:
     """Returns the history with each switch point lowered, if need be, so that none lies after a later timeline's.
 
-    A recovery that stops before its target timeline began still lists that as the parent of its own.
+    A recovery may stop before the point at which its target timeline began. The history of the new timeline still lists the
+    target timeline as its parent, so the last switch point then lies before an earlier one.
     """
     newest_first: list[Switch] = []
     for switch in reversed(history.switches):
@@ -111,15 +112,17 @@ def diverged_ranges(local: TimelineHistory, other: TimelineHistory) -> tuple[Wal
     other_ends = _timeline_ends(other)
     local_first_timeline, _ = local_ends[0]
     other_first_timeline, _ = other_ends[0]
-    if local_first_timeline != other_first_timeline:  # the local history file is missing
+    if local_first_timeline != other_first_timeline:
+        # The local history file is missing, so only the other history can tell where it left the local timeline.
         fork = fork_point(other, local.timeline)
         return () if fork is None else (WalRange(local.timeline, fork),)
-    diverged_at = _end_of_shared_wal(local_ends, other_ends)
+    # Each local timeline that reaches beyond the shared WAL gives one range, which begins where the previous range ends.
+    range_begin = _end_of_shared_wal(local_ends, other_ends)
     ranges = []
     for timeline, end in local_ends:
-        if diverged_at is not None and (end is None or end > diverged_at):
-            ranges.append(WalRange(timeline, diverged_at, end))
-            diverged_at = end
+        if range_begin is not None and (end is None or end > range_begin):
+            ranges.append(WalRange(timeline, range_begin, end))
+            range_begin = end
     return tuple(ranges)
 
 
@@ -134,6 +137,7 @@ def _end_of_shared_wal(local_ends: list[tuple[int, Lsn | None]], other_ends: lis
     for (timeline, end), (other_timeline, other_end) in zip(local_ends, other_ends, strict=False):
         if timeline != other_timeline:
             break
+        # Both have this timeline, and share its WAL until the first of them leaves it. An end of None is still open.
         shared_until = min((lsn for lsn in (end, other_end) if lsn is not None), default=None)
         if end != other_end:
             break
