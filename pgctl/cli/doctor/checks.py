@@ -26,7 +26,7 @@ CHECKS = (
     Check("certificate", _WARNING, "Once it expires, connections that use it are refused.",
           _needing_local_agent(host.certificates), after="archive"),
     Check("proxy", _ERROR, "Applications that connect this way get no server, now or after a failover.",
-          _needing_local_agent(lambda host, _: host.proxy_faults), after="archive"),
+          _needing_local_agent(lambda agent, _: agent.proxy_faults), after="archive"),
     Check("pooler", _WARNING, "Its clients see errors when the primary moves.",
           _needing_local_agent(host.pooler_logins), after="open-api"),
     Check("lock-delay", _WARNING, "With pgctl-agent a lost primary is replaced later: after 50 s with a ttl of 30 s.",

@@ -38,6 +38,7 @@ def shared_poll(context: CommandContext, within: float = _TIMEOUT_S) -> Callable
 
     def poll() -> DcsPoll:
         with context.open_namespace() as store:
+            # The servers are the same for all clusters, so this store needs no cluster's name.
             return _poll(context, ClusterStore(store, ""), within + _CONNECT_TIMEOUT_S)
 
     return threads.once(poll)
@@ -49,8 +50,9 @@ def skip() -> DcsPoll:
 
 
 def _poll(context: CommandContext, store: ClusterStore, within: float) -> DcsPoll:
+    """Asks the agent that relays the DCS, else the etcd that `pgctl setup` runs, else the DCS itself."""
     etcd_members: tuple[EtcdStatus, ...] = ()
-    age = 0.0
+    age = 0.0  # an agent may answer with the result of an earlier poll, which is so many seconds old
     if context.relayed_store is not None:
         reading = context.relayed_store.poll_servers(context.budget())
         etcd_members = reading.etcd_members
@@ -58,7 +60,7 @@ def _poll(context: CommandContext, store: ClusterStore, within: float) -> DcsPol
         dcs = reading.dcs
     elif context.own_etcd:
         etcd_members, _ = own_hosts.read_etcd_members(context)
-        dcs = DcsServers(unknown="etcd did not list its members")
+        dcs = DcsServers(unknown="etcd did not list its members")  # this is used only if `etcd_members` is empty
     else:
         dcs = store.servers(budget=context.budget(within))
     return DcsPoll(

@@ -105,6 +105,7 @@ def lines(reading: Reading) -> tuple[str, ...]:
         return ()
 
     document, _ = merge.merge_patch({"postgresql": dict(reading.cluster.settings.postgresql)}, host.document)
+    # `is_own` marks the unit that runs with the configuration file that this command has read.
     is_restarted = all(local_unit.unit.value("Restart") == "always" for local_unit in host.units if local_unit.is_own)
     setup = PatroniSetup(reading.cluster, Reader(document), is_restarted)
     bullets = (f"  - {sentence}" for applies, sentence in DIFFERENCES if applies(setup))

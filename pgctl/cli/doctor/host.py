@@ -1,4 +1,8 @@
-"""These checks report this host's configuration errors, expiring certificates and refused logins. They do no I/O."""
+"""These checks report this host's configuration errors, expiring certificates and refused logins. They do no I/O.
+
+Each gets the `LocalAgent`, which has what `doctor.read` has found out about this host, and yields its findings. A `Finding`
+has the problem, its cause, the remedy and the member, and perhaps a severity that overrides that of its check.
+"""
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
@@ -75,8 +79,10 @@ def _login_finding(login: LoginProblem, host: LocalAgent, reading: Reading, pass
         return Finding(problem, origin, password_advice, host.name, Severity.WARNING)
     purpose = login.config_key.rpartition(".")[2]  # such as "rewind" in postgresql.authentication.rewind
     refusal = refusals.Refusal(login.role, login.refusal, replication=purpose == "replication")
-    # The agent tries these two logins itself. If its own check has a finding for any member (""), that hides this one.
-    follows = ((f"{purpose}-login", ""),) if purpose in ("replication", "rewind") else ()
+    # The agents try the replication and rewind logins themselves, and the verdict has a check for each. `follows` hides
+    # this finding if that check has one, so that the same refusal is not reported twice.
+    any_member = ""
+    follows = ((f"{purpose}-login", any_member),) if purpose in ("replication", "rewind") else ()
     return Finding(
         f"{login.server} refuses the login of {login.role}",
         f"{login.refusal} ({origin})",

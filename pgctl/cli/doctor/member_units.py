@@ -25,6 +25,7 @@ def competing_units(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
     in_use = [local_unit.unit for local_unit in host.units if local_unit.unit.is_in_use]
     if len(in_use) < 2:
         return
+    # The unit to keep is one that runs, and among those the one that runs pgctl-agent.
     preferred, *others = sorted(in_use, key=lambda unit: (not unit.is_running, not unit.runs_agent))
     for other in others:
         remedy = f"run `systemctl disable {other.name}`"
@@ -45,6 +46,7 @@ def dropped_settings(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
         return
     for former in host.units:
         if not former.unit.runs_agent and (lacking := _lacking_settings(former, agent)):
+            # For systemd, a leading "-" means that the file may be missing.
             files = ", ".join(value.removeprefix("-") for value in former.unit.values("EnvironmentFile"))
             yield Finding(
                 f"{AGENT}.service lacks what {former.unit.name}.service has: {', '.join(lacking)}",

@@ -51,6 +51,7 @@ _SERVER_REFUSAL_MARK = "FATAL"
 def _with_connection_tests(host: LocalAgent, cluster: Cluster) -> LocalAgent:
     """Connects to the servers, poolers and proxies with the agent's logins, and returns the host with the results."""
     running = {str(member.name): member for member in cluster.members if member.state == State.RUNNING}
+    # The tests need this host's server to be running. Its port is taken from the address that its member publishes.
     published_address = addresses.host_port(running[host.name].conn_url or "") if host.name in running else None
     if host.postgres is None or published_address is None:
         return host
@@ -78,6 +79,7 @@ def _read_server_parameters(
     role = postgres.superuser
     login = session.Login(role.username or None, role.password or None, postgres.database, role.options)
     for name, member in running.items():
+        # The parameters are read to compare the servers. That takes two, and an upgrade's subscriber has another version.
         is_comparable = len(running) > 1 and not cluster.upgrade.is_upgrade_subscriber(name)
         if is_comparable and (address := addresses.host_port(member.conn_url or "")):
             with suppress(SqlError), Session(*address, login) as connection:
@@ -112,6 +114,7 @@ def _try_pooler_logins(postgres: PostgresSection, cluster: Cluster) -> Iterator[
     for entry in entries:
         if pooler := poolers.read(entry):
             address = (pooler.host, pooler.port)
+            # Every message contains the empty `refusal_mark`.
             yield from _try_login(role_key, role, f"the pooler {pooler}", address, {"dbname": "pgbouncer"}, refusal_mark="")
 
 
@@ -197,7 +200,7 @@ def read(context: CommandContext, name: str | None) -> Reading:
     host = read_host(context.options.config_file)
     try:
         scope = context.scope(name)
-        host = host if host and host.scope == scope else None
+        host = host if host and host.scope == scope else None  # an agent of another cluster is not checked
         reading = survey.read(context, scope)
     except ConfigError:
         if host is None or not any(fault.error for fault in host.faults):
@@ -212,7 +215,10 @@ def read(context: CommandContext, name: str | None) -> Reading:
 
 
 def _read_failover_delay(context: CommandContext, scope: str, *, has_members_login: bool) -> FailoverDelay | None:
-    """Asks the DCS whether it would delay a failover, as Consul's lock delay does. Returns None if not, or if unknown."""
+    """Asks the DCS whether it would delay a failover, as Consul's lock delay does. Returns None if not, or if unknown.
+
+    `has_members_login` says that this command logs in to the DCS with an agent's configuration, and so with its rights.
+    """
     section = context.configuration().store
     if section is None or context.configuration().is_relayed:
         return None
@@ -235,7 +241,7 @@ def read_host(path: str | None) -> LocalAgent | None:
     section = document.get("postgresql")
     if not isinstance(section, dict) or section.keys() == {"authentication"}:  # a login alone is for `psql` and `query`
         return None
-    load.act_for_files(document, agent=True)
+    load.act_for_files(document, agent=True)  # root continues as the agent's user
     reader = Reader(document)
     machine = ThisMachine() if _is_owner_of(reader.text("postgresql.data_dir")) else _MachineOfOtherUser()
     faults = check.problems(document, load_problems, machine=machine, listen_ports=False)

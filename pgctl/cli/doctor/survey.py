@@ -1,5 +1,7 @@
 """Reads all that the verdict needs: the DCS, every member at once, and the DCS's servers. It changes nothing.
 
+The *verdict* is the judgement of a cluster's health that `pgctl status` shows, and a `Reading` is all that it is based on.
+
 A member can be asked to repeat its *trials* first, in which it tries the databases and logins that it would need after a
 change of primary. A *routine* check, as by a monitor, tries only a few databases.
 """
@@ -46,7 +48,7 @@ def read(context: CommandContext, scope: str, *, trials: bool = True, is_routine
             return reading
         context.print_status("waiting for the members to try their databases")
         context.warn(*_await_trials(context, reading, is_routine=is_routine))
-        return read(context, scope, trials=False)
+        return read(context, scope, trials=False)  # the first reading is out of date after that wait
     except StoreUnreachable as error:
         return without_store.read(context, scope, error)
 
@@ -59,6 +61,7 @@ def _await_trials(context: CommandContext, reading: Reading, *, is_routine: bool
     """Waits for the running trials. Returns a warning for each member that has not finished, as its results may be old."""
     names = _members_with_running_trials(reading)
     awaited = [member for member in reading.picture.cluster.members if member.name in names]
+    # A routine check asks only once more.
     longest = context.budget(0 if is_routine else _ALL_TRIALS_S)
     answers = context.client.after_trials(
         awaited, budget=context.budget(_TRIALS_POLL_S), longest=longest, is_routine=is_routine
@@ -87,6 +90,7 @@ def ask_members(
     budget = context.budget(min(within, _FIRST_ANSWER_S) if trials else within)
     members = membership.with_silent(cluster)
     path = schema.with_trials(budget * _SHARE_OF_TRIALS, is_routine=is_routine) if trials else schema.DETAILED
+    # `listening_servers` names the members whose agent does not answer, but whose server's port is open.
     answers, listening_servers = context.client.status_and_listening(members, budget=budget, path=path)
     have_run_trials = trials and any(answer.answered and not answer.patroni for answer in answers)
     if have_run_trials and any(member.lag.replay for member in pictures.draw(cluster, answers).members.values()):

@@ -2,6 +2,10 @@
 
 It first stores a *mark* in the DCS, which reserves the drain. The member's agent then publishes tags such as nofailover,
 and the ordinary rules do the rest. Each step may be repeated, so the command can be run again after Ctrl-C.
+
+The steps are: store the mark; switch over if the member is the leader; wait until it is no synchronous standby and no
+upstream; end its clients' sessions; mark the drain as complete; wait until the virtual IP address has left its host; and
+check once more that the cluster can spare the host.
 """
 
 from collections.abc import Sequence
@@ -55,7 +59,7 @@ class Draining:
                 return steps.SendClientsAway(options, last.departure)
             case Stage.WITHOUT_CLIENTS:
                 return steps.Complete(options)
-            case Stage.COMPLETE if results[-2].departure.clients.holds_address:  # as the agent said when its clients left
+            case Stage.COMPLETE if _held_virtual_address(results):
                 return steps.AwaitAddress(options)
             case Stage.COMPLETE | Stage.WITHOUT_ADDRESS:
                 return steps.JudgeAgain(options)
@@ -67,6 +71,11 @@ class Draining:
     def _is_drained_and_down(self, seen: Observation) -> bool:
         name = self.options.name
         return name in self.before.drains and not conditions.has_answered(seen.reading, name)
+
+
+def _held_virtual_address(results: Sequence[Reached]) -> bool:
+    """Returns whether the host had the virtual IP address when its clients had left, which is the last result but one."""
+    return results[-2].departure.clients.holds_address
 
 
 def preview(context: CommandContext, scope: str, options: DrainOptions, planned: Sequence[str] = ()) -> list[Stage]:
@@ -98,6 +107,7 @@ def _require_drain_support(context: CommandContext, reading: Reading, name: str)
         return
     if answer is None or not answer.answered:
         raise RequestRefused(refusal, detail=f"its agent does not answer ({answer.problem if answer else 'it is gone'})")
+    # A dry run asks the agent. `beside` names the members that this command knows to be drained already.
     request = BeginDrain(name, seconds=1, beside=tuple(cluster.drains), dry_run=True)  # the duration does not matter
     result = member_operations.call(context, reading.picture.members[name].member, operations.BEGIN_DRAIN, request)
     if runs_patroni or result.is_unsupported:

@@ -1,6 +1,8 @@
 """This module has the conditions that `pgctl drain` and `pgctl undrain` wait for. It does no I/O.
 
 A `Condition` takes the name of the drained member and a reading, and returns what is still missing, or None if it holds.
+
+The *virtual address* is the cluster's virtual IP address, which one of the proxy hosts holds at a time.
 """
 
 from collections.abc import Callable
@@ -57,8 +59,10 @@ def role_to_give_up(before: Cluster, name: str, reading: Reading) -> str | None:
     confirms_commits = any(
         sender.application_name == name and sender.sync_state in ("sync", "quorum") for sender in senders or ()
     )
+    # Both must have dropped the member: the list of synchronous standbys in the DCS, and the leader's server.
     if cluster.synchronous and (cluster.sync.lists(name) or confirms_commits):
         return f"{name} is still a synchronous standby"
+    # A standby that cascaded from the member must leave it, and stream from the leader if it streamed before the drain.
     for standby in _cascading_standbys(name, reading):
         if standby.upstream != name and _is_receiver(standby.name, name, reading):
             return f"{standby.name} still streams from {name}"
@@ -129,8 +133,9 @@ def why_still_absent(name: str, reading: Reading) -> str | None:
         return None
     if not has_answered(reading, name):
         return f"{name} is unreachable"
-    if reading.answer_by_name[name].may_lead_in:
+    if reading.answer_by_name[name].may_lead_in:  # the seconds for which it may not become the leader after a boot
         return f"{name} has just booted, and may not take over yet"
+    # These are the findings that a drain excuses, because they only say that the member's host is away.
     absence_findings = (finding for finding in verdict.needs_person if finding.check in drained.ABSENCE_CHECKS)
     return next((finding.problem for finding in absence_findings if finding.member == name), None)
 
@@ -144,6 +149,7 @@ def why_not_serving(name: str, reading: Reading) -> str | None:
     if member.drained:
         return f"the agent of {name} has not ended the drain"
     if cluster.leader is None:
+        # An election is awaited only if it can succeed: it has candidates, and maintenance mode is off.
         return "there is no leader yet" if reading.outcome.candidates and not cluster.settings.pause else None
     if cluster.leader_name == name:
         return None if membership.is_leading(member) else f"the server of {name} does not serve"

@@ -34,7 +34,9 @@ def remove(context: CommandContext, cluster: Cluster, name: str) -> MemberResult
     """Removes the mark through an agent, or else in the DCS itself: all members may be down, or run Patroni again."""
     result = send(context, cluster, name, operations.END_DRAIN, NamedMember(name))
     # A refusal by pgctl's agent must not be bypassed through the DCS.
+    # Patroni's refusal does not count, because Patroni does not know pgctl's access files.
     is_denied = result.status in (401, 403) and agent_advice.programs(cluster, result.member) != (agent_advice.PATRONI,)
+    # With a relayed store, this command reaches the DCS only through an agent, so it has no other way to try.
     if result.outcome is RequestOutcome.DONE or is_denied or context.relayed_store is not None:
         return result
     write_outcome = context.store(cluster.scope).change_drain(cluster, name, None, budget=context.budget())

@@ -1,7 +1,7 @@
 """This module has the steps of a drain, which takes a member out of service. `drain.Draining` chooses among them.
 
 Each step returns the `Stage` that it has reached, or raises PgctlError. The *mark* is the entry in the DCS that says that
-the member is drained.
+the member is drained. The *virtual address* is the cluster's virtual IP address, which one host holds at a time.
 """
 
 from collections.abc import Iterator, Sequence
@@ -139,6 +139,7 @@ class Reserve(DrainStep):
         context.hint_if_interrupted = (
             f"Run the same command again to continue, or `{seen.reading.command('undrain', self.name)}`."
         )
+        # `beside` names the drains that the precondition has allowed for. The agent refuses if there is a further one.
         request = BeginDrain(self.name, self.options.seconds, beside=tuple(seen.keys.drains))
         return (drain_marks.send(context, seen.keys, self.name, operations.BEGIN_DRAIN, request),)
 
@@ -214,7 +215,15 @@ class AwaitRoles(DrainStep):
 
 @dataclass(frozen=True)
 class SendClientsAway(DrainStep):
-    """This step has the agent end the sessions. It is repeated until no load balancer sends clients, and none remain."""
+    """This step has the agent end the sessions. It is repeated until no load balancer sends clients, and none remain.
+
+    Each repetition sends one request, which ends more sessions as time passes:
+
+    1. None, while a load balancer may still send clients to the member. The grace period begins after that.
+    2. The sessions that are between two transactions.
+    3. After `_IDLE_ONLY_PERIOD`, also those that have just begun a transaction.
+    4. After the grace period, all sessions.
+    """
 
     reaches = Stage.WITHOUT_CLIENTS
     departure: Departure
@@ -245,7 +254,7 @@ class SendClientsAway(DrainStep):
             grace_began_at=grace_began_at,
             cut_pids=self.departure.cut_pids.union(clients.cut),
         )
-        if grace_began_at is None:
+        if grace_began_at is None:  # a load balancer may still send clients
             awaited = f"the load balancer at {show_list(clients.balancers or ())}"
             note = f"waiting until {awaited} has noticed"
             deadline = began_at + _LOAD_BALANCER_TIMEOUT
@@ -255,7 +264,7 @@ class SendClientsAway(DrainStep):
             deadline = grace_began_at + self.options.grace + conditions.STEP_TIMEOUT
         else:
             return Reached(self.reaches, warnings=list(self._warnings(departure)), departure=departure)
-        if seen.now >= (seen.time_limit or deadline):
+        if seen.now >= (seen.time_limit or deadline):  # --timeout replaces the step's own deadline
             raise OutcomeUnknown(f"the command stopped waiting for {awaited} on {self.name}")
         return Reached(Stage.CLIENTS_REMAIN, note, departure=departure)
 
@@ -270,6 +279,7 @@ class SendClientsAway(DrainStep):
                 "which a load balancer or the client closed. "
                 "HAProxy does that with `on-marked-down shutdown-sessions`, whatever --grace says"
             )
+        # `short` counts the interrupted transactions that had run for less than the grace period.
         if long_transactions := clients.interrupted - clients.short:
             yield f"{self._transactions(long_transactions)} outlasted --grace, and had to be ended"
         if clients.short:

@@ -2,6 +2,10 @@
 
 It skips a cluster that is not healthy enough, and stops at a server that does not start again. Runs that overlap, such as
 cron jobs on several hosts, take the clusters in the same order, and each waits for a restart that it finds under way.
+
+A cluster is *due* if a restart is pending in it, or if another run is restarting it. For each due cluster, a run waits
+until the cluster is stable, checks that it may be restarted, restarts its members, and waits until it serves again. If a
+server has failed to start in one cluster, that *holds back* every cluster in which the same change is pending.
 """
 
 from collections.abc import Sequence
@@ -79,10 +83,11 @@ class FleetRestart:
                 continue
             cluster = refreshed_clusters.get(entry.cluster.scope, entry.cluster)
             self._note_failures(cluster)
-            if entry.malformed:
+            if entry.malformed:  # a sentence for each key in the DCS that could not be parsed
                 self._skipped_results.append(_skipped(cluster.scope, entry.malformed[0]))
             elif self._pending_members(cluster) or self._is_busy(cluster):
                 self._due_clusters.append(cluster)
+            # Nothing is due here, but a server that failed to start, or a missing leader, is still reported.
             elif why := restarts.blocker(cluster) or fleet_restart_checks.outage(cluster):
                 self._skipped_results.append(_skipped(cluster.scope, why))
 
@@ -176,16 +181,20 @@ class FleetRestart:
         settings = cluster.settings
         wait_for_others = restart_turn.await_others(seen, self._options)
         if wait_for_others is not None:
+            # Anything but a Wait says that a restarted server stays down, which no further waiting changes.
             return wait_for_others if isinstance(wait_for_others, Wait) else seen
-        has_waited = bool(seen.waits) or cluster.failover_request is not None
+        # A server that is down gets time to start only if another run may have stopped it: this run has had to wait
+        # already, or a switchover is requested.
+        may_follow_other_run = bool(seen.waits) or cluster.failover_request is not None
         not_running = [
             member for member in cluster.members if member.state != State.RUNNING and not restarts.has_failed_start(member)
         ]
-        is_recovering = has_waited and bool(not_running or fleet_restart_checks.outage(cluster))
+        is_recovering = may_follow_other_run and bool(not_running or fleet_restart_checks.outage(cluster))
         if _members_in_transition(cluster) or is_recovering:
             return seen.wait_at_most("start", "a server has yet to start", 2 * settings.loop_wait) or seen
         if not self._pending_members(cluster):
             return seen
+        # Before the restarts are planned, the standbys must stream, and each member must have read the new settings.
         return restart_forecast.await_streams(seen) or rolling_restart.await_late_members(seen, self._options) or seen
 
     def _restart_members(self, restart: RollingRestart, runner: Runner) -> ClusterResult:
@@ -201,12 +210,12 @@ class FleetRestart:
         try:
             results = restart.run(context, runner)
             why_stop = _why_stop(current_cluster(_require_dcs(runner.seen)), results)
-            missing = None if why_stop else outcome.await_service(context, cluster)
+            why_not_serving = None if why_stop else outcome.await_service(context, cluster)
         except PgctlError as error:
             why_stop = None
-            missing = str(error)
-        if missing is not None:
-            detail = f"the command stopped waiting for its result: {missing}"
+            why_not_serving = str(error)
+        if why_not_serving is not None:
+            detail = f"the command stopped waiting for its result: {why_not_serving}"
             why_stop = f"{scope} is not known to serve as before"
             return ClusterResult(scope, RequestOutcome.UNKNOWN, detail, members=results, why_stop=why_stop)
         if failures := [result for result in results if result.outcome not in SUCCESSFUL]:
@@ -245,6 +254,7 @@ class FleetRestart:
         return restart
 
     def _describe_down_members(self, seen: Observation) -> str | None:
+        """Returns a phrase that names each member that is unreachable, down or restarting, or None if there is none."""
         down = {name: f"{name} {why}" for name, why in restart_forecast.unreachable_members(seen).items()}
         for member in _members_in_transition(current_cluster(seen)):
             down[member.name] = f"{member.name} {state_phrase(member.state)}"
@@ -266,6 +276,7 @@ class FleetRestart:
         return None
 
     def _note_failures(self, cluster: Cluster) -> None:
+        """Records the cluster in `_failed_clusters` if a server of it fails to start, and otherwise removes it there."""
         if fleet_restart_checks.failed_members(cluster):
             self._failed_clusters[cluster.scope] = cluster
         else:
@@ -288,6 +299,7 @@ class FleetRestart:
 
 
 def _members_in_transition(cluster: Cluster) -> list[Member]:
+    """Returns the members whose servers are restarting, stopping or starting."""
     return [member for member in cluster.members if member.state in restarts.IN_TRANSITION]
 
 

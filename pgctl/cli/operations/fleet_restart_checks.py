@@ -17,6 +17,7 @@ from pgctl.model.values import json_values
 _Changes = frozenset[tuple[str, str]]
 """Each is the name of a parameter and its new value."""
 _BETWEEN_ATTEMPTS = (State.STARTING, State.STOPPED, State.CRASHED)
+"""A member shows one of these states while Patroni tries again and again to start its server."""
 
 
 def outage(cluster: Cluster) -> str | None:
@@ -92,7 +93,8 @@ def _pending_changes(cluster: Cluster) -> _Changes:
     """Returns the changes that wait for a restart. If a member does not name them, every configured value counts."""
     parameters_by_member = [member.pending_restart_reason for member in cluster.members if member.pending_restart]
     named_changes = _new_values(cluster, chain.from_iterable(parameters_by_member))
-    if all(parameters_by_member):
+    all_name_their_changes = all(parameters_by_member)
+    if all_name_their_changes:
         return named_changes
     return named_changes | _configured_values(cluster) | {restarts.UNNAMED_CHANGE}
 

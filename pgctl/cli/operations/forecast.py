@@ -1,4 +1,7 @@
-"""Shows what a request would do, for `--dry-run` and before a confirmation. Changes nothing."""
+"""This module shows what a request would do, for `--dry-run` and before a confirmation. It changes nothing.
+
+A `Forecast` has the steps that the request would take, its write downtime and loss, and the problems that rule it out.
+"""
 
 from collections.abc import Sequence
 

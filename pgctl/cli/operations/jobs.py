@@ -1,4 +1,7 @@
-"""Follows members through long work, such as a clone or a restore, until each has ended."""
+"""Follows members through long work, such as a clone or a restore, until each has ended.
+
+A member's *explanation* is its agent's answer to `pgctl explain`, which names the job that the agent is running.
+"""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -46,6 +49,7 @@ def _await_any_result(judge: Judge, seen: Observation) -> Wait | dict[str, Membe
     notes = {name: result.text for name, result in results.items()}
     is_at_work = any(result.outcome is RequestOutcome.STARTED for result in results.values())
     reason = f"the work on {', '.join(results)} has not ended"
+    # While a server is starting, the command waits for at least as long as the cluster allows for a start.
     is_starting = any(seen.answer(name).state == State.STARTING for name in results)
     patience = max(NO_NEWS_TIMEOUT, seen.keys.settings.primary_start_timeout) if is_starting else NO_NEWS_TIMEOUT
     wait = seen.wait("job", reason, patience, is_at_work=is_at_work, notes=notes)

@@ -3,6 +3,8 @@
 The switchover stops and starts the leader's server, so that needs no further restart. If the switchover is refused, the
 server keeps running. In a standby cluster, pgctl's agent switches over without stopping the server, so the former leader
 then has an ordinary turn.
+
+A *turn* is one member's part in a rolling restart, and a `Turn` says how it has ended.
 """
 
 from dataclasses import dataclass
@@ -42,6 +44,7 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
         if obstacle := super().precondition(seen) or _await_synchronous_standby(seen):
             return obstacle
         leader = current_cluster(seen).member(name)
+        # An agent checks --pg-version and --pending for a restart, but not for a switchover, so they are checked here.
         is_new_enough = self.options.version and seen.answer(name).version >= version_number(self.options.version)
         is_no_longer_pending = self.options.pending and leader is not None and not leader.pending_restart
         if is_new_enough or is_no_longer_pending:
@@ -56,6 +59,7 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
             return result
         if result.code is ExitCode.DONE:
             return self._after_switchover(seen, request, result)
+        # The switchover has failed. If another run has moved the primary meanwhile, the step is chosen again.
         has_other_leader = seen.keys.leader_name not in (None, name)
         if has_other_leader and (wait := seen.wait("faster", "another run was faster", 1.0)):
             return Again(wait)
@@ -65,7 +69,7 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
     def _after_switchover(self, seen: Observation, request: SentRequest, result: SwitchoverResult) -> Wait | Again | Turn:
         """Returns how the turn ends after a successful switchover, once the write downtime is recorded."""
         name = self.member.name
-        if name in result.late:
+        if name in result.late:  # the former leader does not stream from the new one
             text = f"{ApiAnswer.RESTART_FAILED}: {result.detail}"
             return Turn.of(MemberResult(name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED))
         is_standby_cluster = request.keys.settings.standby_cluster is not None
@@ -73,8 +77,8 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
         if has_kept_running and (wait := seen.wait("standby", f"{name} is a standby now", 1.0)):
             return Again(wait)  # the procedure now chooses an ordinary restart for it
         downtime = _write_downtime(request.keys, seen.keys)
-        is_final = downtime.min_s == downtime.max_s
-        if not is_final:
+        is_exact = downtime.min_s == downtime.max_s  # the two bounds meet once the new leader has recorded it
+        if not is_exact:
             wait = seen.wait_at_most("downtime", "the downtime is not recorded yet", _DOWNTIME_RECORD_TIMEOUT)
             if wait:
                 return wait
@@ -96,6 +100,7 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
     cluster = seen.keys
     standbys = [member for member in cluster.members if member.name != cluster.leader_name and not member.tags.nofailover]
     is_ready = any(is_streaming(member) and cluster.sync.is_standby(member.name) for member in standbys)
+    # Waiting cannot help without a promotable standby, without synchronous mode, or in maintenance mode.
     if is_ready or not standbys or not cluster.synchronous or cluster.settings.pause:
         return None
     eligible = [member for member in standbys if sync_eligibility.may_confirm(cluster, member)]
@@ -117,7 +122,7 @@ def _write_downtime(before: Cluster, now: Cluster) -> WriteDowntime:
         for event in now.event_history.events
         if event.what == EventKind.SWITCHOVER and (event.at, event.member) not in earlier_events
     ]
-    recorded_downtime = new_switchovers[-1].refused if new_switchovers else None
+    recorded_downtime = new_switchovers[-1].refused if new_switchovers else None  # for how long writes were refused
     return recorded_downtime or WriteDowntime(min_s=0, max_s=None)
 
 

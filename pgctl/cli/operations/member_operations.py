@@ -42,6 +42,7 @@ SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutc
 NO_ADDRESS = "the address of its API is not known. Check the agent on its host"
 _NO_ANSWER = frozenset({RequestOutcome.UNREACHABLE, RequestOutcome.UNKNOWN})
 _TRIALS_TIMEOUT = 9.0
+"""Seconds for one request that waits while a member tests its databases and logins."""
 LONGEST = 7 * 86400.0
 """Seconds to wait for a clone or a restore. A large cluster takes its time, and Ctrl-C ends the wait without harm."""
 
@@ -87,7 +88,7 @@ def get_call(member: Member, path: str) -> ApiCall:
 
 
 def longest_restart(settings: Settings, start_timeout: float) -> float:
-    """Returns the seconds that a member may take to answer a request to restart."""
+    """Returns the seconds that a member may take to answer a request to restart: the restart, and a margin."""
     return holdups.longest_restart(settings, start_timeout) + 10.0
 
 
@@ -168,7 +169,7 @@ def send(
     By default it waits a little longer than the operation may take, so that the agent's own answer arrives.
     """
     calls = [ApiCall.for_operation(member, operation, request) for member in members]
-    operation_time = operation.within or 5.0
+    operation_time = operation.within or 5.0  # `within` is the agent's own time limit, if the operation has one
     budget = context.budget(timeout or operation_time + 5.0)
     return [read_answer(answer) for answer in context.client.call_all(calls, budget=budget)]
 
@@ -199,6 +200,7 @@ def read_answer(answer: CallResult) -> MemberResult:
     name = answer.call.name
     if not answer.call.api_url:
         return MemberResult(name, RequestOutcome.UNREACHABLE, NO_ADDRESS)
+    # Without a response, the member has refused our certificate, was not reached, or may have got the request.
     if answer.response is None:
         if answer.refused:
             return MemberResult(name, RequestOutcome.REFUSED, answer.problem)
@@ -262,6 +264,7 @@ def render(results: Sequence[MemberResult], *, already_printed: bool = False) ->
     value = [_as_json(result) for result in results]
     failed = [result for result in results if result.outcome not in SUCCESSFUL]
     warnings: tuple[str, ...] = ()
+    # If every request has failed and is printed here, the lines say so themselves.
     is_easily_missed = already_printed or len(failed) < len(results)
     if failed and is_easily_missed:
         warnings = (" ".join(("the command did not succeed on every member.", *map(describe, failed))),)

@@ -69,7 +69,11 @@ def await_service(context: CommandContext, before: Cluster, started: Collection[
 
 
 def judge_service(before: Cluster, started: Collection[str], seen: Observation) -> Wait | ServiceResult:
-    """Returns a Wait until the cluster serves again or the time is up, and then the result. See `await_service`."""
+    """Returns a Wait until the cluster serves again or the time is up, and then the result. See `await_service`.
+
+    It waits for three things in turn: that commits work and the standbys stream; that a standby which may be delayed stops
+    catching up; and that the passing problems which the command has caused are gone. Only the first can fail the command.
+    """
     if seen.store_error is not None:
         missing: str | None = f"the DCS does not answer ({seen.store_error})"
     else:
@@ -101,6 +105,7 @@ def _why_not_serving(before: Cluster, now: Cluster, reading: Reading, started: C
     if not membership.is_leading(now.leader_member):
         return f"the server of {now.leader_name} does not serve" if now.leader else "there is no leader"
     writes = judge.writes(reading)
+    # A standby cluster never accepts writes.
     if not writes.work and now.settings.standby_cluster is None:
         return writes.why
     in_service = _members_in_service(before)
@@ -123,7 +128,7 @@ def _new_problems(before: Cluster, now: Cluster, reading: Reading, started: Coll
     judged_members = {name for name in answering if not now.upgrade.is_upgrade_subscriber(name)}
 
     problems = []
-    for finding in judge.judge(reading).needs_person:
+    for finding in judge.judge(reading).needs_person:  # the verdict's problems and risks
         if finding.check in _TRANSIENT_CHECKS and (not finding.member or finding.member in judged_members):
             problems.append(finding.problem)
     for name, listed_problems in availability.problems_by_member(pictures.draw(now)).items():  # as `pgctl list` shows them
@@ -165,11 +170,12 @@ def lacks_synchronous_standby(cluster: Cluster) -> bool:
     site_comes_first = cluster.settings.synchronous_cross_site is not None
     promotable = [member for member in eligible if not member.tags.nofailover]
     preferred = promotable if promotable and not site_comes_first else eligible
+    # The list of synchronous standbys in the DCS counts only if the present leader has written it.
     is_listed = cluster.sync.leads(cluster.leader.name) and any(cluster.sync.is_standby(member.name) for member in preferred)
     return bool(eligible) and not is_listed
 
 
 def replay_lags(seen: Observation) -> dict[str, int]:
     """Returns how many bytes each standby has yet to replay."""
-    leader_lsn = seen.keys.status.optime
+    leader_lsn = seen.keys.status.optime  # the leader's last WAL position in the DCS
     return {answer.name: lsns.lag(leader_lsn, answer.replayed) for answer in seen.reading.answers if answer.replayed}

@@ -13,7 +13,8 @@ from pgctl.rest import schema
 def check(context: CommandContext, members: Sequence[Member], path: str) -> None:
     """Raises RequestRefused if one of these members would refuse this account a POST to that path.
 
-    The forecast reports members that are unreachable. Patroni and earlier releases cannot be asked.
+    An unreachable member passes here, because --dry-run reports it separately. So does a member that runs Patroni or an
+    earlier release of pgctl, because those cannot answer this question.
     """
     calls = [member_operations.get_call(member, schema.permission(path)) for member in members]
     for result in map(member_operations.read_answer, context.client.call_all(calls, budget=context.budget(3.0))):
@@ -22,5 +23,8 @@ def check(context: CommandContext, members: Sequence[Member], path: str) -> None
 
 
 def check_leader(context: CommandContext, cluster: Cluster, path: str) -> None:
-    """Raises RequestRefused if the leader would refuse this account a POST to that path. Without one, all are asked."""
+    """Raises RequestRefused if the leader would refuse this account a POST to that path.
+
+    If there is no leader, all members are asked.
+    """
     check(context, (cluster.leader_member,) if cluster.leader_member else cluster.members, path)

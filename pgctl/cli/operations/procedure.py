@@ -83,6 +83,7 @@ class SentRequest(NamedTuple):
     answers: Sequence[MemberResult]
     """This is empty until the answer has come."""
     was_answered_at_once: bool
+    """`Step.send` has returned the answers itself, and not a call that was still pending."""
 
     @property
     def keys(self) -> Cluster:
@@ -102,6 +103,7 @@ class Observation:
     store_error: StoreUnreachable | None = None
     """Why the DCS could not be read. `keys` is then from the last successful read."""
     explanations: Mapping[str, Explanation] = field(default_factory=dict)
+    """What the agents of the members in `Sources.explained` say that they are doing, by name."""
     restarted: frozenset[str] = frozenset()
     """These members were seen restarting on somebody else's request."""
     waits: Mapping[str, Progress] = field(default_factory=dict)

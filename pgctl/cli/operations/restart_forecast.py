@@ -1,4 +1,8 @@
-"""This module tells the user what a restart will do: its steps, the write downtime, and which other members are down."""
+"""This module tells the user what a restart will do: its steps, the write downtime, and which other members are down.
+
+In each function, `down` has a sentence for each member that is down, by name. A *turn* is one member's part in the rolling
+restart. A *limit* is a parameter such as max_connections, which a standby can lower only after its primary has.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -106,12 +110,14 @@ def confirm(context: CommandContext, restart: RollingRestart, seen: Observation,
     """Says how long writes will wait and which members are down, and asks. Raises as `prompt.confirm` does."""
     cluster = restart.before
     options = restart.options
+    # A member that is unreachable now may be back by the scheduled time.
     unreachable = {} if options.scheduled_at else unreachable_members(seen)
     down = {name: f"{name} is unreachable" for name in unreachable} | dict(down)
     expected = _build_forecast(restart, seen, unreachable, down)
     lines = [*expected.steps, expected.writes.text]
     leader = cluster.leader_member
     standbys = [member for member in cluster.members if member != leader and member.name not in down]
+    # --switchover is suggested only where it would be accepted: not with a schedule, and not if the leader lowers a limit.
     is_switchover_possible = standbys and not options.scheduled_at and not restarts.limits_lowered_by_leader(leader)
     if leader in restart.members and is_switchover_possible and not options.switchover:
         lines.append("With --switchover a standby takes over first, and writes pause only for as long as that takes.")
@@ -164,10 +170,11 @@ def _build_forecast(
         outcome = RequestOutcome.REFUSED if step.member.name in unready else RequestOutcome.DONE
         return Turn.of(MemberResult(step.member.name, outcome), cluster)
 
+    # Only the planned turns are previewed. Whether a standby needs a further one is known only after the leader's restart.
     turns = procedure.preview(restart.next_step, seen, success)[: len(restart.members)]
     unsuccessful_results = (turn.result for turn in turns if turn.result.outcome not in SUCCESSFUL)
     skipped = {result.member: f"will be skipped: {result.text}" for result in unsuccessful_results} | dict(unready)
-    expected = of_restart(
+    expected = of_restart(  # the steps and the write downtime
         cluster, restart.members, skipped, _describe_time(options), _describe_conditions(options), moves=options.switchover
     )
     second_restart = "will be restarted once more if a limit such as max_connections is lowered"

@@ -4,7 +4,9 @@ Runs that begin at the same time, such as cron jobs on each host, go through the
 member, which restarts once and answers the other runs that nothing is pending.
 
 A *limit* is a parameter such as max_connections, which must not be lower on a standby than on its primary. So a standby can
-restart with a lowered limit only after the primary has, and after it has replayed that change.
+restart with a lowered limit only after the primary has, and after it has replayed that change. Until then the limit is
+*blocked* on that standby. Any other pending change is *testable*: a standby restarts with it before the primary does, and so
+*tries* whether a server starts with it. A change is a parameter's name and its new value.
 
 The `await` functions do not block. They return a `Wait` to be called again, None if the turn may go ahead, or else the
 reason why it may not (see `procedure`).
@@ -51,7 +53,9 @@ class RestartOptions:
     timeout: str | None = None
     """How long a server may take to start, instead of `primary_start_timeout`."""
     force: bool = False
+    """The command asks for no confirmation, and a scheduled restart replaces an earlier one."""
     switchover: bool = False
+    """The leader hands over to a standby, instead of restarting as the primary."""
     insist: bool = False
     """Servers restart even if one has failed to start with the pending settings, or no standby has tried them."""
     scheduled_at: datetime | None = None
@@ -61,6 +65,7 @@ class RestartOptions:
     @property
     def request(self) -> Restart:
         return Restart(
+            # An agent refuses this condition after a failed start. So with --insist, `RestartServer` checks it instead.
             restart_pending=self.pending and not self.insist,
             postgres_version=self.version,
             schedule=self.scheduled_at.isoformat() if self.scheduled_at else None,
@@ -95,6 +100,7 @@ class Turn(NamedTuple):
 
     @classmethod
     def skipped(cls, name: str, why: str, *, stops: bool = False) -> "Turn":
+        """Returns the turn of a member that is not restarted. With `stops`, no later member is restarted either."""
         return cls(MemberResult(name, RequestOutcome.SKIPPED, why), why_stop=why if stops else None)
 
     @classmethod
@@ -157,6 +163,8 @@ def await_others(seen: Observation, options: RestartOptions) -> Wait | str | Non
     if awaited:
         name = awaited[0]
         answer = seen.answer(name)
+        # Patroni repeats a failed start in every cycle, and reports "starting" meanwhile. So a member that is only seen
+        # starting gets a few cycles, and not the whole time that a restart may take.
         may_retry_forever = name not in seen.restarted or (answer.patroni and answer.state == State.STARTING)
         patience = restarts.longest_start(cluster) if may_retry_forever else options.longest_restart(cluster)
         subject = f"{'start' if may_retry_forever else 'restart'} of {name}"
@@ -190,20 +198,26 @@ class RestartServer(Step[Turn]):
     # --- the precondition ---
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
+        """Returns None if the restart may be requested now, a Wait, or the turn of a member that is not restarted.
+
+        It first waits for the DCS, for others' restarts, and for the restarted standbys to stream. If one of these waits
+        fails, the whole run ends. The later checks skip only this member.
+        """
         name = self.member.name
         why_stop = next((turn.why_stop for turn in self.earlier if turn.why_stop), None)
         obstacle = why_stop or _await_dcs(seen) or await_others(seen, self.options) or self._await_service(seen)
         if obstacle is not None:
             return obstacle if isinstance(obstacle, Wait) else Turn.skipped(name, obstacle, stops=True)
         cluster = current_cluster(seen)
+        # `blocker` says that a server has failed to start, perhaps because of the settings that are pending here too.
         if self.options.pending and not self.options.insist and (why := restarts.blocker(cluster)) is not None:
             return Turn.skipped(name, why)
         member = cluster.member(name)
-        if member is None:
+        if member is None:  # its key has gone, so nothing can be checked. The request will show whether it answers
             return None
         if self.options.pending and self.options.insist and not member.pending_restart:
             return Turn.not_needed(name)
-        return self._refuse_untried(seen, member) or self._await_lowered_limits(seen, member)
+        return self._skip_primary_if_untried(seen, member) or self._await_lowered_limits(seen, member)
 
     def _await_service(self, seen: Observation) -> Wait | str | None:
         """Waits until the members that have restarted stream again, so that no two are out of service at once."""
@@ -212,19 +226,22 @@ class RestartServer(Step[Turn]):
         without_stream = [
             standby.name for standby in seen.picture.standbys if standby.name in awaited and standby.lacks_stream
         ]
+        # While the leader's server is down no standby can stream, so waiting would not help.
         if not without_stream or not membership.is_leading(seen.picture.cluster.leader_member):
             return None
         reason = f"{without_stream[0]} does not stream"
         return seen.wait("stream", reason, outcome.NO_PROGRESS_TIMEOUT, distances=outcome.replay_lags(seen)) or reason
 
-    def _refuse_untried(self, seen: Observation, member: Member) -> Turn | None:
+    def _skip_primary_if_untried(self, seen: Observation, member: Member) -> Turn | None:
         """Keeps the primary from being the first to try a change that a standby could have tried."""
         cluster = current_cluster(seen)
         standbys = [standby for standby in cluster.members if standby.name != member.name]
         changes = restarts.testable_changes(member)
+        # The user may waive the rule. With --switchover, the leader's server starts with the change only as a standby.
         is_exempt = self.options.insist or self.options.leader_only or self.options.switchover or not standbys
         if member.name != cluster.leader_name or not changes or is_exempt:
             return None
+        # One standby is enough that serves, and on which none of these parameters is still waiting to be tried.
         for standby in standbys:
             tried: set[tuple[str, str]] = set()
             for turn in self.earlier:
@@ -238,8 +255,11 @@ class RestartServer(Step[Turn]):
     def _await_lowered_limits(self, seen: Observation, member: Member) -> Wait | Turn | None:
         """Waits until a standby has replayed the leader's lowered limits. A start before that would keep the former ones."""
         cluster = current_cluster(seen)
+        # Such a restart would apply nothing: its limits stay blocked, by a held replay or by the leader's own limits.
         if member.pending_restart and not restarts.is_due(cluster, member):
             return Turn.deferred(member.name) if self.options.pending else None
+        # There are three signs that the standby has yet to replay them: this run has restarted the leader, the leader has
+        # no limit left to lower, or a standby of Patroni is behind the leader.
         awaits_leaders_change = bool(restarts.blocked_limits(member)) and any(turn.was_leader for turn in self.earlier)
         if awaits_leaders_change or restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
             notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
@@ -249,6 +269,7 @@ class RestartServer(Step[Turn]):
                 longest = restarts.REPLAY_WITHIN + cluster.settings.loop_wait
             if wait := seen.wait_at_most("replay", f"{member.name} has WAL to replay", longest, notes=notes):
                 return wait
+        # The wait is over. If every pending change is still blocked, a restart is useless. The last turn says so.
         is_last_turn = member.name not in self.later
         if self.options.pending and is_last_turn and restarts.are_all_blocked(member.pending_restart_reason):
             return Turn.skipped(member.name, _why_limits_are_blocked(cluster, member))
@@ -265,6 +286,12 @@ class RestartServer(Step[Turn]):
         return Sources(explained=(self.member,) if is_unfinished else ())
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Again | Turn:
+        """Returns how the turn has ended, by the agent's answer. Three answers need more than being passed on.
+
+        - CONDITIONS_UNMET: the server needs no restart. With --pending, another run may be restarting it, so it is checked.
+        - BUSY: the agent is running a job, such as another run's restart. With --pending, the request is repeated.
+        - RESTART_UNFINISHED: the restart takes longer than the agent waits with its answer, so its job is followed.
+        """
         name = self.member.name
         (response,) = request.answers
         if response.answer is ApiAnswer.CONDITIONS_UNMET:
@@ -279,14 +306,15 @@ class RestartServer(Step[Turn]):
             return result
         cluster_before = restarts.with_answers(request.keys, request.before.answer_by_name)
         turn = Turn.of(_with_sentence(result), cluster_before)
-        return self._await_effect(seen, turn) if self.options.pending else turn
+        return self._verify_changes_applied(seen, turn) if self.options.pending else turn
 
-    def _await_effect(self, seen: Observation, turn: Turn) -> Wait | Turn:
+    def _verify_changes_applied(self, seen: Observation, turn: Turn) -> Wait | Turn:
         """Fails a restart after which the same changes are still pending. Every later run would repeat it."""
         name = self.member.name
         member = current_cluster(seen).member(name) if restarts.is_serving(seen.answer(name)) else None
         if member is None:
             return turn
+        # If a member does not name its changes, it is unknown whether the pending one is the same as before.
         still_pending = turn.tried & (restarts.testable_changes(member) - {restarts.UNNAMED_CHANGE})
         if not still_pending:
             return turn
@@ -306,6 +334,7 @@ class RestartServer(Step[Turn]):
             return self._ask_again(seen) or Turn.not_needed(name, answer.status)
         text = state_phrase(status.state) if status.answered else status.why_unreachable
         longest = restarts.longest_start(seen.keys)
+        # A member that has not answered has no state. One that says "running" has yet to answer a query.
         may_still_start = status.state in (*restarts.IN_TRANSITION, State.RUNNING, "")
         if may_still_start and (wait := seen.wait("own answer", f"{name} {text}", longest, notes={name: _AWAITING_RESTART})):
             return wait
@@ -318,6 +347,7 @@ class RestartServer(Step[Turn]):
         """
         name = self.member.name
         has_later_turn = name in self.later
+        # With --pg-version, the unmet condition may be the version. And a later turn asks again anyway.
         if self.options.version or has_later_turn or not restarts.limits_to_lower(current_cluster(seen).member(name)):
             return None
         longest = restarts.REPLAY_WITHIN + seen.keys.settings.loop_wait
@@ -334,6 +364,7 @@ def may_be_delayed(seen: Observation, name: str) -> bool:
     """Returns whether a standby of Patroni looks like a delayed one: it is never promoted, and has WAL left to replay."""
     member_picture = seen.picture.members[name]
     answer = seen.answer(name)
+    # `Expected.UNKNOWN` is a standby of Patroni that does not stream, perhaps because it is delayed.
     has_unreplayed_wal = member_picture.expected is Expected.UNKNOWN or (answer.received or 0) > (answer.replayed or 0)
     return answer.patroni and member_picture.member.tags.nofailover and has_unreplayed_wal
 
@@ -343,10 +374,12 @@ def _may_have_to_replay(seen: Observation, standby: Member) -> bool:
 
     That is assumed while its replay is behind the position that the restarted leader had when this wait began.
     """
-    leader_status = seen.since("replay").reading.answer_by_name.get(seen.keys.leader_name or "")
+    reading_when_wait_began = seen.since("replay").reading
+    leader_status = reading_when_wait_began.answer_by_name.get(seen.keys.leader_name or "")
     standby_status = seen.answer(standby.name)
     if leader_status is None or leader_status.lsn is None:
         return False
+    # There is nothing to replay for the leader itself, or before the leader has restarted with the limit.
     if leader_status.name == standby.name or leader_status.report.pending_restart:
         return False
     is_behind = (standby_status.replayed or 0) < leader_status.lsn
@@ -355,7 +388,10 @@ def _may_have_to_replay(seen: Observation, standby: Member) -> bool:
 
 
 def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
-    """Follows a restart that has outlasted its request, until an event has its result."""
+    """Follows a restart that has outlasted its request, until an event has its result.
+
+    It first waits for the end of the agent's job, and then for the event that the agent publishes in the member's key.
+    """
     (answer,) = request.answers
     name = answer.member
     explanation = seen.explanations[name]

@@ -119,6 +119,7 @@ class RollingRestart:
         return [standby.name for standby in standbys if restarts.UNNAMED_CHANGE in restarts.testable_changes(standby)]
 
     def _turns_left(self, turns: Sequence[Turn]) -> list[Member]:
+        """Returns the members whose planned turns are still to come. A member may be planned twice."""
         remaining = list(self.members)
         for turn in turns[: len(self.members)]:
             remaining.remove(next(member for member in remaining if member.name == turn.result.member))
@@ -142,6 +143,7 @@ class RollingRestart:
         if last_result is None or last_result.member != self.before.leader_name or last_result.outcome not in SUCCESSFUL:
             return []
         pending = _still_pending(seen, turns)
+        # The leader itself has kept its former limit, so the standbys cannot lower theirs.
         if any(member.name == self.before.leader_name for member in pending):
             return []
         had_second_turn = {turn.result.member for turn in turns[len(self.members) :]}
@@ -154,6 +156,7 @@ class RollingRestart:
         """Restarts the members, and prints each result."""
 
         def report(turn: Turn) -> None:
+            # With --force and --pending, as in a cron job, a failure is printed only once: in the warning at the end.
             is_left_to_warning = self.options.force and self.options.pending and turn.result.outcome not in SUCCESSFUL
             if not is_left_to_warning:
                 context.print_message(member_operations.describe(turn.result))
@@ -181,6 +184,7 @@ def await_late_members(seen: Observation, options: RestartOptions) -> Wait | Non
 def _first_to_restart(cluster: Cluster, leader: Member) -> list[Member]:
     """Returns the members that must have a change before those on which it is pending."""
     standbys = [member for member in cluster.members if member.name != leader.name]
+    # A change of the cluster's settings is tried on a standby first. A lowered limit comes to the leader first.
     if restarts.awaits_shared_change(cluster, leader):
         has_standby_to_try_it = any(map(restarts.testable_changes, standbys))
         return [] if has_standby_to_try_it else standbys

@@ -1,6 +1,9 @@
 """This module carries out the steps of a `procedure`: it reads the cluster, sends requests, waits, and shows progress.
 
-It also updates the message that Ctrl-C would print. It decides nothing.
+A *procedure* is a function that chooses the next `Step`. A step has a precondition, a request, and an end condition. Each
+condition is called with an `Observation` of the cluster, and returns a `Wait` for as long as it does not hold.
+
+The runner also updates the message that Ctrl-C would print. It decides nothing.
 """
 
 import shlex
@@ -51,6 +54,7 @@ class Runner:
         results: list[R] = []
 
         def choose(seen: Observation) -> Wait | Step[R] | R | None:
+            """Returns the next step if it may be sent, else what its precondition gives. None means that all are done."""
             step = procedure(seen, results)
             obstacle = None if step is None else step.precondition(seen)
             return step if obstacle is None else obstacle
@@ -58,10 +62,11 @@ class Runner:
         # `chosen` is a step that may be sent now, or the result of one whose precondition has ruled it out.
         while (chosen := self._poll(self._noting_restarts(choose), lambda: Sources(detail))) is not None:
             result = self._carry_out(chosen) if isinstance(chosen, Step) else chosen
-            if isinstance(result, Again):
+            if isinstance(result, Again):  # the request had no effect, so the step is chosen again after a pause
                 self._show_wait(result.wait)
                 self._context.clock.sleep(_FAST_POLL_INTERVAL)
                 continue
+            # The step has ended: its request can no longer be withdrawn, and the next step's waits begin anew.
             self._context.withdrawal_hint = ""
             self.seen = replace(self.seen, waits={})
             results.append(result)
@@ -88,9 +93,9 @@ class Runner:
     def _carry_out(self, step: Step[R]) -> R | Again:
         """Sends the step's request, and polls until its end condition gives a result. Each phase is printed once."""
         context = self._context
-        self._note_withdrawal(step, None)
+        self._set_withdrawal_hint(step, None)
         requested, not_begun = step.titles()
-        if requested:
+        if requested:  # after Ctrl-C, the context says what was requested, and what has not begun
             context.sent_requests[:] = [requested]
             context.not_begun = not_begun
             context.print_status(f"waiting for the {requested}" + (f", then for the {not_begun}" if not_begun else ""))
@@ -100,22 +105,23 @@ class Runner:
         request = SentRequest(sent_at, self.seen.reading, answers, was_answered_at_once=bool(answers))
         printed_phases: set[str] = set()
 
-        def sources() -> Sources:
+        def collect_answer_and_choose_sources() -> Sources:
+            """Stores a pending call's answer in `request` once it has come, and returns what is to be read next."""
             nonlocal request
             # The answer is taken before the reading, so that the reading is never the older of the two.
             if isinstance(answers_or_call, PendingCall) and (answer := answers_or_call.answer(Seconds(0.001))) is not None:
                 request = request._replace(answers=(member_operations.read_answer(answer),))
             return step.sources(self.seen, request)
 
-        def end(seen: Observation) -> Wait | Again | R:
-            self._note_withdrawal(step, request)
+        def print_phases_and_check_end(seen: Observation) -> Wait | Again | R:
+            self._set_withdrawal_hint(step, request)
             for key, sentence in step.phases(seen, request).items():
                 if key not in printed_phases:
                     printed_phases.add(key)
                     context.print_message(f"{seen.now - sent_at:6.1f}s  {sentence}")
             return step.end(seen, request)
 
-        return self._poll(end, sources)
+        return self._poll(print_phases_and_check_end, collect_answer_and_choose_sources)
 
     def _noting_restarts(self, condition: Callable[[Observation], R]) -> Callable[[Observation], R]:
         """Wraps a condition so that each observation first records which members are restarting.
@@ -151,6 +157,7 @@ class Runner:
         self._context.print_status(f"waiting, because {wait.reason}")
 
     def _observe(self, sources: Sources) -> Observation:
+        """Reads the cluster, and replaces `self.seen`. While the DCS does not answer, the last keys are kept."""
         context = self._context
         keys = self.seen.keys
         store_error = None
@@ -168,6 +175,7 @@ class Runner:
         return self.seen
 
     def _ask_members(self, keys: Cluster, sources: Sources) -> Reading:
+        """Adds to the keys as much of the members' answers as `sources.detail` asks for."""
         if sources.detail is Detail.DCS_SERVERS:
             return survey.ask_members(self._context, keys)
         if sources.detail is Detail.VERDICT:
@@ -175,13 +183,14 @@ class Runner:
         reading = Reading(keys.scope, self._wall_time(), keys)
         if sources.detail is Detail.KEYS:
             return reading
+        # An explained member is asked even if its key has gone.
         members_by_name = {member.name: member for member in (*sources.explained, *keys.members)}
         return replace(reading, answers=member_operations.ask_status(self._context, list(members_by_name.values())))
 
     def _wall_time(self) -> datetime:
         return datetime.fromtimestamp(self._context.clock.wall(), UTC)
 
-    def _note_withdrawal(self, step: Step[R], request: SentRequest | None) -> None:
+    def _set_withdrawal_hint(self, step: Step[R], request: SentRequest | None) -> None:
         """Sets the hint, printed after Ctrl-C, that says how the step's request can still be withdrawn."""
         flush_arguments = step.withdrawal(self.seen, request)
         command = shlex.join(("pgctl", "flush", self.seen.keys.scope, *flush_arguments))

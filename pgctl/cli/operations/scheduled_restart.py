@@ -14,6 +14,7 @@ from pgctl.rest.operations import Restart
 
 _UNKNOWN_FIELD = 400
 _ALREADY_SCHEDULED = 409
+"""These are HTTP statuses of an agent's answer."""
 
 
 @dataclass(frozen=True)
@@ -21,6 +22,7 @@ class ScheduleRestart(RestartServer):
     """This step schedules one member's restart.
 
     When the time has come, the member's agent waits for the members that go before it, and checks the conditions itself.
+    The request's field `in_turn` asks for that waiting. Patroni and earlier releases of pgctl reject the field.
     """
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:

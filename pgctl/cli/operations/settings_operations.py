@@ -52,6 +52,7 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
             result = operator_result
     if result is None:
         return write(context, cluster, patch, "no agent answered")
+    # An agent without a login refuses dangerous settings from other hosts. Whoever can write to the DCS may still set them.
     if result.answer is ApiAnswer.ASKS_NO_LOGIN:
         return write(context, cluster, patch, f"{result.member} has no restapi.authentication")
     if result.outcome is not RequestOutcome.DONE:
@@ -68,6 +69,7 @@ def check_parameters(
     new_values = postgresql_section.changed_parameters(old_section, new_section)
     new_values = new_values | postgresql_section.changed_rules(old_section, new_section)
     parameters = postgresql_section.parameter_patch(old_section, new_section)
+    # The agents get only what has changed in the section `postgresql`, and say what that would do to their servers.
     patch = postgresql_section.changed_keys(old_section, new_section) | new_values | parameters
     if not patch:
         return ParameterCheck((), {})
@@ -92,6 +94,7 @@ def await_pending_restarts(context: CommandContext, cluster: Cluster, restarts: 
         return
 
     def have_all_reported(now: Cluster) -> bool:
+        """Removes the members that have reported from `awaited`, and returns whether none is left."""
         awaited.difference_update(
             member.name for member in now.members if _has_pending_restart_for(member, restarts.get(member.name) or ())
         )
@@ -106,6 +109,7 @@ def await_pending_restarts(context: CommandContext, cluster: Cluster, restarts: 
 def _has_pending_restart_for(member: Member, parameters: Sequence[str]) -> bool:
     """Returns whether a restart is pending for these parameters, and not only for those of an earlier change."""
     reasons = {reason.name.lower() for reason in member.pending_restart_reason}
+    # A member that does not name its pending parameters counts as soon as any restart is pending.
     return member.pending_restart and (not reasons or reasons.issuperset(map(str.lower, parameters)))
 
 
@@ -126,7 +130,7 @@ def _rejections(context: CommandContext, results: Sequence[MemberResult]) -> tup
         consequence = f"; if it is stored, {rejection.consequence}" if rejection.used else ""
         sentences.append(f"{rejection}{where}{consequence}")
     if not answer_count:
-        runs_patroni = any(result.status == 501 for result in results)
+        runs_patroni = any(result.status == 501 for result in results)  # its answer to an unknown request
         refusals = [result.text for result in results if result.status]
         why = "they run Patroni" if runs_patroni else next(iter(refusals), "no agent answered")
         context.warn(f"the members did not check whether their servers can take these parameters: {why}")

@@ -85,6 +85,7 @@ class ChangeMaintenanceMode(Step[Results]):
     def send(self, context: CommandContext, seen: Observation) -> Results:
         if seen.keys.settings.pause is not self.turns_on:
             action = "pause" if self.turns_on else "resume"
+            # In a patch, None removes the setting.
             settings_operations.change(context, seen.keys, {"pause": True if self.turns_on else None}, action)
         return ()
 
@@ -96,6 +97,7 @@ class ChangeMaintenanceMode(Step[Results]):
         if not late:
             return ()
         problem = f"{late} has not followed the change of maintenance mode"
+        # An agent reads the setting in one cycle, and shows it in its key by the next.
         if wait := seen.wait("agents", problem, 2 * seen.keys.settings.loop_wait + 10):
             return wait
         raise seen.store_error or PgctlError(problem, hint=AFTER_PARTIAL_STOP if self.turns_on else AFTER_PARTIAL_START)

@@ -2,6 +2,8 @@
 
 The request goes to an agent that has just answered: the leader's, else the candidate's, else any. If none has, it is written
 to the DCS itself. A request that got no answer is never sent again.
+
+In *failsafe mode*, a leader that cannot reach the DCS stays the primary for as long as all other members answer it.
 """
 
 from abc import abstractmethod
@@ -80,6 +82,7 @@ def check_request(
     )
     if blockers:
         hints = [*_hints_about_names(cluster, request), *(blocker.hint for blocker in blockers)]
+        # `text` has Patroni's wording, and `own_text` pgctl's, where that differs.
         reasons = [blocker.text if in_patronis_words or not blocker.own_text else blocker.own_text for blocker in blockers]
         goal = f"{action} to {request.destination}" if request.destination else action
         raise RequestRefused(
@@ -170,6 +173,7 @@ class Switchover(Step[SwitchoverResult]):
         """Returns the result of a request that is refused, scheduled or not waited for, and None for any other."""
         scheduled_at = self.request.scheduled_at
         refusal = course.find_refusal(sent)
+        # A refusal that comes after the request was stored is left to `course.follow`, because the DCS shows how it ends.
         if refusal is not None and (sent.was_answered_at_once or scheduled_at is not None):
             return SwitchoverResult(ExitCode.FAILED, "refused", course.describe_refusal(refusal))
         if scheduled_at is not None and not sent.answers:
@@ -187,6 +191,7 @@ class Switchover(Step[SwitchoverResult]):
         return course.phase_sentences(seen, request) if self._immediate_result(seen, request) is None else {}
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
+        # `pgctl flush CLUSTER switchover` is offered until the promotion is seen.
         return () if request is not None and phases.is_promoted(request.keys, seen.keys) else ("switchover",)
 
 
@@ -224,13 +229,14 @@ def _send(
     if request.restored_to:
         answered = {cluster.leader_name or ""}  # only the leader's agent accepts a point-in-time recovery
 
+    # The leader is asked first, then the candidate, then the others by name.
     members = sorted(
         (member for member in cluster.members if member.name in answered),
         key=lambda member: (member.name != cluster.leader_name, member.name != request.candidate, member.name),
     )
     for member in members:
         sent = _post(context, cluster, request, ApiCall.for_operation(member, operation, request))
-        knows_only_failover = isinstance(sent, MemberResult) and sent.status == 501
+        knows_only_failover = isinstance(sent, MemberResult) and sent.status == 501  # Not Implemented
         if operation is operations.SWITCHOVER and knows_only_failover:
             sent = _post(context, cluster, request, ApiCall.for_operation(member, operations.FAILOVER, request))
         if isinstance(sent, PendingCall) or sent.outcome is not RequestOutcome.UNREACHABLE:
@@ -243,8 +249,9 @@ def _send(
 def _post(context: CommandContext, cluster: Cluster, request: FailoverRequest, call: ApiCall) -> MemberResult | PendingCall:
     """Sends the request, and waits until the agent has answered or has stored it in the DCS, which then shows the progress.
 
-    A program that ended sooner might never send it.
+    The request is sent in the background, so a command that ended sooner might never send it.
     """
+    # An agent waits for the result for two cycles, of at least 10 s each, before it answers. The rest is a margin.
     timeout = Seconds(2 * max(10.0, cluster.settings.loop_wait) + 5)
     pending = context.client.begin(call, budget=timeout)
     deadline = context.deadline(timeout)
@@ -258,6 +265,7 @@ def _post(context: CommandContext, cluster: Cluster, request: FailoverRequest, c
 def _has_arrived(request: FailoverRequest, before: Cluster, now: Cluster) -> bool:
     """Whether the DCS shows this request or its result. It may show somebody else's, for which this one is refused."""
     stored_request = now.failover_request
+    # No new request is stored. This one has arrived all the same if it was carried out and removed already.
     if stored_request is None or now.revision("failover") == before.revision("failover"):
         return phases.has_new_leader(before, now) and request.candidate in (None, now.leader_name)
     is_same_kind = (stored_request.leader, stored_request.scheduled_at) == (request.leader, request.scheduled_at)

@@ -2,6 +2,9 @@
 
 It compares the cluster before the request (`sent.keys`) with the latest reading (`seen.keys`); see `procedure`. A request
 ends either with a promotion, after which the standbys must *rejoin* the new leader, or because the leader *gives it up*.
+
+In *failsafe mode*, a leader that cannot reach the DCS stays the primary for as long as all other members answer it. Its
+leader lock expires meanwhile, so the DCS shows no leader.
 """
 
 from collections.abc import Mapping
@@ -52,10 +55,11 @@ class SwitchoverResult:
 
 
 def leader_without_dcs(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str | None:
-    """Returns the leader's name if it continues in failsafe mode, or is about to."""
+    """Returns the leader's name if it continues in failsafe mode, or is about to, and can hand over in that mode."""
     leader = statuses.get(cluster.leader_name or "")
     if leader is None or not leader.primary or not leader.knows_failsafe_handover:
         return None
+    # It is about to if it knows of no leader lock, and has not read the DCS for more than a cycle.
     fails_to_read = leader.report.cluster_unlocked and leader.dcs_unseen_for > cluster.settings.loop_wait
     return leader.name if leader.failsafe is True or fails_to_read else None
 
@@ -68,6 +72,7 @@ def follow(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait 
     if _is_given_up(seen.keys, sent):
         return _await_failure_reason(seen, sent)
     settings = before.settings
+    # This allows for a leader lock that has to expire, for two cycles of the agents, and for the stop of the primary.
     patience = 2 * settings.ttl + 2 * max(10.0, settings.loop_wait) + holdups.longest_stop(settings)
     # A step of the leader's stop may take any time, because its agent itself ends one that makes no progress.
     is_at_work = any(map(member_operations.describe_job_step, seen.explanations.values()))
@@ -86,6 +91,7 @@ def sources(seen: Observation, sent: SentRequest) -> Sources:
     leader = seen.keys.leader_member
     if leader is not None and not phases.has_new_leader(sent.keys, seen.keys) and seen.now - sent.at > _EXPLAIN_WAIT_AFTER:
         return Sources(Detail.KEYS, explained=(leader,))
+    # Before the promotion this is 0, because the wait for the standbys has not begun.
     seconds_since_promotion = seen.now - seen.since(_REJOIN).at
     return Sources(Detail.VERDICT if seconds_since_promotion > _ASK_STANDBYS_AFTER else Detail.KEYS)
 
@@ -110,9 +116,13 @@ def phase_sentences(seen: Observation, sent: SentRequest) -> dict[str, str]:
 
 
 def _after_promotion(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
-    """Waits for the standbys. One that did not answer before the request is awaited only as long as it has a key."""
+    """Waits until the standbys stream from the new leader, and returns the result, which names those that do not.
+
+    Two kinds of members are not waited for: one that did not answer before the request and has no key in the DCS any more,
+    and a former leader that cannot reach the DCS, where it would learn of the new leader.
+    """
     now = seen.keys
-    seconds = seen.since(_REJOIN).at - sent.at
+    seconds = seen.since(_REJOIN).at - sent.at  # from the request to the first reading that showed the promotion
     _streaming, late = monitor.split_standbys(sent.keys, now)
     if not late:
         return _promotion_result(candidate, now, seconds)
@@ -163,6 +173,7 @@ def _is_given_up(now: Cluster, sent: SentRequest) -> bool:
 
     An answer alone does not show that. The agent answers when its own time is up, and a checkpoint can take longer.
     """
+    # A missing request means that it has ended only if the key `/failover` was written since, or an agent has refused it.
     was_stored = now.revision("failover") != sent.keys.revision("failover")
     is_closed = now.failover_request is None and (was_stored or find_refusal(sent) is not None)
     has_leader = now.leader is not None or leader_without_dcs(sent.keys, sent.before.answer_by_name) is not None
@@ -172,8 +183,11 @@ def _is_given_up(now: Cluster, sent: SentRequest) -> bool:
 def _await_failure_reason(seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
     """Returns the result of a request that was given up, after a short wait for the reason.
 
-    The leader answers one cycle after the request has left the DCS. If it has answered earlier, because a step took long,
-    the reason is in the event history instead.
+    The reason is taken from the first of these that has one:
+
+    1. The agent's refusal. The leader answers one cycle after the request has left the DCS.
+    2. A new event. That has the reason if the leader has answered earlier, because a step took long.
+    3. Any other answer of the agent, except "status unknown", or else a general sentence.
     """
     wait_reason = "the leader has not said why it gave the request up"
     if not sent.answers and (wait := seen.wait_at_most("answer", wait_reason, _REASON_TIMEOUT)):

@@ -61,7 +61,7 @@ def _former_leader_phases(before: Cluster, now: Cluster) -> list[str]:
         if state == State.STOPPING:
             return [f"The primary on {name} is stopping."]
         return [stopped] if state == State.STOPPED else []
-    if former is None:
+    if former is None:  # its key has gone, so the lock may have expired, and nothing is known of its server
         return [f"{name} no longer holds the leader lock."]
     was_primary = before.leader_member is not None and before.leader_member.role == Role.PRIMARY
     released = f"{name} has released the leader lock."
@@ -69,7 +69,7 @@ def _former_leader_phases(before: Cluster, now: Cluster) -> list[str]:
 
 
 def waiting_for(before: Cluster, now: Cluster) -> str | None:
-    """Returns what has not happened yet, or None when the switchover is complete."""
+    """Returns what is awaited: a new leader, its promotion, or the standbys that do not stream yet. None means nothing."""
     if not has_new_leader(before, now):
         return "another leader"
     if not is_promoted(before, now):

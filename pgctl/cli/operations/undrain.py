@@ -17,6 +17,8 @@ from pgctl.model.settings.proxy_setting import READ_CHECK
 
 
 class Stage(Enum):
+    """This is the result of a step: the mark is removed, or the member is known to serve."""
+
     UNMARKED = auto()
     IN_SERVICE = auto()
 
@@ -78,6 +80,7 @@ class _CheckService(Step[Stage]):
         is_kept_from_readers = (
             seen.picture.members[name].member.tags.noloadbalance or seen.answer(name).report.replay_delayed
         )
+        # Only a standby that should get readers is sent the health check. Any other member is in service by now.
         return None if is_standby and not is_kept_from_readers else Stage.IN_SERVICE
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:

@@ -60,6 +60,7 @@ def _draw_with_title(table: Table) -> str:
 
     has_line_breaks = any("\n" in cell for row in table.rows for cell in row)
     rules = HRuleStyle.ALL if has_line_breaks else HRuleStyle.FRAME
+    # PrettyTable needs unique column names, and headings such as "Lag" repeat. So they are added as the first row.
     box = PrettyTable([str(index) for index in range(len(table.columns))], align="l", header=False, hrules=rules)
     for index in table.right:
         box.align[str(index)] = "r"
@@ -270,6 +271,7 @@ def to_yaml(value: object, *, sort: bool = False) -> str:
     """Returns block YAML. Non-ASCII characters are escaped only if the text has one that could control a terminal."""
     import yaml
 
+    # The way through JSON leaves only the plain types that `safe_dump` accepts.
     plain = json.loads(json_values.dump(value))
 
     def dump(*, allow_unicode: bool) -> str:

@@ -27,6 +27,7 @@ _PIPE_WAIT = 0.2
 """Seconds that the other end of a pipe has to write an answer."""
 _READER_PAUSE = Seconds(0.1)
 _READER_POLLS = 20
+"""A question waits for at most so many pauses until a pipe on stdout has been read."""
 
 
 class Declined(PgctlError):
@@ -95,6 +96,7 @@ def _await_reader_of_stdout() -> None:
         if not stat.S_ISFIFO(os.fstat(sys.stdout.fileno()).st_mode):
             return
         for _ in range(_READER_POLLS):
+            # FIONREAD fills the four bytes with the number of bytes in the pipe, so any that is not zero means some.
             has_unread_bytes = any(fcntl.ioctl(sys.stdout, termios.FIONREAD, bytes(4)))
             SystemClock().sleep(_READER_PAUSE)
             if not has_unread_bytes:

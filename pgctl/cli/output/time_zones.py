@@ -69,6 +69,7 @@ def possible_zones(word: str | None, year: int) -> list[Zone]:
         return [Zone(None, upper_word)]
     zone_names = _known_zones()
     zones_by_name = [Zone(ZoneInfo(zone_names[upper_word]))] if upper_word in zone_names else []
+    # A name such as Europe/Berlin is no abbreviation, so the other zones need not be loaded.
     if "/" in word:
         return zones_by_name
     # CET is both an abbreviation and the name of a zone with summer time. In summer they differ, and the time is refused.

@@ -4,6 +4,11 @@ The forms are `now`; `+30m`, `in 2 hours`; seconds since 1970; and a date and ti
 `tomorrow 11 PM` or the output of `date`. A time in the past may also be relative: `2h`, `30 minutes ago`. Without a date,
 `02:00` and `sunday 02:00` are the next such time, or the last one where the past is meant. The default zone is this host's.
 A text that can mean more than one moment, or none, is refused with the reason.
+
+A date and time is parsed in two phases. First the text is split into words, and each word is recognized by its form as a
+time of day, a date, a weekday or a zone (`_Parts`). Then the parts are resolved to a *moment*: one point in time, with its
+offset from UTC. A *wall clock* is a date and time without a zone. Where summer time begins or ends, it may stand for no
+moment or for two. Throughout, `past` says that a time in the past is meant, and `text` is quoted in errors.
 """
 
 import re
@@ -22,7 +27,10 @@ _EPOCH_SECONDS = r"@?(\d{10})(?:\.(\d{1,9}))?"
 _BACKUP_LABEL = r"\d{8}-\d{6}F(_\d{8}-\d{6}[DI])?"
 """This matches the name of a backup, such as 20300131-180000F."""
 _SPAN_WITH_CAPITAL_M = r"(?<![\dhH.])(?<![hH] )([\d.]+)\s*M(?![A-Za-z])"
-"""This matches `1M`, but not `1H30M` or `1 Month`. The group is the number."""
+"""This matches `1M`, but not `1H30M` or `1 Month`. The group is the number.
+
+The two lookbehinds rule out a number that follows hours, with or without a blank, or that is the end of a longer number.
+"""
 _RARE_ISO_FORM = r"\d{4}(-\d{2}-\d{2}\D.+|-?W.+|\d{4}.*)"
 """This matches forms of ISO 8601 that look like one word for a date, such as 2030-12-31_18:00, 2030-W05-4 or 20301231."""
 _WORD_KINDS = (
@@ -93,7 +101,7 @@ def parse_past(text: str | None, now: datetime) -> datetime | None:
     """
     words = (text or "").strip()
     _refuse_capital_m(words)
-    with suppress(ValueError, OverflowError):
+    with suppress(ValueError, OverflowError):  # a text that is no span of time is parsed as any other time
         return (now - _parse_span(words.lower().removeprefix("-").removesuffix(" ago"))).replace(microsecond=0)
     return _parse(words, now, past=True)
 
@@ -116,6 +124,7 @@ def _parse_span(text: str) -> timedelta:
 
 
 def _parse(text: str, now: datetime, *, past: bool) -> datetime | None:
+    """Tries the forms in turn: "now", for which it returns None; `+30m`; `in 2 hours`; seconds since 1970; date and time."""
     if text.lower() in ("", "now"):
         return None
     if re.fullmatch(_BACKUP_LABEL, text):
@@ -128,8 +137,9 @@ def _parse(text: str, now: datetime, *, past: bool) -> datetime | None:
         if unquoted.lower().startswith("in "):
             return now + _parse_span(unquoted.lower().removeprefix("in "))
         if epoch := re.fullmatch(_EPOCH_SECONDS, unquoted):
-            microseconds = int((epoch[2] or "").ljust(6, "0")[:6])
-            return local_time(Wall(int(epoch[1]))).replace(microsecond=microseconds)
+            seconds, fraction = epoch.groups("")
+            microseconds = int(fraction.ljust(6, "0")[:6])
+            return local_time(Wall(int(seconds))).replace(microsecond=microseconds)
         parts = _split_into_parts(unquoted)
         moment = _resolve_moment(text, parts, now, past=past)
         _check_further_zones(text, parts, moment, past=past)
@@ -147,10 +157,11 @@ def _examples_hint(*, past: bool) -> str:
 
 
 def _split_into_parts(text: str) -> _Parts:
-    """Splits a time into its parts. Raises ValueError."""
+    """Splits a time into its parts: word by word if possible, and otherwise as ISO 8601. Raises ValueError."""
     try:
         parts = _parts_of_words(text)
-        if parts.day is None or not re.fullmatch(_RARE_ISO_FORM, parts.day):
+        is_rare_iso_form = parts.day is not None and re.fullmatch(_RARE_ISO_FORM, parts.day)
+        if not is_rare_iso_form:
             return parts
     except ValueError:
         pass
@@ -171,7 +182,7 @@ def _parts_of_words(text: str) -> _Parts:
         if kind is None or is_repeated:
             raise ValueError(text)
         if kind == "offset":
-            zones.insert(0, word)  # an offset is never ambiguous
+            zones.insert(0, word)  # an offset is never ambiguous, so it becomes `zone`, and the names are only checked
         elif kind == "zone":
             zones.append(word)
         else:
@@ -202,6 +213,7 @@ def _parse_in_each_format(text: str, forms: Sequence[str]) -> Iterator[datetime]
 
 def _resolve_moment(text: str, parts: _Parts, now: datetime, *, past: bool) -> datetime:
     """Returns the one moment that the parts mean. Raises UsageError if there are several or none, and ValueError."""
+    # An abbreviation such as CST may mean several zones. The moments of all are collected, and exactly one must remain.
     zones = _resolve_zones(text, parts.zone, now.year, past=past)
     wall_clocks = [(zone, datetime.combine(_resolve_day(parts, zone, now, past=past), parts.clock)) for zone in zones]
     candidates: set[datetime] = set()
@@ -216,6 +228,7 @@ def _resolve_moment(text: str, parts: _Parts, now: datetime, *, past: bool) -> d
         repeated = "the clocks show this time twice, because summer time ends"
         cause = repeated if len(zones) == 1 else f"{parts.zone} stands for more than one offset from UTC"
         raise UsageError(f'"{text}" is ambiguous', detail=cause, hint=_offset_hint(moments))
+    # There is no such moment. Either the zone has another abbreviation on that date, or its clocks skip that time.
     zone, wall_clock = wall_clocks[0]
     nearest = zone.nearest_moments(wall_clock)
     if zone.moments(wall_clock):
@@ -267,7 +280,8 @@ def _resolve_day(parts: _Parts, zone: Zone, now: datetime, *, past: bool) -> dat
         moments = zone.nearest_moments(datetime.combine(day, parts.clock))
         return any(_is_on_expected_side(moment, now, past=past) for moment in moments)
 
-    days = (today + timedelta(days=-count if past else count) for count in range(9))  # more than a week has every weekday
+    # The days from today on, forward or backward. Today's time may be over, so its weekday must come up a second time.
+    days = (today + timedelta(days=-count if past else count) for count in range(9))
     return next(day for day in days if _falls_on(day, parts.weekday) and has_suitable_moment(day))
 
 

@@ -2,6 +2,8 @@
 
 A `Picture`, which is what the DCS and the members' answers say of a cluster, becomes a `MemberRow` for each member. Each
 `Column` then makes a row's cell for the drawn table, for TSV, and for JSON and YAML.
+
+A *silent* member is one that is still known, but whose key in the DCS has expired. People are shown it as unreachable.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -73,6 +75,7 @@ def _tree_name(row: MemberRow) -> str:
 
 def _lsn_text(position: WalPosition, row: MemberRow) -> str:
     is_lost_without_lsn = row.state in (SILENT, _UNREACHABLE) and not position.lsn
+    # A subscriber has a WAL of its own, whose positions cannot be compared with the leader's.
     if row.leader or is_lost_without_lsn or row.role == SUBSCRIBER:
         return ""
     return lsns.show(position.lsn) if position.lsn else "unknown"
@@ -382,7 +385,7 @@ def as_tree(rows: Sequence[MemberRow]) -> tuple[MemberRow, ...]:
         rows_by_upstream.setdefault(None if row.leader else upstream, []).append(row)
     tree: list[MemberRow] = []
     stack = [(row, 0) for row in reversed(rows_by_upstream.get(None, ()))]
-    while stack:
+    while stack:  # depth first. The rows are pushed in reverse, so that they come off in their order
         row, depth = stack.pop()
         tree.append(row._replace(depth=depth))
         stack += [(standby, depth + 1) for standby in reversed(rows_by_upstream.get(row.name, ()))]
@@ -391,6 +394,7 @@ def as_tree(rows: Sequence[MemberRow]) -> tuple[MemberRow, ...]:
 
 
 def title(cluster: Cluster) -> str:
+    # The key `/initialize` is missing at first, is empty during the bootstrap, and then has the system identifier.
     if cluster.initialize is None:
         identifier = "uninitialized"
     else:
@@ -411,6 +415,7 @@ def render(
 
     With `now`, the absence of a drained member is no problem until the time of its drain has run out.
     """
+    # The three collections are the output for people, for JSON and YAML, and for TSV.
     pretty: list[Table | str] = [timestamp] if timestamp else []
     value: list[dict[str, object]] = []
     all_rows: list[tuple[str, MemberRow]] = []

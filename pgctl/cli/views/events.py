@@ -1,6 +1,7 @@
 """Formats the output of `pgctl history`: all events, or a summary of the changes of leader.
 
 The event history is written by pgctl's agents. The key `/history`, which Patroni writes too, has only the promotions.
+In an event, `source` is the former leader, `target` the new one, and `refused` the time for which writes were refused.
 """
 
 import textwrap
@@ -76,7 +77,9 @@ def _leader_change_events(event_history: EventHistory) -> list[Event]:
     """
     changes: list[Event] = []
     for event in sorted(event_history.events, key=time_of):
-        if event.standby_cluster and event.source not in ("", event.target):
+        has_other_leader = event.source not in ("", event.target)
+        if event.standby_cluster and has_other_leader:
+            # If an agent has only noticed the new leader, it is unknown whether that came by a failover.
             unrequested_kind = EventKind.LEAD if event.noticed else EventKind.FAILOVER
             changes.append(event._replace(what=EventKind(event.request or unrequested_kind)))
         elif event.what in leader_change.INTERRUPTS_WRITES and event.timeline and not event.failed:
@@ -135,6 +138,7 @@ def _line(event_history: EventHistory, event: Event) -> str:
 
 
 def _members_involved(event: Event) -> str:
+    """Returns `former -> new` if the event names two leaders, else the new leader, else the member that reports it."""
     if event.source not in ("", event.target):
         return f"{event.source} -> {event.target}" if event.target else event.member
     return event.target or event.member

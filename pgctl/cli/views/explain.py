@@ -1,4 +1,7 @@
-"""Formats the members' answers to `pgctl explain`: first what holds for the whole cluster, then each member."""
+"""Formats the members' answers to `pgctl explain`: first what holds for the whole cluster, then each member.
+
+An `Explanation` says which rule a member's agent has applied in its last cycle, and why.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

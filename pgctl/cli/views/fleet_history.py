@@ -55,6 +55,7 @@ def _with_times(changes: Sequence[Event]) -> Iterator[tuple[datetime, Event]]:
 
 
 def _is_from_history(event: Event) -> bool:
+    """Returns whether the event was made from a line of the key `/history`. Such an event names no reporting member."""
     return event.what == EventKind.PROMOTION and not event.member
 
 

@@ -1,4 +1,8 @@
-"""The output of `status --all`: the verdict on each cluster in a line, the worst first."""
+"""The output of `status --all`: the verdict on each cluster in a line, the worst first.
+
+The *verdict* has a cluster's level, such as healthy or degraded, and says whether it is *ready* for a failover: it is if a
+member could be promoted.
+"""
 
 import re
 from collections import Counter
@@ -17,6 +21,7 @@ from pgctl.verdict.reading import Reading
 
 _WORST_FIRST = (Level.DOWN, Level.UNKNOWN, Level.DEGRADED, Level.HEALTHY)
 _MAX_NAMES = 10
+"""The line for Nagios names at most so many clusters."""
 
 
 class Line(NamedTuple):
@@ -99,7 +104,10 @@ def _first_words(failover: Failover) -> str:
 
 
 def _not_checked(verdicts: Sequence[Verdict]) -> list[str]:
-    """Returns a line for each condition of "ready" that was not checked in some clusters. The table has no space for it."""
+    """Returns a line for each unchecked condition on which "ready for a failover" rests, with the number of its clusters.
+
+    A verdict assumes that such a condition holds if it could not check it. The table has no space to say so.
+    """
     counts: Counter[str] = Counter()
     for verdict in verdicts:
         for result in promises.unchecked_assumptions(verdict.conditions):

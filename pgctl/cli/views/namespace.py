@@ -39,6 +39,7 @@ def cluster_row(picture: Picture, problems: Sequence[str]) -> ClusterRow:
     """Summarizes a cluster. `problems` are those of its verdict, if its members were asked."""
     cluster = picture.cluster
     problems_by_member = availability.problems_by_member(picture)
+    # A member is present if it has answered, or has a key in the DCS.
     present = {name for name, member in picture.members.items() if member.source is not Source.NONE}
     leader = cluster.leader_member
     recorded_timeline = cluster.history.timeline if cluster.history.known else None
@@ -84,6 +85,7 @@ _COLUMNS: Mapping[str, Callable[[ClusterRow], object]] = {
     "Problem": _problem_cell,
 }
 _RIGHT_ALIGNED = frozenset({2, 3, 4})
+"""These are the columns Well, TL and Lag."""
 _NARROW = NarrowLayout(optional_columns=((3,), (4,), (5,)))
 """On a narrow terminal the columns TL, Lag and Paused are left out, in that order."""
 

@@ -1,4 +1,8 @@
-"""The verdict as `pgctl status` shows it: on one screen, for programs, or as the line of a Nagios plugin."""
+"""The verdict as `pgctl status` shows it: on one screen, for programs, or as the line of a Nagios plugin.
+
+The *verdict* is the judgement of a cluster's health: its level, whether a failover would work, and its *findings*. Those
+that need a person are problems and risks, and the others are advice.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -36,6 +40,8 @@ def members(reading: Reading) -> tuple[MemberLine, ...]:
         member_picture = reading.picture.members[row.name]
         lag = member_picture.lag.replay
         lag_samples = reading.answer_by_name[row.name].report.lag if member_picture.source is Source.ANSWER else None
+        # Only a standby's own answer has its lag in seconds, in the newest of its samples. Without lag in bytes there is
+        # none.
         if lag == 0:
             seconds: float | None = 0.0
         else:
