@@ -12,6 +12,7 @@ from pgctl.config.sections import CtlSection
 from pgctl.model.stored import access_grants
 
 _URL = r"https?://(\[[\w:.%]+\]|[\w.-]+)(:\d+)?(/\S*)?"
+"""An agent's URL, such as `https://db1:8008` or `https://[2001:db8::1]:8008/patroni`."""
 _DAMAGED_FILE_HINT = "Copy the whole file again, or get a new one on a member: `pgctl access new NAME`."
 
 

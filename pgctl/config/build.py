@@ -53,7 +53,10 @@ T = TypeVar("T")
 
 
 def _fill_section(reader: Reader, section_name: str, section_type: type[T], /, **fields: object) -> T:
-    """Builds a typed section from `fields`. Each other field is read from the key of the same name, if that is set."""
+    """Builds a typed section. The caller passes as `fields` the values that need special handling.
+
+    Every other field is read from the key of the same name in the section `section_name`, or else keeps its default.
+    """
     missing_fields = section_type.__annotations__.keys() - fields
     for key in table.TABLE:
         parent, _, name = key.key_path.rpartition(".")
@@ -111,7 +114,7 @@ def store(reader: Reader) -> StoreSection:
     """Builds the section of the DCS. If several are configured the first one is used, and if none is, that is a problem."""
     kinds = [kind for kind in table.DCS_SECTIONS if isinstance(reader.raw(kind), Mapping)]
     if len(kinds) > 1 and "raft" in kinds:
-        kinds.remove("raft")
+        kinds.remove("raft")  # it is not supported, so any other configured DCS is preferred
     options: Mapping[str, Any] = reader.raw(kinds[0]) if kinds else {}
     kind = kinds[0] if kinds else ""
     if not kinds:
@@ -121,7 +124,7 @@ def store(reader: Reader) -> StoreSection:
             f"Add one section of {', '.join(name for name in table.DCS_SECTIONS if name not in _UNSUPPORTED_DCS)}.",
         )
     if isinstance(reader.raw("zookeeper.exhibitor"), Mapping) and kind == "zookeeper":
-        kind = "exhibitor"
+        kind = "exhibitor"  # this other way of configuring Exhibitor is refused too
     if kind in _UNSUPPORTED_DCS:
         reader.report(kind, "is not supported", _UNSUPPORTED_DCS[kind])
     if len(kinds) > 1:
@@ -234,7 +237,11 @@ def _account(reader: Reader, key_path: str) -> Credentials:
 def _connect_address(
     reader: Reader, section: str, default_port: int, listen_hosts: tuple[str, ...], listen_port: int
 ) -> str:
-    """Returns the section's `connect_address`, or else its listen address. Listening on all interfaces is then a problem."""
+    """Returns the address at which other members reach this one: the section's `connect_address`, or else its `listen`.
+
+    A `listen` on all interfaces cannot serve as that address, and is reported. The result is empty if `connect_address` is
+    invalid, or if neither key has a usable value.
+    """
     key_path = f"{section}.connect_address"
     configured = _first_of_several_hosts(reader, key_path, default_port) or reader.address(key_path, default_port)
     if configured is not None:
@@ -256,7 +263,7 @@ def _first_of_several_hosts(reader: Reader, key_path: str, default_port: int) ->
     if len(items) == 1 or first is None or last is None:
         return None
     host, port = first
-    if port == default_port:
+    if port == default_port:  # the first host probably names no port, and the one at the end is meant for all hosts
         _, port = last
     reader.report(key_path, f"names {len(items)} hosts: {host} is used", "Name the one where others reach it.", error=False)
     return host, port
@@ -319,6 +326,7 @@ def _credentials(reader: Reader, role: str, legacy_key: str = "") -> Credentials
 
 
 def _bootstrap(reader: Reader) -> BootstrapSection | None:
+    """Builds the section `bootstrap`. It returns None if there is none, and the member then never creates a cluster."""
     section = reader.section("bootstrap")  # also reports a value that is not a mapping
     if not isinstance(reader.raw("bootstrap"), Mapping):
         return None
@@ -335,8 +343,10 @@ def _bootstrap(reader: Reader) -> BootstrapSection | None:
         settings = settings_document.of_new_cluster(reader.section("bootstrap.dcs"))
     else:
         settings = settings_table.NEW_CLUSTER
+    if reader.text("site").strip():  # a cluster with sites has further defaults, which `bootstrap.dcs` overrides
+        settings = {**settings_table.NEW_WITH_SITES, **settings}
     return BootstrapSection(
-        dcs={**settings_table.NEW_WITH_SITES, **settings} if reader.text("site").strip() else settings,
+        dcs=settings,
         method=method,
         methods=custom_methods,
         initdb=_initdb_options(reader, section),
@@ -358,8 +368,9 @@ def _watchdog(reader: Reader) -> WatchdogSection:
     if mode not in _WATCHDOG_MODES:
         reader.report("watchdog.mode", f'must be automatic, off or required, not "{mode}": off is used', error=False)
     key_path = "watchdog.safety_margin"
-    margin = None
+    margin = None  # the watchdog then chooses the margin by the TTL
     if reader.raw(key_path) not in (None, ""):
+        # -1 is allowed, and stands for half the TTL.
         margin = reader.number(key_path, default=5, minimum=-1, parse=parse_duration)
     return _fill_section(reader, "watchdog", WatchdogSection, mode=_WATCHDOG_MODES.get(mode, "off"), safety_margin=margin)
 
@@ -393,7 +404,7 @@ def _log_file_mode(reader: Reader) -> int | None:
         is_octal = isinstance(value, str) or int(value) > 0o777
         mode = int(str(value), 8) if is_octal else int(value)
     except (ValueError, TypeError):
-        mode = -1
+        mode = -1  # out of range, so it is reported below
     if not 0 <= mode <= 0o777:
         reader.report("log.mode", f'must be an octal mode from 0 to 0777, not "{value}"')
         return None
@@ -408,6 +419,7 @@ def _warn_of_unused_keys(reader: Reader) -> None:
         for key in table.TABLE
         if key.ignored and reader.raw(key.key_path) is not None
     }
+    # A cluster-wide setting at the top of the file is not read. Only `postgresql` is also a section of this file.
     warning_by_key |= {
         row.name: _DYNAMIC_SETTING_WARNING
         for row in settings_table.TABLE

@@ -60,6 +60,8 @@ def problems(
 ) -> tuple[Problem, ...]:
     """Returns the problems of `document` together with `load_problems`, errors before warnings.
 
+    `load_problems` are those that were found while the files and variables were read, such as a repeated key.
+
     Without `machine` the host is not examined. With `listen_ports` False the ports may be in use, as by a running member.
     """
     reader = Reader(document, list(load_problems))
@@ -83,13 +85,17 @@ def name_problem(name: str, data_dir: str, machine: ThisMachine) -> Problem | No
     reason = sync.name_error(name)
     if not reason:
         return None
-    if not machine.entries(data_dir):
+    is_new_member = not machine.entries(data_dir)
+    if is_new_member:
         return Problem("name", reason, "Choose a name of ASCII letters without a comma.")
     return Problem("name", reason, "To rename it, stop this agent, change `name`, and start it again.", error=False)
 
 
 def access_problems(configuration: Configuration, *, has_data: bool = False) -> Iterator[Problem]:
-    """Yields the problems of passwords and access control. A bad password is only a warning if the member `has_data`."""
+    """Yields the problems of passwords and access control.
+
+    A bad password is an error for a new member, and only a warning if `has_data` says that the member has data already.
+    """
     rest = configuration.rest
     ctl = configuration.ctl
     postgres = configuration.postgres
@@ -143,6 +149,7 @@ def _check_dcs_addresses(reader: Reader, store: StoreSection) -> None:
         value = store.options.get(key)
         urls = value if isinstance(value, list) else str(value or "").split(",")
         for url in urls:
+            # An item has the form [scheme://][user:password@]host[:port][/path].
             login_and_address = str(url).rpartition("://")[2].partition("/")[0]
             host_and_port = login_and_address.rpartition("@")[2]
             if host_and_port and addresses.split(host_and_port, 1) is None:
@@ -166,6 +173,7 @@ def _check_unknown_keys(reader: Reader, section: Mapping[str, Any], prefix: str)
     dynamic_settings = _dynamic_setting_names()
     for key, value in section.items():
         key_path = f"{prefix}{key}"
+        # `build` has messages of its own for a cluster-wide setting and for `raft` at the top of the file.
         is_checked_by_build = prefix == "" and (key in dynamic_settings or key == "raft")
         if key not in known_keys and not is_checked_by_build:
             reader.report(key_path, f"is no known key{_unknown_key_hint(str(key), prefix, known_keys)}", error=False)
@@ -192,7 +200,8 @@ def _unknown_key_hint(key: str, prefix: str, known_keys: set[str]) -> str:
 def _proper_section(key: str, prefix: str) -> str | None:
     """Returns the section to which a misplaced key belongs, or None if no section below `prefix` has such a key.
 
-    For a key at the top of the document it names several candidates, as in `restapi or postgresql`.
+    For a key at the top of the document it names several candidates, as in `restapi or postgresql`. The section of a DCS is
+    never suggested.
     """
     parents = [known.key_path.rpartition(".")[0] for known in table.TABLE if known.key_path.endswith(f".{key}")]
     sections = [name for name in parents if name.startswith(prefix) and name.split(".")[0] not in table.DCS_SECTIONS]
@@ -220,8 +229,10 @@ def _check_on_machine(reader: Reader, configuration: Configuration, machine: Thi
     if listen_ports:
         _check_ports_are_free(reader, configuration, machine)
     for directory in _socket_directories(reader, machine):
-        if other := machine.other_server(directory, postgres.port, postgres.data_dir):
-            reader.report("postgresql.listen", f"has the port {postgres.port} of another server's socket: that of {other}")
+        if other_data_dir := machine.other_server(directory, postgres.port, postgres.data_dir):
+            reader.report(
+                "postgresql.listen", f"has the port {postgres.port} of another server's socket: that of {other_data_dir}"
+            )
     for key_path in _FILE_KEYS:
         if (path := reader.text(key_path)) and not machine.is_readable(path):
             reader.report(key_path, f"cannot be read: {path}")

@@ -73,6 +73,7 @@ def _zookeeper_namespace(url_path: str, namespace: str, document: Mapping[str, o
 
 
 def _invalid_url_error(url: str) -> ConfigError:
+    """Returns an error that quotes the URL without its login and its options, which may hold a password or a token."""
     without_secrets = url.rpartition("@")[2].partition("?")[0]
     return ConfigError(f'"{without_secrets}" is not the address of a DCS', hint="Write it like etcd3://host:2379/namespace.")
 
@@ -101,7 +102,10 @@ def _parse_hosts(netloc: str, url: str) -> list[tuple[str, int | None]]:
 
 
 def _inherited_options(kind: str, document: Mapping[str, object]) -> dict[str, object]:
-    """Returns the options of the document's section for this kind of DCS, without its addresses."""
+    """Returns the options of the document's section for this kind of DCS, without its addresses.
+
+    An address such as `https://user:password@host` also implies TLS and a login. Those are kept, as options of their own.
+    """
     for name in _INHERITED_SECTIONS.get(kind, (kind,)):
         options = document.get(name)
         if isinstance(options, Mapping):
@@ -130,12 +134,14 @@ def _options_in_urls(kind: str, options: Mapping[str, object]) -> dict[str, obje
 
 
 def _address_option(kind: str, hosts: list[tuple[str, int]]) -> dict[str, object]:
+    """Returns the option `host` or `hosts`, whichever this kind of DCS needs. Consul gets only the first address."""
     texts = [addresses.join(host, port) for host, port in hosts]
     needs_list = kind == "zookeeper" or (kind.startswith("etcd") and len(texts) > 1)
     return {"hosts": texts} if needs_list else {"host": texts[0]}
 
 
 def _kubernetes_options(netloc: str, query: str, document: Mapping[str, object]) -> dict[str, object]:
+    """Returns the document's section `kubernetes` with the URL applied. In place of a host, the URL has the namespace."""
     configured = document.get("kubernetes")
     options = dict(configured) if isinstance(configured, Mapping) else {}
     if netloc:

@@ -52,11 +52,13 @@ class System(NamedTuple):
             return f"(install {names} with this system's package manager)"
         if self.family is not Family.RED_HAT:
             return f"{'zypper' if self.family is Family.SUSE else 'dnf'} install {names}"
+        # Red Hat's family may need further repositories first.
         release = self.version.partition(".")[0]
         # The system's own HAProxy is too old before 9.7, and it has no etcd.
         needs_extras = "etcd-server" in packages or "haproxy" in packages
         extras_option = f"--enablerepo=pgdg-rhel{release}-extras " if needs_extras else ""
-        needs_pgdg = any(package not in ("keepalived", "iproute2") for package in packages)
+        in_own_repositories = ("keepalived", "iproute2")
+        needs_pgdg = any(package not in in_own_repositories for package in packages)
         add_repositories = ""
         if needs_pgdg and not self.has_pgdg:
             add_repositories += f"dnf install {_PGDG_REPOSITORY.format(release, self.architecture)} && "
@@ -67,11 +69,13 @@ class System(NamedTuple):
     def _rpm_names(self, package: str) -> str:
         """Translates the name of a Debian package to the names of its RPM packages."""
         if server := re.fullmatch(r"postgresql-?(\d*)", package):
-            major = server[1] or {Family.RED_HAT: _ADVISED_VERSION, Family.AMAZON: "17"}.get(self.family, "")
+            # On these two families the package's name must have a major version. Elsewhere it may have none.
+            default_major = {Family.RED_HAT: _ADVISED_VERSION, Family.AMAZON: "17"}.get(self.family, "")
+            major = server[1] or default_major
             return f"postgresql{major}-server postgresql{major}-contrib"
         if package == "iproute2" and self.family is not Family.SUSE:
             return "iproute"
-        return package.removesuffix("-server")
+        return package.removesuffix("-server")  # Debian's etcd-server is etcd
 
 
 def read(etc: Path = Path("/etc")) -> System:

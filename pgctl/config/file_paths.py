@@ -31,7 +31,8 @@ def resolve(section: Mapping[str, Any], directory: str, prefix: str = "") -> dic
 
 
 def _resolve_path(key_path: str, path: str, directory: str) -> str:
-    if os.path.lexists(path) or "\0" in path:
+    """Looks for the path as it is written, and then in `directory`. If it is in neither place, only `~` is expanded."""
+    if os.path.lexists(path) or "\0" in path:  # no file has a NUL in its name, and `expanduser` may raise for one
         return path
     in_directory = os.path.join(directory, path)
     if key_path not in _CREATED_BY_AGENT and os.path.exists(in_directory):

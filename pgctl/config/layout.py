@@ -27,7 +27,10 @@ class Layout(NamedTuple):
 
     @property
     def adoption(self) -> str:
-        """The SQL that gives an adopted server the cluster's roles and passwords. It stays only if that has failed."""
+        """The SQL that gives the cluster's roles and passwords to an adopted server, which existed before `pgctl setup`.
+
+        The file remains only if the SQL has failed.
+        """
         return f"{self.directory}/adopt.sql"
 
     @property

@@ -3,6 +3,9 @@
 The result is a *document*, the parsed YAML as a nested mapping, from which `build` makes typed sections. The environment
 overrides the file. For a directory, its .yml and .yaml files are read in the order of their names. Mappings merge, lists and
 scalars replace, and null deletes. Without a file only the environment is used.
+
+A document's *source* says in messages where it came from: a path, the name of a variable, or "environment". Names with `ctl`
+are for the command line. It may also be given an *access file*, which lists a cluster's agents instead of a DCS.
 """
 
 import os
@@ -112,7 +115,8 @@ def ctl_document(
     """
     environment = dict(os.environ) if environment is None else environment
     path = ctl_path(path, environment)
-    _require_file(path)  # a variable in its place could be another cluster's configuration
+    # For a missing file `document` would use a variable such as PGCTL_CONFIGURATION, which may describe another cluster.
+    _require_file(path)
     return document(path, {**_unit_variables(path), **environment})
 
 
@@ -125,8 +129,11 @@ def ctl_path(path: str | None, environment: Mapping[str, str] = os.environ) -> s
 def act_for_files(document: Mapping[str, Any], *, agent: bool) -> None:
     """If root runs this process, becomes the user who controls the files that the document names. Raises ConfigError.
 
-    `agent` includes the files that only an agent uses. The owner of the data directory is tried first, because the agent
-    runs as that user, and uses all of these files, whoever owns them.
+    A user controls a file if they can change or replace it, and root must not trust such a file. With `agent`, the files
+    that only an agent uses count too.
+
+    The owner of the data directory is tried first, because the agent runs as that user, and uses all of these files, whoever
+    owns them.
     """
     if not privileges.is_root():
         return
@@ -138,16 +145,18 @@ def act_for_files(document: Mapping[str, Any], *, agent: bool) -> None:
     if data_dir and any(map(privileges.controllers, paths)):
         with suppress(ConfigError):
             privileges.act_for(privileges.nearest_existing(data_dir))
-    privileges.act_for(*paths)
+    privileges.act_for(*paths)  # does nothing if root has just become the owner of the data directory
 
 
 def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str, Any], str, tuple[Problem, ...]]:
     """Returns the merged document, its source, and the problems of the files and variables themselves.
 
-    The document may be empty. Raises ConfigError.
+    The document may be empty. If root runs this, it becomes the user who controls the file. Raises ConfigError.
     """
     problems: list[Problem] = []
-    if path is None or not os.path.exists(path):  # an agent's unit or image may name a file that the variable replaces
+    # A variable such as PGCTL_CONFIGURATION may hold the whole document. It also replaces a missing file, because an agent's
+    # systemd unit or container image may name a file in any case.
+    if path is None or not os.path.exists(path):
         name = next((name for name in variables.WHOLE_DOCUMENT if environment.get(name)), None)
         if name is not None:
             return _parse_document(environment[name], name, problems), name, tuple(problems)
@@ -215,15 +224,16 @@ def _default_path() -> str | None:
 def _default_files() -> list[str]:
     """Returns CTL_DEFAULTS, and the file of this host's unit of Patroni if there is only one.
 
-    That file precedes the host's other files if the unit runs the agent. Otherwise it comes last.
+    The user's own files come first. The unit's file comes next if the unit has been switched to run pgctl's agent, and
+    otherwise last.
     """
     user_files = [os.path.expanduser(path) for path in CTL_DEFAULTS if path.startswith("~")]
     host_files = [path for path in CTL_DEFAULTS if not path.startswith("~")]
     if len(patroni_units()) != 1:
         return [*user_files, *host_files]
-    (path,) = patroni_units()
-    unit, _ = patroni_units()[path]
-    return [*user_files, path, *host_files] if unit.runs_agent else [*user_files, *host_files, path]
+    (file_of_unit,) = patroni_units()
+    unit, _ = patroni_units()[file_of_unit]
+    return [*user_files, file_of_unit, *host_files] if unit.runs_agent else [*user_files, *host_files, file_of_unit]
 
 
 @cache
@@ -244,7 +254,10 @@ def _unit_variables(path: str | None) -> Mapping[str, str]:
 
 
 def _read_file_or_directory(path: str, problems: list[Problem]) -> dict[str, Any]:
-    """Reads a file, or merges a directory's .yml and .yaml files; later names win."""
+    """Reads a file, or merges a directory's .yml and .yaml files; later names win.
+
+    Root first becomes the user who controls the files. Their problems are added to `problems`.
+    """
     privileges.act_for(path)
     if not os.path.isdir(path):
         return _read_file(path, problems)
@@ -282,7 +295,10 @@ def _read_file(path: str, problems: list[Problem]) -> dict[str, Any]:
 
 
 def _parse_document(text: str, source: str, problems: list[Problem]) -> dict[str, Any]:
-    """Parses the YAML mapping in `text`, and warns of repeated keys and of values that YAML changes. Raises ConfigError."""
+    """Parses the YAML mapping in `text`. Raises ConfigError.
+
+    It adds warnings to `problems` for repeated keys, and for texts that YAML has converted, as it does 0123 to 83.
+    """
     repetitions: list[yaml_text.Repeated] = []
     try:
         parsed = yaml_text.load(text, repetitions)
@@ -317,8 +333,9 @@ def _is_meant_as_text(retyped: yaml_text.Retyped) -> bool:
         return True
     if isinstance(retyped.value, bool):
         return False
+    # A parameter with a dot, such as `app.version`, is an extension's or an application's, and may well be a text.
     is_custom_parameter = "." in retyped.key_path.partition(".parameters.")[2]
-    is_base_60 = retyped.is_octal_or_base_60 and ":" in retyped.typed
+    is_base_60 = retyped.is_octal_or_base_60 and ":" in retyped.typed  # nobody who writes 2:30 means 150
     return shape == "text" or is_custom_parameter or is_base_60
 
 

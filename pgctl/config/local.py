@@ -35,7 +35,8 @@ def read(path: str | None, environment: Mapping[str, str], *, only_for_dcs: bool
         ("postgresql", "restapi", "ctl", "bootstrap", "watchdog", "log", "tags", "pgctl") if only_for_dcs else ()
     )
     load.raise_errors([problem for problem in reader.problems if not problem.key_path.startswith(ignored_sections)], source)
-    # The pid is compared because a program that a service starts, such as a job of cron, inherits this variable.
+    # systemd sets this variable to the pid of a service's main process. The pid is compared because a program that a service
+    # starts, such as a job of cron, inherits the variable.
     is_service = environment.get("SYSTEMD_EXEC_PID") == str(os.getpid())
     return configuration._replace(unit=units.service_of_process(os.getpid())) if is_service else configuration
 
@@ -43,8 +44,13 @@ def read(path: str | None, environment: Mapping[str, str], *, only_for_dcs: bool
 def run_dir(configured: str, data_dir: str, environment: Mapping[str, str]) -> str:
     """Returns the run directory that belongs to a data directory. Creates nothing.
 
-    It is below the `configured` directory, else below systemd's RuntimeDirectory, else below /run/pgctl. Otherwise it is
-    next to the data directory, where no program cleans up as in /tmp, which is the last resort.
+    The first possible place is used:
+
+    1. Below the `configured` directory.
+    2. Below systemd's RuntimeDirectory.
+    3. Below /run/pgctl, if this user may write there.
+    4. Next to the data directory, if this user may write there.
+    5. Below /tmp. That is the last resort, because other programs delete old files there.
 
     The path does not depend on the names of cluster and member, because the fence's records in it guard the server even if
     those names change.
@@ -58,6 +64,7 @@ def run_dir(configured: str, data_dir: str, environment: Mapping[str, str]) -> s
     if not parent and _can_create(os.path.dirname(real_data_dir)):
         return f"{real_data_dir}.run"
     parent = parent or f"/tmp/pgctl-{os.getuid()}"  # private: its creator makes it 0700 and checks its owner
+    # Several servers may share the parent, and their data directories may have the same base name.
     digest = hashlib.sha256(os.fsencode(real_data_dir)).hexdigest()[:8]
     return f"{parent.rstrip('/')}/{os.path.basename(real_data_dir)}-{digest}"
 

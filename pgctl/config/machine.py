@@ -60,7 +60,11 @@ class ThisMachine:
         return True
 
     def other_server(self, directory: str, port: int, data_dir: str) -> str:
-        """Returns the data directory of another running server that owns this port's socket, or an empty text."""
+        """Returns the data directory of another running server that owns this port's socket, or an empty text.
+
+        `directory` holds the sockets, and `data_dir` is this member's. A socket's lock file begins with the pid and the data
+        directory of its server.
+        """
         try:
             path = f"{directory}/.s.PGSQL.{port}.lock"
             with privileges.acting_for(path), open(path, encoding="utf-8", errors="replace") as lock:

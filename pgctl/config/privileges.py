@@ -24,6 +24,7 @@ ANYBODY = -1
 _NO_GROUP = 65534
 """The id of the group `nogroup`, for a user who is not in /etc/passwd."""
 _MAX_LINKS = 40
+"""The most symbolic links that Linux follows in one path."""
 LIBPQ_FILES = {"PGPASSFILE": "~/.pgpass", "PGSERVICEFILE": "~/.pg_service.conf"}
 """The variables that name libpq's password file and service file, each with the file's default path."""
 
@@ -69,13 +70,16 @@ def hint(error: PgctlError) -> str:
 
 
 def act_for(*paths: str) -> None:
-    """Makes root permanently become the user who controls these paths, if any. Raises ConfigError for several users."""
+    """Makes root permanently become the user who controls these paths, if any. Raises ConfigError for several users.
+
+    It does nothing if root has become another user already.
+    """
     if is_root() and (controller := _sole_controller(paths)):
         uid, path = controller
         login_variables = _copy_libpq_login(uid) if _Process.keeps_login else {}
         _become(uid, path, keep_root=False)
         os.environ.update(login_variables)
-        if os.path.isabs(path):
+        if os.path.isabs(path):  # a relative path still needs the working directory
             _leave_inaccessible_directory()
 
 
@@ -104,9 +108,13 @@ def act_as(name: str, path: str, *, keep_root: bool) -> None:
 
 @contextmanager
 def as_root() -> Iterator[None]:
-    """Becomes root again inside the block, if `act_as` has kept that possible. No other user may control the block."""
+    """Becomes root again inside the block, if `act_as` has kept that possible.
+
+    The block must not use files or programs that another user controls.
+    """
     uid, _, saved_uid = os.getresuid()
-    if _Process.root is None or uid == 0 or saved_uid != 0:
+    can_return_to_root = uid != 0 and saved_uid == 0
+    if _Process.root is None or not can_return_to_root:
         yield
         return
     _switch_user(_Process.root, keep_root=True)
@@ -145,7 +153,7 @@ def controllers(path: str) -> set[int]:
         try:
             writers |= _writers(entry)
             link_target = os.readlink(entry) if os.path.islink(entry) else ""
-        except OSError:
+        except OSError:  # the entry does not exist, so the walk ends here
             if os.stat(directory).st_mode & stat.S_ISVTX:  # in a directory such as /tmp, anybody can create the entry
                 writers.add(ANYBODY)
             break
@@ -173,6 +181,7 @@ def _writers(path: str) -> set[int]:
     is_shared = mode_applies and status.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
     if status.st_uid != 0 or not is_shared or os.statvfs(path).f_flag & os.ST_RDONLY:
         return {status.st_uid}
+    # Root owns it, and the mode lets others write it. An access control list is not read: it could name any user.
     with suppress(OSError):
         if "system.posix_acl_access" in os.listxattr(path):
             return {ANYBODY}
@@ -199,7 +208,11 @@ def is_root() -> bool:
 
 
 def _sole_controller(paths: tuple[str, ...]) -> tuple[int, str] | None:
-    """Returns the one user who controls any of the paths, with such a path. Raises ConfigError if there are several."""
+    """Returns the one user who controls any of the paths, with such a path, or None if only root controls them.
+
+    Raises ConfigError if there are several such users. `ANYBODY` is ignored if a particular user controls a path too, since
+    the process then gives up root anyway. `ANYBODY` alone is an error, because it names no user to become.
+    """
     path_by_uid = {uid: path for path in paths for uid in controllers(path)}
     named_users = {uid: path for uid, path in path_by_uid.items() if uid != ANYBODY}
     users = named_users or path_by_uid
@@ -244,7 +257,7 @@ def _switch_user(user: _User, *, keep_root: bool) -> None:
     The real ids are set too, because the permission to send signals depends on them. A program that is executed never
     inherits the saved id.
     """
-    os.setresuid(0, 0, 0)
+    os.setresuid(0, 0, 0)  # only root may set the groups
     os.setgroups(user.groups)
     os.setresgid(user.gid, user.gid, user.gid)
     os.setresuid(user.uid, user.uid, 0 if keep_root else user.uid)
@@ -264,6 +277,7 @@ def _keeping_imports() -> Iterator[None]:
     Before the block it opens every directory that imports search. Those that are out of reach after the block are then
     searched through their descriptors.
     """
+    # Imports search `sys.path`, and the `__path__` of each package that is loaded.
     package_paths = (getattr(module, "__dict__", {}).get("__path__") for module in list(sys.modules.values()))
     search_lists = [paths for paths in (sys.path, *package_paths) if isinstance(paths, list)]
     descriptors = {path: os.open(path, os.O_PATH) for path in set().union(*search_lists) if os.path.isdir(path)}

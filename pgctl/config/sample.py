@@ -10,7 +10,7 @@ STORE_ADDRESS = "192.0.2.10:2379"
 
 
 def sample(*, bin_dir: str = "", new_password: Callable[[], str] = lambda: PLACEHOLDER) -> str:
-    """Returns the sample as valid YAML."""
+    """Returns the sample as valid YAML. Each password comes from `new_password`, and a given `bin_dir` is filled in."""
     with open(f"{__file__.removesuffix('.py')}.yaml", encoding="utf-8") as file:
         text = re.sub(PLACEHOLDER, lambda _: new_password(), file.read())
     return text.replace("  # bin_dir:", f"  bin_dir: {bin_dir}") if bin_dir else text

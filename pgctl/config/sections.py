@@ -102,15 +102,23 @@ class CtlSection(NamedTuple):
     insecure: bool = False
     cacert: str = ""
     cacert_of_clients: bool = False
-    """Whether `cacert` is from `restapi.cafile`. It may sign only clients, so members do not verify each other by it."""
+    """Whether `cacert` was taken from `restapi.cafile`.
+
+    That CA may have signed only the certificates of clients, so it alone does not make members verify each other.
+    """
     certfile: str = ""
     keyfile: str = ""
     keyfile_password: str = ""
     verify: str = ""
-    """`ca` verifies the issuer of members' certificates, and `full` also host names. If empty, only commands verify names.
+    """With `ca` only the issuer of a member's certificate is verified, and with `full` its host name too.
+
+    If it is empty, the command line verifies host names, and agents do not.
     """
     agents: tuple[str, ...] = ()
-    """The URLs through which the DCS is read. This field and the next two come from an access file."""
+    """The URLs of the agents through which the DCS is read.
+
+    This field and the next two come from an access file, with which the command line reaches a cluster from another host.
+    """
     token: str = ""
     cacert_text: str = ""
     """The CA's certificate itself, in PEM."""
@@ -143,7 +151,7 @@ class StoreSection(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PostgresSection:
-    """The local server. `local` is the section as written, for the keys that the cluster's dynamic settings may have too."""
+    """The local PostgreSQL server."""
 
     data_dir: str
     listen_hosts: tuple[str, ...] = ("localhost",)
@@ -160,6 +168,7 @@ class PostgresSection:
     rewind: Credentials = Credentials()
     pooler: Credentials = Credentials()
     local: Mapping[str, object] = field(default_factory=empty_mapping, repr=False)
+    """The whole section as written. Keys such as `parameters` are read from it, and merged with the cluster's settings."""
 
 
 class BootstrapSection(NamedTuple):
@@ -182,6 +191,7 @@ class WatchdogSection(NamedTuple):
     device: str = "/dev/watchdog"
     driver: str = "default"
     safety_margin: int | None = None
+    """The seconds by which the watchdog's timeout is shorter than the TTL. -1 means half the TTL, and None the default."""
 
 
 class AgentSection(NamedTuple):

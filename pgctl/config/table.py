@@ -63,7 +63,7 @@ def _keys(section: str, variable_prefix: str | None = None, **names_by_shape: st
 def _postgresql_keys() -> Iterator[ConfigKey]:
     """Yields the keys of the section `postgresql`, including those of its binaries and its roles."""
     for key in postgresql_section.TABLE:
-        if key.name not in ("bin_name", "authentication"):
+        if key.name not in ("bin_name", "authentication"):  # these two are sections, whose keys follow below
             variable = f"POSTGRESQL_{key.name.upper()}" if key.name in _POSTGRESQL_KEYS_WITH_VARIABLE else ""
             yield ConfigKey(f"postgresql.{key.name}", key.shape, variable)
     yield from _keys("postgresql.bin_name", "POSTGRESQL_BIN_", text=" ".join(BINARIES))
@@ -77,6 +77,7 @@ def _postgresql_keys() -> Iterator[ConfigKey]:
         )
 
 
+# The keys that several sections have in common, as arguments for `_keys`.
 _ACCOUNT = {"text": "username", "secret": "password previous_password"}
 _ETCD = {
     "text": "host port url proxy srv srv_suffix discovery_srv srv_domain protocol username cacert cert key",

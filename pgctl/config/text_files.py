@@ -40,6 +40,7 @@ def explain_yaml(error: Exception, text: str) -> str:
     if mark is None:
         return str(problem)
     lines = text.split("\n")
+    # PyYAML's own words do not help with a character that is invisible or looks harmless, so such a one is explained.
     nearby_lines = "\n".join(lines[max(0, mark.line - 1) : mark.line + 1])
     character = lines[mark.line][mark.column : mark.column + 1] if mark.line < len(lines) else ""
     if character in _TROUBLESOME_CHARACTERS:

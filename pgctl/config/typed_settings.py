@@ -2,6 +2,8 @@
 
 The text is YAML, but YAML 1.1 changes values silently: 1.10 becomes 1.1, 0123 becomes 83, 2:30 becomes 150, and NO becomes
 false. Here a value becomes a number or a boolean only if that loses nothing, and otherwise stays the text that was typed.
+
+For that choice, the parser gives each such value as a `Converted`, which has both the typed text and YAML's value.
 """
 
 import re
@@ -18,10 +20,13 @@ Path = tuple[str, ...]
 _QUOTED = r"""(?s)"([^"\\]|\\.)*"|'([^']|'')*'"""
 """A whole value in YAML's double or single quotes."""
 _WORD_OR_NUMBER = r"[\w.~-]{0,30}"
+"""A value so short and plain that it may be null, a boolean or a number, such as `~`, `on` or `-1.5`."""
 _GROUPED_DIGITS = r"-?[1-9]\d{0,2}(_\d{3})+"
 """A number such as `1_000_000`."""
 _LARGEST_NUMBER = 2**63
+"""A number from here on does not fit into 64 bits, and stays text."""
 _NUMERIC_SETTINGS = frozenset(name for row in settings_table.TABLE if row.kind in MAXIMUM for name in (row.name, *row.older))
+"""The names, present and older, of the settings whose value is a number, such as `ttl`."""
 _NAMES_IN_SLOTS = ("name", "database", "plugin")
 """The fields of a replication slot whose values are names, even if one looks like a boolean."""
 
@@ -56,6 +61,7 @@ def read_parameter(text: str, path: Path) -> object:
     if isinstance(value, list):
         is_flat = all(isinstance(item, (str, int, float)) for item in value)
         return value if is_list and is_flat else plain_text
+    # YAML also gives None for a text such as `---`, which is not meant as null.
     is_null = value is None and stripped.lower() in ("", "~", "null")
     return value if is_null or isinstance(value, (int, float)) else plain_text
 
@@ -84,10 +90,10 @@ def _scalar_as_meant(scalar: Converted, path: Path) -> object:
     typed, value = scalar
     if isinstance(value, bool):
         return value if _means_boolean(typed, path) else typed
-    if not isinstance(value, (int, float)):
+    if not isinstance(value, (int, float)):  # null
         return value
     is_numeric_setting = len(path) == 1 and path[0] in _NUMERIC_SETTINGS
-    if is_numeric_setting and ":" not in typed:
+    if is_numeric_setting and ":" not in typed:  # 2:30 stays text even here, and does not become 150
         return int(typed) if typed.isdecimal() else value  # 030 is thirty, and not an octal number
     return value if _is_plain_number(typed, value) else typed
 

@@ -3,6 +3,8 @@
 It reads the units' files, because systemd answers other users than root only through D-Bus, which a host may lack. The
 parameter `root` is put before every path, so that another directory can stand for `/`.
 
+A *drop-in* is a file that overrides some settings of a unit. pgctl's drop-in makes a unit of Patroni run the agent instead.
+
 Source: systemd.unit(5), systemd.service(5), systemd.exec(5).
 """
 
@@ -170,6 +172,7 @@ def variables(unit: Unit, root: str = "") -> dict[str, str]:
 
 def environment_files(unit: Unit, root: str = "") -> list[str]:
     """Returns those of the unit's environment files that exist."""
+    # A leading `-` only tells systemd that the file may be missing.
     patterns = (escape(root) + value.removeprefix("-") for value in unit.values("EnvironmentFile"))
     return [path for pattern in patterns for path in sorted(glob(pattern))]
 
@@ -188,6 +191,7 @@ def patroni_config_file(unit: Unit, environment: Mapping[str, str]) -> str | Non
 
     It returns None if the unit configures Patroni by variables alone. Raises ConfigError if the command is of another form.
     """
+    # Take the last command that is not from pgctl's drop-in. `unit.values` would omit it, because the drop-in discards it.
     commands = (value for setting, value in reversed(unit.lines) if setting == "ExecStart")
     command = next((value for value in commands if value and INSTEAD_OF not in value), "")
     arguments = _arguments_after(PATRONI, command)
@@ -201,9 +205,9 @@ def patroni_config_file(unit: Unit, environment: Mapping[str, str]) -> str | Non
 
 
 def _path_from_arguments(arguments: list[str], unit: Unit, environment: Mapping[str, str]) -> str | None:
-    """Returns the absolute path that the arguments of the unit's command name, or None if they are empty."""
+    """Returns the absolute path that the command's argument names, with its variables expanded, or None if it is empty."""
     path = re.sub(_VARIABLE, lambda variable: environment.get(variable[1], ""), "".join(arguments))
-    directory = unit.value("WorkingDirectory").removeprefix("-") or "/"
+    directory = unit.value("WorkingDirectory").removeprefix("-") or "/"  # `-` says that the directory may be missing
     if directory == "~":
         directory = os.path.expanduser(f"~{unit.value('User') or 'root'}")
     return os.path.join(directory, path) if path else None
@@ -217,6 +221,7 @@ def _arguments_after(program: str, command: str) -> list[str] | None:
 
 
 def _words(line: str) -> list[str]:
+    """Splits a line into words as a shell does. A line with an unclosed quote gives no words."""
     try:
         return shlex.split(line)
     except ValueError:  # systemd ignores such a line too
@@ -228,7 +233,7 @@ def config_file(unit: Unit, root: str = "") -> str | None:
     environment = variables(unit, root)
     arguments = _arguments_after(AGENT, unit.value("ExecStart"))
     try:
-        if arguments is None or INSTEAD_OF in arguments:
+        if arguments is None or INSTEAD_OF in arguments:  # the unit runs Patroni, or the agent with Patroni's file
             path = patroni_config_file(unit, environment)
         else:
             path = _path_from_arguments(arguments, unit, environment)
@@ -249,7 +254,7 @@ def _read_patroni_units(root: str = "") -> list[Unit]:
 def _patroni_unit_names(root: str) -> set[str]:
     """Returns the names of the services that are named after Patroni, or that have pgctl's drop-in."""
     root = escape(root)
-    not_template = "*[!@].service"
+    not_template = "*[!@].service"  # the name of a template ends in `@.service`
     installed = [path for directory in _UNIT_DIRECTORIES for path in glob(f"{root}{directory}/*{PATRONI}{not_template}")]
     enabled = glob(f"{root}{_ADMIN_DIRECTORY}/*.wants/*{PATRONI}*.service")
     active = glob(f"{root}{_ACTIVE_LINK_PREFIX}*{PATRONI}*.service")
@@ -259,7 +264,7 @@ def _patroni_unit_names(root: str) -> set[str]:
     # Debian's template has an instance for each VERSION-CLUSTER.yml.
     for path in glob(f"{root}/etc/patroni/[0-9]*-*.yml"):
         names.add(f"{PATRONI}@{os.path.basename(path).removesuffix('.yml')}")
-    return names - {AGENT}
+    return names - {AGENT}  # the agent's own unit was not made for Patroni
 
 
 def patroni_units_by_file(root: str = "") -> dict[str, Unit]:

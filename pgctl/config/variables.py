@@ -23,6 +23,7 @@ def document(variables: Mapping[str, str]) -> tuple[dict[str, Any], tuple[str, .
     errors: list[str] = []
 
     def copy_variable(name: str, target: dict[str, Any], key_path: str, shape: str) -> None:
+        """Stores the variable's parsed value at `key_path` in the document `target`, or adds a message to `errors`."""
         text = variables.get(name, "")
         if not text:
             return
@@ -36,9 +37,10 @@ def document(variables: Mapping[str, str]) -> tuple[dict[str, Any], tuple[str, .
     merged: dict[str, Any] = {}
     for prefix in PREFIXES:
         for name, key_path in table.OLDER_VARIABLES.items():
-            if prefix + name != "PGCTL_LOGFORMAT":
+            if prefix + name != "PGCTL_LOGFORMAT":  # it has two meanings, and is handled at the end
                 copy_variable(prefix + name, merged, key_path, "any")
 
+    # Each prefix gives a document of its own, so that an address of the DCS in PGCTL_ replaces any form of it in PATRONI_.
     for prefix in PREFIXES:
         layer: dict[str, Any] = {}
         for key in table.TABLE:
@@ -49,7 +51,7 @@ def document(variables: Mapping[str, str]) -> tuple[dict[str, Any], tuple[str, .
     log_format = variables.get("PGCTL_LOGFORMAT", "").strip()
     if log_type := _LOG_TYPES.get(log_format.lower()):
         _set_value(merged, "log.type", log_type)
-    elif log_format.startswith("[") or "%(" in log_format:
+    elif log_format.startswith("[") or "%(" in log_format:  # a list of fields for JSON, or a format of Python's logging
         copy_variable("PGCTL_LOGFORMAT", merged, "log.format", "any")
     elif log_format:
         errors.append(
@@ -66,7 +68,10 @@ def is_recognised(name: str) -> bool:
 
 
 def parse(text: str, shape: str) -> object:
-    """Parses `text` as a shape of `table`. A list may omit its brackets, and a mapping its braces. Raises ValueError."""
+    """Parses a variable's text. `shape` is the type of its key, such as `number` or `list`. Raises ValueError.
+
+    A list may omit its brackets, and a mapping its braces.
+    """
     if shape == "number":
         return parse_bytes(text)
     if shape == "boolean":

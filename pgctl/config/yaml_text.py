@@ -21,6 +21,7 @@ _MAX_ALIAS_EXPANSION = 1_000_000
 _MAX_DEPTH = 500
 _MAX_VALUES = 100_000
 _BEING_COUNTED = -1
+"""The size of a node while its children are counted. If a child leads back to such a node, an alias contains itself."""
 _OCTAL_OR_BASE_60 = r"[-+]?0[\d_]|.*:"
 """The beginning of a number such as `0644` or `2:30`."""
 
@@ -39,7 +40,7 @@ class Repeated(NamedTuple):
 
 
 class Retyped(NamedTuple):
-    """An unquoted value that YAML reads as a number, boolean or date, which prints differently from the typed text."""
+    """The place of an unquoted value that YAML has changed, such as 1.10 to 1.1. `retyped` finds these, for warnings."""
 
     key_path: str
     line: int
@@ -57,7 +58,7 @@ class Retyped(NamedTuple):
 
 
 class Converted(NamedTuple):
-    """An unquoted value that YAML reads as a number, a boolean or null, with the text that was typed."""
+    """A number, a boolean or null, with the text that was typed. `load` with `keep_text` returns it in the value's place."""
 
     typed: str
     value: object
@@ -100,6 +101,7 @@ def load(text: str, repeated: list[Repeated] | None = None, *, keep_text: bool =
             raise _Refused(f"its aliases stand for more than {_MAX_ALIAS_EXPANSION} letters")
         repetitions = list(_find_repeated_keys(node, "", set()))  # first, because constructing a node expands its `<<`
         if repeated is not None:
+            # The dropped values are still nodes, and are converted to Python values here.
             repeated += [key._replace(dropped=loader("").construct_document(key.dropped)) for key in repetitions]
         return loader("").construct_document(node)
     except (yaml.YAMLError, ValueError) as error:
@@ -115,8 +117,8 @@ def retyped(text: str) -> list[Retyped]:
     changed_values = []
     seen = set()
     queue: list[tuple[str, Any]] = [("", yaml.compose(text, _LOADER))]
-    for key_path, node in queue:
-        if node is None or node in seen:
+    for key_path, node in queue:  # the queue grows during the loop
+        if node is None or node in seen:  # an alias leads to a node a second time
             continue
         seen.add(node)
         if node.id == "mapping":
@@ -174,10 +176,10 @@ def _find_repeated_keys(node: Any, prefix: str, seen: set[Any]) -> Iterator[Repe
     pairs: dict[Any, tuple[Any, Any]] = {}
     for key, value in node.value:
         can_repeat = key.id == "scalar" and key.value != "<<"  # several merge keys all take effect
-        name = (key.tag, key.value) if can_repeat else key
-        if name in pairs:
-            earlier_key, dropped = pairs[name]
+        identity = (key.tag, key.value) if can_repeat else key  # a node equals no other node
+        if identity in pairs:
+            earlier_key, dropped = pairs[identity]
             yield Repeated(f"{prefix}{key.value}", (earlier_key.start_mark.line + 1, key.start_mark.line + 1), dropped)
-        pairs[name] = key, value
+        pairs[identity] = key, value
     for key, value in pairs.values():
         yield from _find_repeated_keys(value, f"{prefix}{key.value}.", seen)

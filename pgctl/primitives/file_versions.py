@@ -1,11 +1,14 @@
 """Writes and checks the format version of files that outlive an agent, so that no release misreads a later one's. Pure.
 
-A text file names its version in its first words: a JSON object begins with `{"pgctl format 2": {}`, any other file with the
-line `pgctl format 2`. A file without them has version 1. The version is in the key, and the value is empty, because
-earlier releases skip such an entry in every object, also in one whose keys are the names of databases. They would not skip
-a line, so a file that is no object is written without one for as long as it has version 1.
+A text file names its version at its beginning, and has version 1 if it names none:
 
-Binary files have a version of their own: the digit that ends a record's magic, SQLite's `user_version`.
+- A JSON object begins with `{"pgctl format 2": {}`. The version is in the key, and the value is empty, because earlier
+  releases skip such an entry in every object, even in one whose keys are the names of databases.
+- Any other text file begins with the line `pgctl format 2`. Earlier releases would not skip that line, so it is left out for
+  as long as the file has version 1.
+
+A binary record begins with fixed bytes, its *magic*, such as `pgfence1`. Their last digit is the version. An SQLite database
+has its version in `user_version`.
 """
 
 import json

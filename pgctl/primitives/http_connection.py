@@ -1,7 +1,8 @@
 """Adds two things to urllib3: one deadline for a whole request, and a record of whether the request was sent.
 
 Each request is an `Exchange`, and runs in a thread of its own (`threads`), so that the caller can stop waiting. The
-subclasses of urllib3's connections report their progress to the exchange that uses them.
+subclasses of urllib3's connections report their progress to the exchange that uses them. They find it in a thread-local
+variable, because urllib3 cannot pass it to them.
 """
 
 import socket
@@ -37,7 +38,10 @@ class Exchange:
     ) -> None:
         self.tls_context = tls_context
         self.check_host = check_host
-        """Whether to verify the host name. The context cannot say: urllib3 turns that off when it compares names itself."""
+        """Whether to verify the server's host name.
+
+        The TLS context's `check_hostname` cannot be used for this, because urllib3 clears it when it compares names itself.
+        """
         self.used_socket: socket.socket | None = None
         """The socket on which the request was sent; None if it was not sent."""
         self.resolving = False
@@ -45,6 +49,7 @@ class Exchange:
         self._send_and_read = send_and_read
         self._outcome: BaseHTTPResponse | Exception | None = None
         self._cancelled = False
+        """Whether the request may no longer be sent."""
         self._abandoned = False
         """Whether the caller has stopped waiting for the answer."""
         self._lock = threading.Lock()
@@ -103,7 +108,7 @@ def _current_exchange() -> Exchange:
 class _Connection(HTTPConnection):
     def _new_conn(self) -> socket.socket:
         """Connects to the first of the host's addresses that accepts. TLS and the request still use the host's name."""
-        host_name = self._dns_host
+        host_name = self._dns_host  # urllib3 connects to this attribute, so it is set to each address in turn
         exchange = _current_exchange()
         exchange.resolving = True
         *other_addresses, last_address = resolver.addresses(host_name.strip("[]"))
@@ -119,6 +124,7 @@ class _Connection(HTTPConnection):
             self._dns_host = host_name
 
     def request(self, *args: Any, **options: Any) -> None:
+        """Connects before it records the request as sent, so that a failure to connect counts as not sent."""
         if self.sock is None:
             self.connect()
         _current_exchange().begin_sending(self.sock)
@@ -131,6 +137,7 @@ class _TlsConnection(_Connection, HTTPSConnection):
         """Connects with the current TLS context, so that renewed certificates take effect."""
         self.ssl_context = _current_exchange().tls_context()
         self.cert_reqs = self.ssl_context.verify_mode
+        # For urllib3, None means to verify the URL's host name, and False to verify no name.
         self.assert_hostname = None if _current_exchange().check_host else False
         super().connect()
         self.is_verified = True  # or urllib3 warns of each request if the configuration turns verification off

@@ -127,7 +127,7 @@ class Stream:
                 assert self._exchange.used_socket is not None
                 self._exchange.used_socket.settimeout(remaining_s)
                 chunk = self._response.read1(_CHUNK_BYTES)
-            except (HTTPError, OSError, ValueError, AttributeError) as error:  # the last two follow a `close`
+            except (HTTPError, OSError, ValueError, AttributeError) as error:  # urllib3 raises the last two after `close`
                 if self._closed or isinstance(error, ReadTimeoutError):
                     return
                 raise NoReply("the stream broke", detail=_describe_error(_original_error(error))) from error
@@ -141,8 +141,8 @@ class Stream:
     def close(self) -> None:
         """Ends the stream. It may be called more than once.
 
-        If a thread is reading, that thread closes the socket. Otherwise OpenSSL could continue to read from the descriptor's
-        number after another file has got it.
+        If a thread is reading, it is only woken, and closes the socket itself. Were the socket closed here, a new file could
+        get the same descriptor, and OpenSSL in the reading thread would read from that file.
         """
         self._closed = True
         self._exchange.cancel()
@@ -181,7 +181,9 @@ class Http:
         self._pools = self._new_pools()
         self._running_exchanges: set[Exchange] = set()
         self._closed = False
+        """Whether `close` was called. Requests still work, but their connections are not kept."""
         self._aborted = False
+        """Whether `abort` was called. No request is sent any more."""
 
     def with_own_connections(self) -> "Http":
         """Returns a client with the same settings that shares no connection with this one."""
@@ -220,7 +222,8 @@ class Http:
         self, method: str, url: str, *, timeout: Seconds, body: bytes | None = None, headers: Mapping[str, str] | None = None
     ) -> Stream:
         """Sends a request, and waits up to `timeout` for the headers of the answer. Raises NotSent or NoReply."""
-        pools = new_pools()  # its own: closing a stream that has ended must not interrupt another request
+        # `Stream.close` shuts the socket down. In a shared pool, another request could be using that socket by then.
+        pools = new_pools()
         exchange, response = self._exchange(pools, method, url, timeout, body, headers, read=lambda _: None)
         return Stream(exchange, response, self._clock)
 
@@ -248,7 +251,8 @@ class Http:
     ) -> tuple[Exchange, BaseHTTPResponse]:
         """Sends the request, and calls `read` with the answer, both within `timeout`."""
         server, target = _split_url(url)
-        if pools.proxy is not None and server.scheme == "http":  # https goes through a tunnel
+        # A web proxy needs the whole URL in the request. For https it only provides a tunnel, and the path is enough.
+        if pools.proxy is not None and server.scheme == "http":
             target = f"http://{server.address}{target}"
         all_headers = {"user-agent": "pgctl", **(headers or {})}
         if any("\r" in text or "\n" in text for pair in all_headers.items() for text in pair):
@@ -278,14 +282,15 @@ class Http:
         self._running_exchanges.add(exchange)
         outcome = exchange.finish(timeout)
         self._running_exchanges.discard(exchange)
-        if self._closed:
+        if self._closed:  # the request has returned its connection to the pool after `close` had emptied that
             self.close()
         if not isinstance(outcome, Exception):
             return exchange, outcome
         cause = _original_error(outcome)
         if refusal := _certificate_refusal(server, cause):
             raise refusal from cause
-        if exchange.used_socket:
+        was_sent = exchange.used_socket is not None
+        if was_sent:
             raise NoReply(f"no complete answer from {server.address}", detail=_describe_error(cause)) from cause
         raise NotSent(f"could not connect to {server.address}", detail=_describe_error(cause)) from cause
 
@@ -385,7 +390,10 @@ def accepts_connection(host: str, port: int, timeout: Seconds) -> bool:
 
 
 def speaks_tls(url: str, timeout: Seconds) -> bool:
-    """Returns whether the URL's server presents a certificate. No CA is trusted, so the handshake ends there."""
+    """Returns whether the URL's server speaks TLS.
+
+    The probe trusts no CA, so a failed verification is the expected proof: the server has presented a certificate.
+    """
     server, _ = _split_url(url)
     try:
         with _connect(server.host, server.port, timeout / 2) as connection:
@@ -402,7 +410,7 @@ def is_own_address(address: str) -> bool:
     """
     try:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
-            probe.connect((address, 1))
+            probe.connect((address, 1))  # for UDP this only chooses the route, so any port will do
             return bool(probe.getsockname()[0] == address)
     except OSError:
         return False

@@ -34,6 +34,7 @@ if pgctl.__version__ != {__version__!r}:
 from pgctl.primitives import offload
 offload.answer()
 """
+"""The child's program. Its arguments are the parent's `sys.path`, so that it imports the same installation of pgctl."""
 
 
 class _Process:
@@ -54,8 +55,9 @@ def offloaded(function: Callable[P, T]) -> Callable[P, T]:
 
     @wraps(function)
     def call(*arguments: P.args, **keywords: P.kwargs) -> T:
-        if not _Process.is_daemon:
+        if not _Process.is_daemon:  # true in the child too, which therefore does the work
             return function(*arguments, **keywords)
+        # The call and its answer travel as Python literals: `ascii` writes them, and `ast.literal_eval` reads them.
         request = ascii((function.__module__, function.__name__, arguments, keywords)).encode()
         command = [sys.executable, "-I", "-c", _CHILD, *sys.path]
         try:  # the arguments may be keys, so they go through a pipe
@@ -73,7 +75,7 @@ def offloaded(function: Callable[P, T]) -> Callable[P, T]:
 
 
 def answer() -> None:
-    """Reads one call from standard input, and writes its result or its error. This is the child's program."""
+    """Runs in the child. It reads one call from standard input, and writes the pair (result, error), of which one is set."""
     module, name, arguments, keywords = ast.literal_eval(sys.stdin.read())
     function = getattr(importlib.import_module(module), name)
     try:

@@ -43,8 +43,10 @@ class Resolver:
         """
         if _is_address(host):
             return (host,)
-        if host not in self._last_addresses and timeout is None:
+        if host not in self._last_addresses and timeout is None:  # the wait has no limit, so no other thread is needed
             return self._look_up(host)
+
+        # Start a lookup in another thread, unless one for this name is still running.
         try:
             lookup = self._lookups.get(host)
             if lookup is None or lookup.ended.is_set():
@@ -52,17 +54,22 @@ class Resolver:
                 self._lookups[host] = lookup
         except RuntimeError:  # no more threads can be started
             return self._last_addresses.get(host) or self._look_up(host)
+
+        # For a known name, wait only briefly. A lookup that succeeds in that time has updated the last addresses.
         if host in self._last_addresses and host not in self._slow_names:
             wait_s = _MAX_WAIT_IF_KNOWN_S if timeout is None else min(_MAX_WAIT_IF_KNOWN_S, timeout / 2)
             if not lookup.ended.wait(wait_s):
                 self._slow_names.add(host)
         if last_addresses := self._last_addresses.get(host):
             return last_addresses
+
+        # The name has never been resolved, so there is nothing to fall back to.
         if not lookup.ended.wait(timeout):
             raise TimeoutError(errno.ETIMEDOUT, "DNS does not answer")
         return lookup.result()
 
     def _look_up(self, host: str) -> tuple[str, ...]:
+        """Asks DNS, and remembers the addresses. It logs when a known name begins to fail, and when it recovers."""
         try:
             address_infos = socket.getaddrinfo(host, None, socket.AF_UNSPEC, socket.SOCK_STREAM)
         except OSError:
@@ -121,7 +128,7 @@ def is_this_host(host: str) -> bool:
         return host == "localhost" or host.partition(".")[0] == socket.gethostname().lower().partition(".")[0]
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
-        probe.bind((host, 0))
+        probe.bind((host, 0))  # fails for an address that this machine does not have
         return True
     return False
 

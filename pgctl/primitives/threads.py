@@ -2,8 +2,8 @@
 
 The threads come from pools. A call never waits for another one: if no thread of the pool is idle, a new one is started.
 
-Invariant: nothing else can take the threads that a caller has reserved. So the lease renewal and the cycles continue when
-the process can start no more threads.
+A thread may reserve a pool for its own calls, and all other threads share a default pool. Nothing else can take the threads
+of a reserved pool. So the lease renewal and the cycles continue when the process can start no more threads.
 """
 
 import os
@@ -15,6 +15,7 @@ from functools import cache, partial
 from typing import Generic, TypeVar
 
 _MAX_WAITING_RESULTS = 256
+"""If more results than this wait for its caller, `as_completed` yields some before it starts more work."""
 
 T = TypeVar("T")
 R_co = TypeVar("R_co", covariant=True)
@@ -52,7 +53,10 @@ _Inbox = queue.SimpleQueue[Call[object] | None]
 
 
 class Pool:
-    """A pool keeps up to `spare` idle threads, and lets the others end. Nested calls use the same pool."""
+    """A pool keeps up to `spare` idle threads, and lets the others end.
+
+    If the work in one of its threads makes a `Call` itself, that nested call uses the same pool.
+    """
 
     def __init__(self, spare: int) -> None:
         self._spare = spare
@@ -78,7 +82,7 @@ class Pool:
     def close(self) -> None:
         """Lets the idle threads end, and each of the others after its call."""
         self._spare = 0
-        with suppress(IndexError):
+        with suppress(IndexError):  # ends the loop; a test for emptiness could race with `take`
             while True:
                 self._idle.pop().put(None)
 
@@ -88,6 +92,7 @@ class Pool:
         return inbox
 
     def _serve(self, inbox: _Inbox) -> None:
+        """Runs the calls that arrive in the inbox, until the pool has enough idle threads without this one, or is closed."""
         self.reserve()
         stays_in_pool = True
         while stays_in_pool and (call := inbox.get()):
@@ -103,13 +108,15 @@ class Pool:
 def as_completed(work: Callable[[T], R_co], items: Iterable[T], name: str, *, max_parallel: int) -> Iterator[R_co]:
     """Runs `work` for each item, `max_parallel` at once, and yields the results. The work must have a deadline.
 
-    Starting more work takes priority over yielding results, so the caller processes results while slow work is waiting. Each
-    item gets a new thread, whose start competes for the processor with the running ones. So on a busy processor work begins
-    later, instead of running out of time.
+    The results come in the order in which the work ends. Starting more work takes priority over yielding a result. So the
+    caller processes results while the work waits for the network, and does not hold that work up.
+
+    Each item gets a new thread on purpose. Starting a thread competes for the processor with the running threads. So on a
+    busy processor an item's work begins later, instead of beginning at once and missing its deadline.
     """
-    calls_by_number: dict[int, Call[R_co]] = {}
-    ended_numbers: queue.SimpleQueue[int] = queue.SimpleQueue()
-    nested_pool = Pool(spare=max_parallel)
+    calls_by_number: dict[int, Call[R_co]] = {}  # the calls whose results have not been yielded yet
+    ended_numbers: queue.SimpleQueue[int] = queue.SimpleQueue()  # those of them whose work has ended
+    nested_pool = Pool(spare=max_parallel)  # for the calls that `work` makes itself, such as HTTP requests
 
     def run(number: int, item: T) -> R_co:
         nested_pool.reserve()
@@ -123,12 +130,12 @@ def as_completed(work: Callable[[T], R_co], items: Iterable[T], name: str, *, ma
 
     def next_result() -> R_co:
         call = calls_by_number.pop(ended_numbers.get())
-        call.ended.wait()
+        call.ended.wait()  # the number is queued just before the result is stored
         return call.result()
 
     with closing(nested_pool):
         for number, item in enumerate(items):
-            calls_by_number[number] = Call(partial(run, number, item), name, Pool(spare=0))
+            calls_by_number[number] = Call(partial(run, number, item), name, Pool(spare=0))  # in a new thread
             while count_running() >= max_parallel or ended_numbers.qsize() > _MAX_WAITING_RESULTS:
                 yield next_result()
         while calls_by_number:

@@ -74,10 +74,10 @@ class RenewedContext(Generic[Context]):
             return self._context
 
     def _build_context(self) -> Context:
-        """Calls `load`, and turns off the strict verification of Python 3.13.
+        """Calls `load`, makes the context use `_Socket`, and turns off the strict verification of Python 3.13.
 
-        That would refuse CAs without a key usage, of which many are in use. Members would stop trusting each other after an
-        upgrade of Python, and a leader in failsafe mode would stop.
+        Strict verification refuses a CA without the extension keyUsage, and many such CAs are in use. Members would stop
+        trusting each other after an upgrade of Python, and a leader in failsafe mode would stop.
         """
         context: Any = self._load()
         flags = context.verify_flags

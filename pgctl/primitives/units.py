@@ -46,7 +46,8 @@ class Backoff(NamedTuple):
 
     def after(self, failures: int) -> float:
         """Returns the seconds to wait after so many failures in a row."""
-        return min(self.longest, self.first * 2.0 ** min(failures - 1, 32)) if failures > 0 else 0.0
+        doublings = min(failures - 1, 32)  # limited, so that the power cannot overflow
+        return min(self.longest, self.first * 2.0**doublings) if failures > 0 else 0.0
 
 
 def _split_number_and_unit(text: str) -> tuple[float, str]:
@@ -57,7 +58,7 @@ def _split_number_and_unit(text: str) -> tuple[float, str]:
     sign, number, unit = match.groups()
     if number[:2].lower() == "0x":
         value = _require_finite(int(number, 16))
-    elif number.isdigit() and number.startswith("0") and number.strip("01234567") == "":
+    elif number.isdigit() and number.startswith("0") and number.strip("01234567") == "":  # only octal digits
         value = _require_finite(int(number, 8))
     else:
         value = _require_finite(float(number))
@@ -103,6 +104,8 @@ def parse_duration(value: str | int | float) -> Seconds:
     except ValueError:
         if not isinstance(value, str):
             raise
+
+    # It is not in PostgreSQL's form, so read it as a sum of parts. A very long text is refused without a search.
     text = value.strip().lower()
     parts = re.findall(_DURATION_PART, text) if len(text) < 100 else []
     units = _SECONDS_PER_UNIT | _SECONDS_PER_INFORMAL_UNIT
@@ -167,7 +170,7 @@ def show_version(number: int) -> str:
     """Formats a server_version_num: 150004 as `15.4`, and 0 as `unknown`."""
     if not number:
         return "unknown"
-    if number < 100000:
+    if number < 100000:  # before PostgreSQL 10 a version had three parts
         return f"{number // 10000}.{number // 100 % 100}.{number % 100}"
     return f"{number // 10000}.{number % 10000}"
 
@@ -213,11 +216,11 @@ def show_duration(seconds: float, *, compact: bool = False) -> str:
 
 def _display_unit(seconds: float) -> str:
     """Returns the largest unit of which the duration has at least two, and `s` for anything shorter."""
-    if seconds < 120:
+    if seconds < 2 * _SECONDS_PER_UNIT["min"]:
         return "s"
-    if seconds < 7200:
+    if seconds < 2 * _SECONDS_PER_UNIT["h"]:
         return "min"
-    return "h" if seconds < 172800 else "d"
+    return "h" if seconds < 2 * _SECONDS_PER_UNIT["d"] else "d"
 
 
 def show_moment(moment: datetime) -> str:

@@ -1,6 +1,9 @@
 """Converts between the JSON of a request or an answer and a named tuple with the same fields, by a strict codec. Pure.
 
 A missing field gets its default and an unknown one is ignored, so releases understand each other. A wrong type is an error.
+
+A `Form` has the functions that read and write the values of one type. Its reading function returns None for a wrong value,
+and `problem` is then the error message. The codec derives the form of a named tuple from the forms of its fields.
 """
 
 from collections.abc import Mapping
@@ -49,7 +52,8 @@ def read_field(kind: object, body: Mapping[str, object], name: str) -> Any:
 def write(value: Any) -> Any:
     """Returns the JSON value of a request or an answer."""
     kind: object = type(value)
-    if hasattr(kind, "_fields"):
+    is_named_tuple = hasattr(kind, "_fields")
+    if is_named_tuple:
         return _strict_form(kind).write(value)
     return json_codec.write_plain(value)
 

@@ -55,7 +55,7 @@ def _validity_time(der: bytes, index: int) -> datetime:
         tbs_certificate = _split_der(certificate.content)[0]
         fields = _split_der(tbs_certificate.content)
         has_version = fields[0].tag == _VERSION_TAG
-        validity = fields[4 if has_version else 3]
+        validity = fields[4 if has_version else 3]  # it follows the optional version, serialNumber, signature and issuer
         time = _split_der(validity.content)[index]
         return datetime.strptime(time.content.decode("ascii"), _TIME_FORMATS[time.tag]).replace(tzinfo=UTC)
     except (IndexError, KeyError) as error:

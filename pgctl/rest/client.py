@@ -4,11 +4,14 @@ Each call runs in a helper thread, and the caller waits at most until the deadli
 lookup or a trickling answer delays no other call. A call that is left behind ends by its own timeout, and its result is
 dropped.
 
-A call has a new connection, so that its failure says whether it was sent. Only polls, which change nothing and come every
-few seconds, keep theirs: a TLS handshake costs both sides more than the answer.
+Each call opens a new connection, because a failure on an old one would not show whether the request has arrived. Only
+*polls*, which change nothing and come every few seconds, reuse a connection: a TLS handshake costs more than their answer.
 
 A request is sent, and an answer is used, only if the agent at the address is the intended member (`model.members.identity`).
 Patroni identifies itself only in its status, so every other call to a member first asks for the status.
+
+A call passes through `begin` (the thread), `_call_intended_member` (the identity), `_call_with_logins` (the passwords) and
+`_send` (the HTTP request). A `budget` is the number of seconds that the caller waits at most.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -37,6 +40,7 @@ from pgctl.rest.operation import A, Operation, Q
 
 _ANSWER_LIMIT = 16 * 1024**2
 _MAX_IDENTIFY_S = 10.0
+"""The longest wait for the status by which an agent identifies itself before a call."""
 _SHARE_TO_IDENTIFY = 0.9
 """The share of a call's time that the agent has to identify itself.
 
@@ -118,6 +122,7 @@ class PendingCall:
 
     def __init__(self, call: ApiCall, send: Callable[[], CallResult]) -> None:
         self._sending: Call[CallResult] | CallResult
+        """The running call, or its failure if it could not be started."""
         try:
             self._sending = Call(send, "member")
         except RuntimeError as error:  # no thread can be created
@@ -141,6 +146,7 @@ def listening(client: "MemberClient", members: Sequence[Member], statuses: Itera
 
 
 def _without_answer(statuses: Iterable[PeerStatus]) -> set[str]:
+    """Returns the members at whose address no agent has responded at all, not even with a refusal or as another member."""
     return {status.name for status in statuses if not (status.answered or status.refused or status.other_agent)}
 
 
@@ -240,12 +246,12 @@ class MemberClient:
     def status_and_listening(
         self, members: Sequence[Member], *, budget: Seconds, path: str
     ) -> tuple[tuple[PeerStatus, ...], frozenset[str]]:
-        """Returns the status of each member, and those members whose agents are silent but whose servers answer.
+        """Returns the status of each member, and the names of those whose agents do not answer but whose servers do.
 
-        That set is empty if no agent answers at all.
+        That set of names is empty if no agent answers at all.
 
-        If an agent has not answered shortly before the budget ends, its server is probed while the wait continues. So a lost
-        host is waited for only once.
+        If an agent has not answered shortly before the budget ends, its PostgreSQL server is probed while the wait for the
+        agent continues. So the two timeouts for a lost host overlap, and do not add up.
         """
         deadline = self._clock.now() + budget
         calls = [ApiCall.for_path(member, "GET", path) for member in members]
@@ -265,10 +271,12 @@ class MemberClient:
         if not any(status.answered for status in statuses):
             return statuses, frozenset()
 
+        # A probe can take several times its timeout, which applies separately to DNS, to each address and to the answer.
         needed_probes = {name: probes[name] for name in _without_answer(statuses) if name in probes}
         probed_listening = {
             name for name, probe in needed_probes.items() if probe.ended.wait(4 * _PROBE_TIMEOUT) and probe.result()
         }
+        # A call that failed early, as for a refused connection, has started no probe. `listening` probes those servers now.
         unprobed_members = [member for member in members if member.name not in probes]
         return statuses, listening(self, unprobed_members, statuses) | probed_listening
 
@@ -277,8 +285,8 @@ class MemberClient:
     ) -> tuple[PeerStatus, ...]:
         """Makes the members repeat their trials, and returns the status of each afterwards. `budget` is for one request.
 
-        A trial checks that a database could be used after a promotion. A member is asked again while its trials make
-        progress, until `longest` seconds have passed.
+        A trial checks that a database could be used after a promotion. A member is asked again while the number of its
+        untried databases changes, until `longest` seconds have passed. With `is_routine` it tries only a few databases.
         """
         deadline = self._clock.now() + longest
         statuses: dict[str, PeerStatus] = {}
@@ -310,7 +318,7 @@ class MemberClient:
         deadline = Instant(self._clock.now() + budget)
         pending_calls = [self.begin(call, budget=budget) for call in calls]
         required = [pending for call, pending in zip(calls, pending_calls, strict=True) if call.name not in optional]
-        self._wait_for_answers(required or pending_calls, deadline)
+        self._wait_for_answers(required or pending_calls, deadline)  # if all are optional, all get the whole budget
         grace_end = min(deadline, self._clock.now() + grace)
         answers = self._wait_for_answers(pending_calls, grace_end)
         return tuple(answer or _timed_out(call, budget) for call, answer in zip(calls, answers, strict=True))
@@ -329,8 +337,13 @@ class MemberClient:
         return [pending.answer(Seconds(max(0.0, deadline - self._clock.now()))) for pending in pending_calls]
 
     def _call_intended_member(self, call: ApiCall, deadline: Instant) -> CallResult:
-        """Makes the call if the agent is the intended member. Any other agent counts as no answer."""
-        if call.cluster.scope and not call.asks_for_status:
+        """Makes the call if the agent is the intended member. Any other agent counts as no answer.
+
+        The answer to a status request names its sender, and is checked afterwards. Any other request is preceded by a status
+        request, and is not sent if that one fails, is denied, or is answered by another agent.
+        """
+        is_for_member = bool(call.cluster.scope)
+        if is_for_member and not call.asks_for_status:
             now = self._clock.now()
             identified_by = Instant(now + min(_MAX_IDENTIFY_S, _SHARE_TO_IDENTIFY * (deadline - now)))
             status_call = replace(call, method="GET", path=None, body=None, is_poll=True)
@@ -375,12 +388,14 @@ class MemberClient:
             unserved = isinstance(error.__cause__, ConnectionRefusedError)
             return CallResult(call, problem=str(error), unserved=unserved, access_problem=_verification_problem(error))
         except NoReply as error:
-            if call.is_poll and self._clock.now() < deadline:  # the member may have forgotten the connection in a reboot
+            # A reused connection may be dead, as after a reboot of the member. So a poll is repeated once, on a new one.
+            if call.is_poll and self._clock.now() < deadline:
                 return self._send(replace(call, is_poll=False), deadline, login)
             return CallResult(call, problem=str(error), unknown=call.method != "GET")
         return CallResult(call, response)
 
     def _certificate_refused(self, call: ApiCall, error: CertificateRefused) -> CallResult:
+        """Returns the result of a call whose TLS handshake the agent has refused. It says if our certificate has expired."""
         access_problem = AccessProblem.CLIENT_CERTIFICATE
         if not self._certfile:
             problem = f"the agent on {call.name} asks for a client certificate, and none is configured: see ctl.certfile"
@@ -412,7 +427,8 @@ def _logins(section: CtlSection) -> list[Mapping[str, str]]:
     if section.token:
         return [{"authorization": f"Bearer {section.token}"}]
     passwords = filter(None, (section.password, section.previous_password))
-    return [basic_auth_header(section.username, password) for password in passwords] or [{}]
+    without_login: Mapping[str, str] = {}
+    return [basic_auth_header(section.username, password) for password in passwords] or [without_login]
 
 
 def _verification_problem(error: NotSent) -> AccessProblem | None:
@@ -426,13 +442,13 @@ def _verification_problem(error: NotSent) -> AccessProblem | None:
 def _check_identity(answer: CallResult) -> CallResult:
     """Returns the result of a status request, or a failure if the response does not prove to be the intended member's."""
     call = answer.call
-    if answer.response is None or _denial(answer.response):
+    if answer.response is None or _denial(answer.response):  # it has failed already, and names nobody
         return answer
     document = answer.document
     mismatch = identity.mismatch(call.name, call.cluster, report_document.read_identity(document))
     if mismatch is None:
         return answer
-    if not document:
+    if not document:  # an answer without JSON, such as an error page, is no proof of another agent
         return CallResult(call, problem=_peer_status(answer).problem)
     return CallResult(call, problem=f"the agent at {urlsplit(call.url).netloc} {mismatch}", other_agent=True)
 
@@ -486,7 +502,7 @@ def _peer_status(answer: CallResult) -> PeerStatus:
             other_agent=answer.other_agent,
         )
     status = schema.read_status(name, response.text, response.headers.get("date", ""))
-    if status.answered or response.status < 400:
+    if status.answered or response.status < 400:  # a report counts whatever its HTTP status is
         return status
     is_refused = response.status in (401, 403)
     reason = f": {response.text[:100]}" if is_refused and response.text.isprintable() else ""

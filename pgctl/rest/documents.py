@@ -42,7 +42,7 @@ def scheduled_switchover(cluster: Cluster) -> dict[str, object]:
 def _write_member(cluster: Cluster, member: Member) -> dict[str, object]:
     role = pictures.role(cluster, member.name)
     state = member.state
-    if role != "leader" and member.replication_state:
+    if role != "leader" and member.replication_state:  # `streaming` says more about a standby than `running`
         state = member.replication_state
     document: dict[str, object] = {
         "name": member.name,
@@ -73,7 +73,11 @@ def _lsn_and_lag(prefix: str, lsn: Lsn | None, leader_lsn: Lsn) -> dict[str, obj
 
 
 def read_cluster(scope: str, document: Mapping[str, object]) -> Cluster:
-    """Returns the cluster as far as the document shows it: the members, their roles, and only a few of the settings."""
+    """Returns the cluster as far as the document shows it: the members, their roles, and only a few of the settings.
+
+    The command line uses it when it cannot read the DCS. The roles are `leader`, `standby_leader`, `sync_standby`,
+    `quorum_standby` and `replica`, and the synchronous mode is inferred from them.
+    """
     rows = {str(row.get("name")): row for row in json_values.rows(document.get("members"))}
     roles = {name: str(row.get("role")) for name, row in rows.items()}
     leader = next((name for name, role in roles.items() if role.endswith("leader")), None)
@@ -85,11 +89,13 @@ def read_cluster(scope: str, document: Mapping[str, object]) -> Cluster:
         standby_cluster=StandbyCluster() if Role.STANDBY_LEADER in roles.values() else None,
     )
     members = tuple(_read_member(scope, name, row) for name, row in rows.items())
-    leader_lock = Leader(MemberName(leader), Revision(0)) if leader else None
+    unknown_revision = Revision(0)  # the document has no revisions of the DCS
+    leader_lock = Leader(MemberName(leader), unknown_revision) if leader else None
     return Cluster(scope, leader_lock, members, settings=settings, sync=SyncState(leader, sync_standbys))
 
 
 def _read_member(scope: str, name: str, row: Mapping[str, object]) -> Member:
+    """Returns a member from its row. Its state is `SILENT`, as for any known member whose key was not read from the DCS."""
     host = json_values.text(row.get("host"))
     url = addresses.postgres_url(host, json_values.integer(row.get("port")) or 5432) if host else None
     return member_document.from_mapping(name, {**row, "conn_url": url})._replace(

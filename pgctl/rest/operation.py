@@ -2,6 +2,9 @@
 
 The core's operations are in `operations`, and each feature has a module of that name. Several operations may have the same
 method and path. Their *verb* then tells them apart: some fixed fields of the body, such as `{"step": "begin"}`.
+
+The type of a request or an answer is usually a named tuple with the fields of the JSON body. For any other body it is a
+`Form`, which has a function to read the body and one to write it.
 """
 
 from collections.abc import Mapping
@@ -18,6 +21,7 @@ A = TypeVar("A")
 
 Document = Mapping[str, object]
 DOCUMENT: Form[Document] = Form(lambda body: body or None, problem="the body is an empty object")
+"""A body that is any JSON object but an empty one."""
 NO_BODY: Form[None] = Form(lambda _: None)
 ANY_VALUE = object()
 """In a verb, this stands for any value of the field that is not empty."""
@@ -26,7 +30,7 @@ ANY_VALUE = object()
 class Level(IntEnum):
     """What an account may do."""
 
-    NOTHING = 0  # join: the request has its own token
+    NOTHING = 0  # enough for the request of a joining host, which has a token of its own
     READ = 1
     OPERATE = 2  # switchover, failover, restart, reinitialize, forget, reload, check an upgrade
     ADMINISTER = 3  # settings, too
@@ -43,7 +47,10 @@ class Operation(Generic[Q, A]):
     request: type[Q] | Form[Q]
     answer: type[A] | Form[A]
     within: float | None = None
-    """Seconds after which the agent answers 503. None stands for one TTL, unless the handler's check sets a limit."""
+    """The seconds after which the agent stops waiting for the result, and answers 503.
+
+    None stands for one TTL of the leader lock, unless the agent derives a limit from the request when it validates that.
+    """
     verb: Document = field(default_factory=dict)
     """The fields of the body that tell this operation from the others with the same method and path."""
     needs_login: bool = False
@@ -65,7 +72,10 @@ class Operation(Generic[Q, A]):
         return bool(self.verb.get("dry_run") or getattr(request, "dry_run", False))
 
     def write_request(self, request: Q) -> Document | None:
-        """Returns the body. Fields at their default are omitted, because an earlier release may refuse unknown ones."""
+        """Returns the body, which has the verb and the request's fields, or None if the operation has neither.
+
+        Fields at their default are omitted, because an earlier release may refuse unknown ones.
+        """
         fields = self.request.write(request) if isinstance(self.request, Form) else bodies.write_without_defaults(request)
         verb = {name: value for name, value in self.verb.items() if value is not ANY_VALUE}
         return None if fields is None and not verb else {**verb, **json_values.fields(fields)}

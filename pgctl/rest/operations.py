@@ -1,6 +1,9 @@
 """Lists the core's operations, with their requests and answers. The fields' names are those of the JSON bodies.
 
-Refusals have the texts that Patroni's clients know.
+An `Operation` has a method, a path, the level that an account needs, the type of the request, and the type of the answer. A
+`Form` reads a value in a special way: its function returns None for a wrong value, and `problem` is then the error message.
+
+To *drain* a member is to move its clients away before maintenance. Refusals have the texts that Patroni's clients know.
 """
 
 from contextlib import suppress
@@ -25,7 +28,7 @@ class SettingsCheck(NamedTuple):
 
     rejected: tuple[RejectedParameter, ...]
     needs_restart: tuple[str, ...] | None = None
-    """It is None if the member does not know them."""
+    """The parameters whose new values need a restart. It is None if the member cannot tell."""
     overridden: tuple[OverriddenSetting, ...] = ()
 
 
@@ -79,6 +82,8 @@ class BeginDrain(NamedTuple):
 
 
 class NamedMember(NamedTuple):
+    """A request that only names the member that it is about."""
+
     member: str
 
 
@@ -92,7 +97,7 @@ class EndSessions(NamedTuple):
     after_balancers: bool = False
     """No session is ended while a load balancer may still send clients to the member."""
     grace: float = 0
-    """The grace period in seconds. It only serves to count `Clients.short`."""
+    """The seconds that the drain has given transactions to finish. The agent only uses them to count `Clients.short`."""
 
 
 class Clients(NamedTuple):
@@ -139,7 +144,7 @@ def _read_restart_field(body: Document, name: str) -> Any:
     """Returns the validated value of one field of a restart request. Raises ValueError, also for an unknown field."""
     value = body[name]
     match name:
-        case "restart_pending" if value is None:
+        case "restart_pending" if value is None:  # the mere presence of the field sets the condition
             return True
         case "restart_pending" | "in_turn":
             return bool(bodies.read_field(bool | None, body, name))
@@ -180,6 +185,7 @@ def _write_switchover(request: FailoverRequest) -> Document:
     return {name: value for name, value in fields.items() if value}
 
 
+# These requests are also sent by Patroni's clients, so they are read in the forms that those send, such as `from-leader`.
 _RESTART = Form(
     lambda body: Restart(**{name: _read_restart_field(body, name) for name in body}), bodies.write_without_defaults
 )
@@ -188,6 +194,7 @@ _REINITIALIZE: Form[Reinitialize] = Form(
     bodies.write_without_defaults,
 )
 _PLAN = bodies.form_requiring("data_go_first", ReinitializePlan)
+"""An answer without that field is from an earlier release, and is not taken for a plan."""
 _SWITCHOVER = Form(_read_switchover, _write_switchover)
 _PING: Form[Document] = Form(dict)
 """The body of a failsafe ping. Any body is accepted here, and the handler validates it.
@@ -204,6 +211,7 @@ RELOAD = Operation("POST", schema.RELOAD, Level.OPERATE, NO_BODY, str)
 RESTART = Operation("POST", schema.RESTART, Level.OPERATE, _RESTART, str)
 CANCEL_RESTART = Operation("DELETE", schema.RESTART, Level.OPERATE, NO_BODY, str)
 STOP = Operation("POST", "/stop", Level.OPERATE, DryRun, str, within=300)
+"""Stops the server of a member in maintenance mode."""
 REINITIALIZE = Operation("POST", schema.REINITIALIZE, Level.OPERATE, _REINITIALIZE, str)
 CANCEL_REINITIALIZE = Operation("DELETE", schema.REINITIALIZE, Level.OPERATE, NO_BODY, str)
 PLAN_CLONE = Operation(
@@ -214,6 +222,7 @@ FAILOVER = Operation("POST", schema.FAILOVER, Level.OPERATE, _SWITCHOVER, str)
 CANCEL_SWITCHOVER = Operation("DELETE", schema.SWITCHOVER, Level.OPERATE, NO_BODY, str)
 PREWARM = Operation("POST", "/prewarm", Level.OPERATE, Prewarm, Prewarmed)
 RECONNECT = Operation("POST", "/reconnect", Level.OPERATE, NO_BODY, str)
+"""The leader asks a synchronous standby to connect at once, instead of after `wal_retrieve_retry_interval`."""
 PROMISE = Operation("POST", schema.FAILSAFE, Level.OPERATE, _PING, str)
 """The ping of failsafe mode: a leader that cannot reach the DCS asks a member to consent that it stays the primary."""
 FORGET = Operation("POST", "/forget", Level.OPERATE, Forget, str)
@@ -222,6 +231,7 @@ END_SESSIONS = Operation("POST", schema.DRAIN, Level.OPERATE, EndSessions, Clien
 COMPLETE_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, NamedMember, str, verb={"step": "complete"})
 END_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, NamedMember, str, verb={"step": "end"})
 NOTIFY = Operation("POST", "/notify", Level.OPERATE, NO_BODY, Notified, within=15)
+# These three exist only for Patroni's clients. The agent accepts the first two without effect, and refuses the last.
 CITUS = Operation("POST", "/citus", Level.OPERATE, DOCUMENT, str)
 MPP = Operation("POST", "/mpp", Level.OPERATE, DOCUMENT, str)
 SIGTERM = Operation("POST", "/sigterm", Level.OPERATE, NO_BODY, str)

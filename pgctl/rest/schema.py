@@ -22,7 +22,8 @@ COMPATIBLE_VERSION: Final = "4.1.0"
 STATUS: Final = "/patroni"
 DETAILED: Final = "/patroni?detail=true"
 DETAILED_FOR_POLLS: Final = f"{DETAILED}&catalogs=false"
-"""For this path the agent reports the catalogs as it last read them, because reading them again takes a new session."""
+"""For this path the agent does not read PostgreSQL's catalogs again, which takes a new session. It reports its last reading.
+"""
 LIVENESS: Final = "/liveness"
 READINESS: Final = "/readiness"
 CLUSTER: Final = "/cluster"
@@ -53,12 +54,14 @@ PAIR_REQUEST: Final = "/pair-request"
 FOR_ACCESS_FILES: Final = frozenset({SWITCHOVER, FAILOVER, RESTART, RELOAD, PAUSE, DRAIN, REINITIALIZE, REINITIALIZE_CHECK})
 """The paths that an access file with the right to operate may use.
 
+An access file has a token with which the command line reaches a cluster from another host.
+
 None of these requests names a program, a file or a host. Some other requests of the account `operator` do: `/failsafe` names
 a primary, to which standbys would send the replication password.
 """
 
 ACCEPTED: Final = "Accepted"
-"""The only answer to `POST /failsafe` that means consent."""
+"""The only answer to `POST /failsafe` by which a member consents that a leader without the DCS stays the primary."""
 POSITION: Final = "lsn"
 """The header of that answer with the member's position in bytes."""
 OFFER: Final = "pgctl-offer"
@@ -68,6 +71,7 @@ FAILURE: Final = "pgctl-error"
 """The header that has an error's `message`, `detail` and `hint` as JSON. The body has them as one line, for all clients."""
 
 READS: Final = ("GET", "HEAD", "OPTIONS")
+"""The HTTP methods that change nothing."""
 
 BODY_LIMIT: Final = 1024 * 1024
 """The most bytes in a request's body. A larger one is answered with 413."""
@@ -106,19 +110,27 @@ def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerS
     is_patroni = not report.is_from_pgctl
     patroni_software = f"Patroni {report.patroni_version}" if report.patroni_version else ""
     role = report.role or ""
-    if role == "master":
+    if role == "master":  # the older name of the role
         role = "primary"
     problem = _why_incomparable(report.wal)
+    # Patroni reports no positions while its server starts. That server has WAL all the same, whose end is not known.
     is_starting_patroni = is_patroni and report.wal is None and report.state == State.STARTING
     wal_end = UNKNOWN_END if is_starting_patroni else report.wal_end
     wal_end_timeline = wal_end.timeline if wal_end else None
     wal = report.wal or WalPositions()
+    # Patroni queries its server for each answer. pgctl's agent may report the positions of its last cycle instead.
+    is_queried_for_each_answer = is_patroni
+    # Positions are up to date if they were read for this answer, or when no leader was left that could send more WAL.
+    is_up_to_date = is_queried_for_each_answer or bool(report.cluster_unlocked or report.current_lsn)
+    # pgctl's agent says whether its position is the end of all its WAL. For Patroni that follows from a received position,
+    # because a server that has begun to stream has replayed all of its local WAL.
+    is_end_of_all_wal = bool(wal.received_location if is_patroni else report.final_lsn)
     return PeerStatus(
         name,
         reachable=problem is None,
         role=role,
         state=report.state or "",
-        primary=bool(wal.location) or role == "primary",
+        primary=bool(wal.location) or role == "primary",  # only a primary has a write position
         lsn=max(filter(None, (wal.location, wal.received_location, wal.replayed_location)), default=None),
         received=wal.received_location,
         replayed=wal.replayed_location,
@@ -136,17 +148,16 @@ def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerS
         dcs_unseen_for=_seconds_since(report.dcs_last_seen, date),
         senders=None if report.senders is None else tuple(map(_wal_sender, report.senders)),
         holdups=report.holdups,
-        # Patroni queries its server for each answer. A server that has begun to stream has replayed all of its local WAL.
-        final=bool(wal.received_location if is_patroni else report.final_lsn),
+        final=is_end_of_all_wal,
         detached=report.detached,
         next_record_end=report.next_record_end,
         last_promotion=report.last_promotion or History(),
         unbound=report.unbound,
         may_lead_in=report.may_lead_in_s,
-        up_to_date=is_patroni or bool(report.cluster_unlocked or report.current_lsn),
+        up_to_date=is_up_to_date,
         failsafe=report.failsafe_mode_is_active,
         knows_failsafe_handover=report.failsafe_handover is not None,
-        live=is_patroni,
+        live=is_queried_for_each_answer,
         patroni=is_patroni,
         identifier=report.database_system_identifier or "",
         restored_to=(report.restored_to or "") if report.state == State.RESTORED else "",
@@ -172,6 +183,7 @@ def _seconds_since(timestamp: int | None, http_date: str) -> float:
 
 
 def _wal_sender(sender: Sender) -> WalSender:
+    """Converts a reported WAL sender to a row of pg_stat_replication. The columns that a report lacks stay empty."""
     return WalSender(
         usename="",
         application_name=sender.name,
@@ -187,4 +199,5 @@ def _why_incomparable(wal: WalPositions | None) -> str | None:
     """Returns why these positions cannot be compared in an election, or None if they can."""
     if wal is None:
         return "its server does not answer"
+    # `hidden` names a position that the member has reported as null. It is not zero: the member may have the most WAL.
     return f"{wal.hidden} is not known" if wal.hidden else None
