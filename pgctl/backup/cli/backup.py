@@ -1,4 +1,8 @@
-"""Has `pgctl backup` with its subcommands `list`, `now` and `verify`. The others are in `enable` and `bootstrap`."""
+"""Has `pgctl backup` with its subcommands `list`, `now` and `verify`. The others are in `enable` and `bootstrap`.
+
+A cluster has one or two repositories, and an `Ordinal` says which is meant. A `Run` is one backup or one restore test.
+Times are seconds since 1970, and 0 means never.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -57,6 +61,7 @@ def _read_repository(
     if result and (listing := result.read(operations.READ_REPOSITORY)):
         if listing.which == ordinal:
             return listing.state, list(listing.backups)
+        # An agent that knows only one repository answers about the first, whichever was asked for.
         reason = "the leader's agent is too old for it"
     state = cluster.backup.of(ordinal)
     checked_at = _show_time(state.checked_at) or "never"
@@ -73,7 +78,7 @@ def _list_unmanaged_backups(context: CommandContext, cluster: Cluster) -> Comman
         reason = str(result.failure) if result else "there is no leader to ask for an archive of your own"
         hint = "Run `pgctl backup enable REPOSITORY`, unless another program takes them."
         raise PgctlError(f"pgctl takes no backups of {cluster.scope}, and could list no others", detail=reason, hint=hint)
-    backups = [Run("", ended=backup.ended, label=backup.label, size=backup.size) for backup in backup_list.backups]
+    backups = [Run(kind="", ended=backup.ended, label=backup.label, size=backup.size) for backup in backup_list.backups]
     table = _backup_table(backups)
     value = {"repository": backup_list.archive, "backups": list(map(_run_json, backups))}
     return CommandOutput((f"In {backup_list.archive}, which pgctl neither fills nor tests:", table), table, value)
@@ -100,12 +105,14 @@ def render(state: BackupState, backups: Mapping[Ordinal, Sequence[Run] | None]) 
             blocks.append(_backup_table(repository_backups))
         warnings += [ordinal.about(f"before the last backup {gap}") for gap in repository_state.gaps]
         warnings += [ordinal.about(line) for line in repository_state.member_error_lines]
-    code_without_problems = ExitCode.UNKNOWN if None in backups.values() else ExitCode.DONE
+    has_unread_repository = None in backups.values()
+    code_without_problems = ExitCode.UNKNOWN if has_unread_repository else ExitCode.DONE
     code = ExitCode.FAILED if problems else code_without_problems
     return CommandOutput(tuple(blocks), _backup_table(backups[Ordinal.FIRST] or ()), value, tuple(warnings), code)
 
 
 def _repository_json(state: RepositoryState, backups: Sequence[Run] | None) -> dict[str, object]:
+    # A repository that was not read now has no confirmed period. `_show_time` turns 0 into None.
     earliest, latest = (0, 0) if backups is None else state.restorable
     return {
         "repository": state.repository,
@@ -121,6 +128,7 @@ def _repository_json(state: RepositoryState, backups: Sequence[Run] | None) -> d
 
 
 def _describe_restorable(state: RepositoryState, *, was_read: bool) -> str:
+    """Returns the period that can be restored. Unless the repository `was_read` now, `state` is from the last check."""
     if state.repository_error or not state.checked_at:
         return "unknown"
     period = "nothing"
@@ -128,7 +136,9 @@ def _describe_restorable(state: RepositoryState, *, was_read: bool) -> str:
         period = f"from {_show_time(state.restorable_from)} to {_show_time(state.restorable_to)}"
     if not was_read:
         return f"unknown; at the last check: {period}"
-    return f"in doubt; there are backups and WAL {period}" if state.restorable_from and state.failed_test else period
+    if state.restorable_from and state.failed_test:
+        return f"in doubt; there are backups and WAL {period}"
+    return period
 
 
 def _summary_lines(state: RepositoryState, ordinal: Ordinal, *, was_read: bool) -> Iterator[tuple[str, str]]:
@@ -164,7 +174,7 @@ def _backup_table(backups: Sequence[Run]) -> Table:
         )
         for run in backups
     )
-    return Table(("Backup", "Kind", "Ended", "Took", "Size"), rows, right=frozenset({3, 4}))
+    return Table(("Backup", "Kind", "Ended", "Took", "Size"), rows, right=frozenset({3, 4}))  # right-aligns Took and Size
 
 
 def _show_time(seconds: float) -> str | None:

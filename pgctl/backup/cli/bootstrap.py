@@ -1,4 +1,8 @@
-"""Has `pgctl backup bootstrap`, a bootstrap method that restores a backup where `pgctl setup` cannot run."""
+"""Has `pgctl backup bootstrap`, a bootstrap method that restores a backup where `pgctl setup` cannot run.
+
+A bootstrap method is a command that the first agent runs instead of initdb. The *former* cluster is the one that took the
+backup. A *sign of life* is evidence that it still runs, such as an agent that answers or new WAL in its archive.
+"""
 
 import os
 import re
@@ -24,7 +28,9 @@ _RESTORED_WITHIN = 7 * 86400.0
 _HOST_SPECIFIC_PARAMETERS = (
     r"ssl.*|archive_(mode|command|library)|log_(directory|filename)|shared_buffers|effective_cache_size|huge_pages"
 )
+"""The names of PostgreSQL's parameters that depend on the former hosts' files or memory, and so are not carried over."""
 _SCHEDULE_SETTINGS = r"backup_.*|restore_test_interval|maximum_backup_age"
+"""The names of the settings that say when backups are taken and tested."""
 
 
 @options.command("bootstrap", formatted=False)
@@ -103,6 +109,7 @@ def _write(path: Path, text: str, mode: str = "w") -> None:
 
 def _keep_former_settings(directory: Path, data_dir: Path) -> None:
     """Writes the former cluster's settings beside the data directory, as a file for `pgctl edit-config --apply`."""
+    # The restore has copied the backup's settings and its pg_hba.conf into `directory`.
     settings_text, pg_hba_text = (
         host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER_SETTINGS_FILES
     )

@@ -1,4 +1,10 @@
-"""Has `pgctl recover`, the command for point-in-time recovery."""
+"""Has `pgctl recover`, the command for point-in-time recovery.
+
+One member restores a backup and replays WAL up to the recovery target `to`. Without --only, the leader then hands over to
+that member. A cluster's only member restores beside its running server instead, and then switches to that data.
+`has_target` means that the member has recovered to `to` already, or is doing so, because an earlier run was interrupted.
+The command then requests no new recovery, and continues from there.
+"""
 
 from datetime import datetime
 
@@ -59,6 +65,7 @@ def recover(
         plan.check_handover(context, current_cluster, member, to, recovery_plan.backup.size if recovery_plan else 0)
     if dry_run and recovery_plan is not None:
         recovery_plan = plan.check_archive(context, member, to, recovery_plan)
+    # The forecast lists the steps, how long writes will wait, and which data will be lost.
     expected = plan.forecast(current_cluster, member, to, recovery_plan, only=only)
     if dry_run:
         return context.print_output(forecast.render(current_cluster.scope, expected))
@@ -86,6 +93,7 @@ def _recover_only_member(
     """
     resume_command = plan.resume_command(cluster.scope, member, to, only=False)
     previous_recovery_time = follow.last_recovery_time(context, member)
+    # `sent_requests` is what the user is told continues if this command is interrupted.
     context.sent_requests.append(f"recovery of {member.name}, which changes over by itself and cannot be withdrawn")
     if not has_target:
         follow.request_recovery(context, member, to)
@@ -104,6 +112,8 @@ def _recover_standby(
         cancel = f"`pgctl reinit {cluster.scope} {member.name}` cancels it"
         context.sent_requests.append(f"recovery of {member.name}. {resume_command} continues it; {cancel}")
         follow.request_recovery(context, member, to)
+    # The time of the previous recovery tells this request's result from an older one. Without a request there is nothing to
+    # tell apart.
     text = follow.wait_for_recovery(context, cluster.scope, member, to, None if has_target else previous_recovery_time)
     follow.print_repository(context, cluster, member)
     return text
@@ -142,6 +152,7 @@ def _print_outside_links(context: CommandContext, member: Member, promote_comman
     """Lists the restored member's subscriptions and scheduled jobs, which do not run, and its foreign servers."""
     result = member_operations.call(context, member, operations.LIST_LINKS, None)
     if (links := result.read(operations.LIST_LINKS)) is None:
+        # An older agent answers with status 200 too, but with something else than this list.
         reason = "its agent is too old, and may have run them for a moment" if result.status == 200 else result.text
         context.warn(f"{member.name} did not list its subscriptions, scheduled jobs and foreign servers: {reason}")
         return

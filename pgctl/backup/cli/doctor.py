@@ -24,6 +24,8 @@ def no_backups(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     postgres = reading.host.postgres if reading.host else None
     sections = (cluster.settings.postgresql, postgres.local if postgres else {})
     has_archive_setting = any(map(_archives_wal, sections))
+    # `reading.answers` are the reports of the members' agents. A backup or a failure to archive shows that there is an
+    # archive.
     reports_archive = any(
         answer.report.last_backup is not None or answer.report.archive_failure for answer in reading.answers
     )
@@ -33,7 +35,9 @@ def no_backups(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         if any(answer.patroni for answer in reading.answers):
             remedy = "make sure that another program takes them. `pgctl backup enable` needs pgctl-agent on every member"
         leader = reading.answer_by_name.get(reading.last_leader)
-        has_checked_local_files = leader is not None and leader.report.is_from_pgctl  # its own files may set up an archive
+        # The leader's own configuration files may set up an archive. Only pgctl's agent would have reported that, so under
+        # Patroni the finding is worded with less certainty.
+        has_checked_local_files = leader is not None and leader.report.is_from_pgctl
         problem = (
             f"{cluster.scope} has no backups" if has_checked_local_files else f"no backups of {cluster.scope} are known"
         )

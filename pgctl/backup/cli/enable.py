@@ -1,6 +1,12 @@
 """Has `pgctl backup enable` and `disable`.
 
 `enable` changes no setting before every member has shown that it can use the repository. Each of its steps may be repeated.
+It has the members check the repository, gives them its keys, changes the cluster's settings, restarts the servers if
+archive_mode needs that, and waits for the first backup.
+
+A cluster has one or two repositories, and an `Ordinal` says which is meant. The *keys* are a repository's options,
+credentials and passphrase. The DCS holds only their salted hash, the *digest*, and an agent accepts only keys that match it.
+Only one cluster, the *owner*, may write to a repository. To *take over* a repository is to become its owner.
 """
 
 import secrets
@@ -68,18 +74,20 @@ def enable(
     and says so.
     """
     patch = _retention_patch(ordinal, retention)
-    new_repository = questions.read_repository(location, RepositoryOptions(**repository_options), secrets.token_hex(16))
+    new_repository = questions.read_repository(location, RepositoryOptions(**repository_options), salt=secrets.token_hex(16))
     current_cluster = context.read_cluster(cluster)
     leader = _require_primary(current_cluster)
     if ordinal is Ordinal.SECOND and not repository.location_in_use(current_cluster.settings):
         raise RequestRefused(f"{current_cluster.scope} has no first repository", hint="Leave out --second.")
     _warn_of_plain_http(context, current_cluster)
+    # Some credentials are signatures that carry their own expiry time.
     if expiry := kinds.expiry(new_repository.options):
         expires_at = f"{expiry:%Y-%m-%dT%H:%M:%SZ}"
         context.warn(f"the signature expires at {expires_at}, and archiving stops then: run this command again before that")
     setup = _RepositorySetup(context, current_cluster, ordinal, new_repository)
     checks = setup.check(leader)
     has_other_archive_command = any(check.foreign_archive for check in checks.values())
+    # Only the first repository is filled by archive_command. The agent forwards WAL to the second.
     if ordinal is Ordinal.FIRST and has_other_archive_command and not replaces:
         _confirm_replacement()
     if (other_owner := checks[leader.name].other_history) and not take_over:
@@ -139,6 +147,7 @@ class _RepositorySetup:
     def check(self, leader: Member) -> dict[str, HostCheck]:
         """Has the leader and then all other members check the repository. Returns their answers by name."""
         checks = self._propose(leader)
+        # `locked` means that the repository has backups under another passphrase, so the user must supply that one.
         if self._is_passphrase_generated and checks[leader.name].locked:
             self._context.print_message(f"{self._repository.location} has backups already.")
             self._is_passphrase_generated = False
@@ -167,6 +176,7 @@ class _RepositorySetup:
 
     def _with_new_keys(self, state: RepositoryState) -> RepositoryState:
         """Returns the state that names the new keys, and requests the repository's take-over and a backup."""
+        # What is known of a repository at another location does not apply to the new one.
         base_state = state if state.repository == self._repository.location else schedule.without_repository(state)
         return base_state._replace(
             configuration=self._repository.digest, proposed="", take_over=True, requested=base_state.requested or INCREMENTAL
@@ -184,9 +194,9 @@ class _RepositorySetup:
         for result in member_operations.send(self._context, members, step, Proposal(self._repository, self._ordinal)):
             if check := result.read(step):
                 checks[result.member] = check
-            elif result.status == 501:
+            elif result.status == 501:  # Not Implemented
                 checks[result.member] = HostCheck("it runs Patroni or an earlier pgctl", hint="Update its agent first.")
-            elif result.status == 403:
+            elif result.status == 403:  # Forbidden
                 hint = "If its agent is older than this command, update it first."
                 checks[result.member] = HostCheck(result.text, hint=hint)
             else:
@@ -219,7 +229,10 @@ def _warn_of_plain_http(context: CommandContext, cluster: Cluster) -> None:
 def update_state(
     context: CommandContext, scope: str, ordinal: Ordinal, change: Callable[[RepositoryState], RepositoryState]
 ) -> None:
-    """Changes the state of a repository in the DCS. Raises StoreUnreachable, OutcomeUnknown."""
+    """Changes the state of a repository in the DCS. Raises StoreUnreachable, OutcomeUnknown.
+
+    The agents write the same key, so the write is a compare-and-swap, which is tried several times.
+    """
     store = context.store(scope)
     for _ in range(10):
         state, revision = store.read_backup(budget=context.budget())
@@ -261,6 +274,7 @@ def _restart_if_wanted(
     def is_restart_pending(latest: Cluster) -> bool:
         return all(member.pending_restart for member in latest.members if member.name in names)
 
+    # `restart --pending` skips a member whose agent has not applied the new archive_mode yet.
     context.read_until(cluster.scope, context.deadline(_APPLIED_WITHIN), is_restart_pending)
     exit_code = click.get_current_context().invoke(restart_command.restart, words=(cluster.scope,), pending=True, force=True)
     if exit_code:
@@ -279,6 +293,7 @@ def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, forc
     stopped using them.
     """
     current_cluster = context.read_cluster(cluster)
+    # A paired standby cluster only keeps the setting for its promotion. Its primary cluster takes the backups.
     if repository.location_after_promotion(current_cluster.settings, ordinal):
         raise runs.not_enabled_error(current_cluster)
     if not repository.location_in_use(current_cluster.settings, ordinal):
@@ -300,6 +315,7 @@ def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, forc
     settings_operations.change(context, current_cluster, {"postgresql": patch}, "no backups")
     context.withdrawal_hint = "`pgctl backup enable` turns them on again."
     if membership.is_leading(current_cluster.leader_member):
+        # Disabling the first repository disables the second too.
         _await_disabled(context, current_cluster.scope, list(locations) if ordinal is Ordinal.FIRST else [ordinal])
     context.print_message(f"{current_cluster.scope} {result} stay until you delete them.")
 

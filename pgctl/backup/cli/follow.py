@@ -1,4 +1,9 @@
-"""Asks a member to recover to a point in time, waits for it, and then may make it the cluster's leader."""
+"""Asks a member to recover to a point in time, waits for it, and then may make it the cluster's leader.
+
+`to` is the recovery target. An agent's `Explanation` has its running job and its recent events. When a recovery ends, the
+agent records an event, whose `failed` is the reason if it has failed. The event of an earlier recovery may still be there,
+and is told apart by its time.
+"""
 
 from datetime import UTC, datetime
 from functools import partial
@@ -48,15 +53,18 @@ def read_progress(
     if (job := member_operations.describe_job(explanation)) is not None:
         return RequestOutcome.STARTED, job
     last_event = _last_recovery_event(explanation)
+    # No job runs, so a member without the target has given the recovery up.
     if not has_recovery_target(status, to):
         failed = last_event.failed if last_event else ""
         return RequestOutcome.FAILED, failed or "the recovery was cut short, and the member is made a standby again"
+    # The member has the target. A recorded failure counts only if it belongs to the request of this command.
     if last_event is not None and last_event.failed:
         is_new_event = previous_recovery_time is not None and last_event.at != previous_recovery_time
         if is_new_event:
             return RequestOutcome.FAILED, last_event.failed
     if status.state == State.RESTORED:
         return RequestOutcome.DONE, f"has the data of {times.to_exact_text(to)}"
+    # The member is between two jobs, or its server is still starting or replaying WAL.
     failure = explanation.last_failure
     return (RequestOutcome.FAILED, failure) if failure else (RequestOutcome.STARTED, status.state)
 
@@ -71,7 +79,7 @@ def request_recovery(context: CommandContext, member: Member, to: datetime) -> N
     result = member_operations.call(context, member, operations.RECOVER, Target(to), _BEGUN_WITHIN)
     if result.outcome is RequestOutcome.UNKNOWN:
         if any(has_recovery_target(status, to) for status in member_operations.ask_status(context, [member])):
-            return  # it still checks the archive
+            return  # the answer is late because the member is still checking the archive, but it has the request
         raise OutcomeUnknown(f"{member.name} did not say whether it has begun", detail=result.text)
     if result.outcome not in member_operations.SUCCESSFUL:
         raise PgctlError(f"{member.name} did not begin, and is unchanged", detail=result.text)
@@ -105,8 +113,8 @@ def wait_for_only_member(context: CommandContext, member: Member, previous_recov
     A recovery event with another time than `previous_recovery_time` marks the end. `resume_command` is quoted in a hint.
     Raises PgctlError, OutcomeUnknown.
     """
-    answered_at = context.clock.now()
-    busy_at = answered_at
+    answered_at = context.clock.now()  # when the agent last answered
+    busy_at = answered_at  # when the recovery could last have been running: a job was seen, or the agent did not answer
     deadline = context.deadline(LONGEST)
     while True:
         (explanation,) = member_operations.explain(context, member)
@@ -153,7 +161,7 @@ def hand_over(context: CommandContext, cluster: Cluster, member: Member, to: dat
 
     `resume_command` is the command that retries. Raises PgctlError, OutcomeUnknown.
     """
-    request = FailoverRequest(None, member.name, restored_to=to.astimezone(UTC).isoformat())
+    request = FailoverRequest(leader=None, candidate=member.name, restored_to=to.astimezone(UTC).isoformat())
     result = switchover.run(context, cluster, request, operation=operations.HAND_OVER)
     if result.code is not ExitCode.DONE:
         error_type = OutcomeUnknown if result.code is ExitCode.UNKNOWN else PgctlError

@@ -1,7 +1,10 @@
 """Restores what `pgctl setup --from-backup` needs besides the data: settings, proxies, alerts, the CA and the passwords.
 
-They come from the *service* that the lost cluster has stored in its repository (see `backup.service`). Without one, only the
-settings in the backup's own files are known. Throughout, `config_text` is the text of the agent's configuration file.
+They come from the *service*: an encrypted (*sealed*) document with the settings, passwords and CA, which the lost cluster
+has stored in its repository. Without one, only the settings in the backup's own files are known.
+
+`copy` means that the old cluster still runs, and the new one is only a staging copy. A copy gets neither the proxies nor the
+CA and the agents' passwords. Throughout, `config_text` is the text of the agent's configuration file.
 """
 
 from collections.abc import Mapping, Sequence
@@ -42,9 +45,10 @@ class FormerService:
         self._copy = copy
         self._service: Service | None = None
         self._proxy_options = ProxyOptions()
+        """The command's own proxy options. `proxies` stores them for `finish`."""
         try:
             self._service = service.unseal(sealed, passphrase) if sealed else None
-        except PgctlError as error:  # the data matter more
+        except PgctlError as error:  # an unreadable service must not prevent the restore of the data
             context.warn(error.with_hint)
         if self._service is None:
             context.warn("the repository has no CA and no passwords of the agents, and only the settings of the backup")
@@ -65,14 +69,18 @@ class FormerService:
         return self._proxy_options.applied_to(proxy)
 
     def _check_proxy(self, proxy: Proxy) -> None:
+        """Raises ConfigError if this host cannot run these proxies."""
         try:
-            proxies.check(ProxyOptions(bool(proxy.hosts), proxy.virtual_address, proxy.pooler))
+            proxies.check(ProxyOptions(proxy=bool(proxy.hosts), virtual_address=proxy.virtual_address, pooler=proxy.pooler))
         except ConfigError as error:
             hint = f"{error.hint.rstrip('.')}. {PROXY_ADVICE}".lstrip(". ")
             raise ConfigError("the cluster's proxies cannot be restored", detail=str(error), hint=hint) from error
 
     def configure(self, config_text: str) -> str:
-        """Returns the agent's configuration with the former passwords, and with the former parameters to save a restart."""
+        """Returns the agent's configuration with the former passwords and PostgreSQL parameters.
+
+        `finish` would set the parameters too, but some would then need a restart of the server.
+        """
         if self._service is None:
             return config_text
         initial_settings = json_values.fields(configuration.section(config_text, "bootstrap").get("dcs"))
@@ -148,7 +156,7 @@ class FormerService:
     def _write_settings(self, document: Document) -> None:
         """Writes the settings directly to the DCS.
 
-        The agent would refuse them all for one invalid value that the lost cluster has tolerated.
+        A request to the agent would be refused as a whole for one invalid value, even if the lost cluster ran with it.
         """
         context = self._context
         deadline = self._context.deadline()
@@ -160,6 +168,7 @@ class FormerService:
         raise OutcomeUnknown("the former settings could not be written", hint="Run the same command again.")
 
     def _report(self, new_settings: Document, left_out: Sequence[str], config_text: str) -> Sequence[str]:
+        """Returns the lines that tell the user what was restored, and what was not."""
         stored_service = self._service
         layout = hosts.LAYOUT
         same_ca = stored_service is not None and host.text_of(layout.ca_certificate) == stored_service.ca_certificate
@@ -192,6 +201,7 @@ class FormerService:
 def with_accounts(config_text: str, accounts: Mapping[str, object]) -> str:
     """Returns the agent's configuration with these accounts.
 
+    Each key of `accounts` is the account's path in the configuration, such as postgresql.authentication.superuser.
     A database role gets the former password only if it has the former name. It is never renamed, as pg_hba.conf names it.
     """
     for dotted_path, value in accounts.items():

@@ -3,6 +3,10 @@
 The command only plans the restore, and writes it into the agent's configuration as a bootstrap method. The first agent
 restores the data, so an interrupted command loses nothing. With --copy the new cluster is a staging copy, which leaves the
 old cluster and its repository alone.
+
+Without --copy the new cluster *takes over* the repository: it becomes the *owner*, the only cluster that may write there.
+So the command first looks for a *sign of life* of the old cluster: a member that answers, or an archive that still grows.
+The *service* is the old cluster's settings, passwords and CA, which the repository stores with the backups.
 """
 
 import os
@@ -109,6 +113,7 @@ def take(context: CommandContext, setup_options: dict[str, Any]) -> Origin:
     check_intent(copy=copy, take_over=take_over)
     target = times.parse_past(to, context.local_time())
     as_of_time = times.parse_past(as_of_text, context.local_time())
+    # With --copy or --as-of the new cluster never writes to the repository, so temporary credentials will do.
     source = read_repository(location, repository_options, needs_permanent_keys=not (copy or as_of_time))
     source = repository_as_of(source, as_of_time)
     return FromBackup(context, source, target, label, timeline, copy=copy, take_over=take_over)
@@ -153,7 +158,7 @@ def choose_restore(
     context.print_status(f"reading {source.location}")
     with _temporary_access(source) as ask:
         plan = origin.choose(ask, to, label, timeline)
-    _require_program(source, installed, plan.contents.archive.major)
+    _require_program(source, installed, plan.contents.archive.major)  # again, now that PostgreSQL's version is known
     backup = plan.stored_backup.backup
     end_time = times.to_text(times.local_time(Wall(plan.end_time)))
     context.print_message(
@@ -161,6 +166,7 @@ def choose_restore(
     )
     for other_timeline in plan.other_timelines:
         context.print_message(f"It follows timeline {plan.contents.history.timeline}. Not restored: {other_timeline}.")
+    # Without a recovery target the user expects all data, but replay ends at the first missing WAL segment.
     if plan.period.hole is not None and plan.to is None:
         context.warn(f"the archive lacks WAL {plan.period.hole}: what was written after that is lost")
     return plan
@@ -177,6 +183,7 @@ def find_sign_of_life(context: CommandContext, source: Repository) -> str | None
     context.print_status("looking for the old cluster")
     with _temporary_access(source) as ask:
         archives = contents.read_archives(ask)
+        # A view of the repository at a past time (--as-of) never changes, so watching it would show nothing.
         can_grow = bool(archives) and kinds.AS_OF_OPTION not in source.options
         watch = ArchiveWatch(ask, archives[-1], context.clock) if can_grow else None
         stored_service = service.last_known(archives, source.passphrase)
@@ -219,6 +226,7 @@ def _require_program(source: Repository, installed: str, major: int = 0) -> None
 
 
 def _run_pgbackrest(source: Repository, directory: Path, words: Sequence[str], seconds: float) -> Sequence[str]:
+    """Runs pgBackRest with the arguments `words` for at most `seconds`, and returns its output. Raises PgctlError."""
     program = (*repository.base_command(directory, stanza=False), repository.REPO_OPTION)
     # host.run would raise for a failure, so a shell appends the line "failed" instead, and the whole output is kept.
     command = ("sh", "-c", '"$@" 2>&1 || echo failed', "sh", *program, *words)
@@ -257,6 +265,7 @@ class FromBackup(Origin):
         self._take_over = take_over
         self._continues_in_repository = not copy and kinds.AS_OF_OPTION not in source.options
         """Whether the new cluster writes to the repository. After --as-of its present contents may be damaged or foreign."""
+        # `choose` sets the plan and the former service, and `configure` sets the member.
         self._plan: origin.RestorePlan
         self._member: Member
         self._former_service: FormerService
@@ -284,6 +293,7 @@ class FromBackup(Origin):
             raise UsageError(f"the backup is of PostgreSQL {major}", hint="Leave out --version; `pgctl upgrade` changes it.")
         if is_first_run:
             options["version"] = major
+        # Without --cluster the new cluster gets the old one's name.
         if click.get_current_context().get_parameter_source("scope") is click.core.ParameterSource.DEFAULT:
             options["scope"] = plan.stored_backup.annotations.get("cluster") or options["scope"]
         if is_first_run and not self._copy and not self._take_over:
@@ -319,6 +329,7 @@ class FromBackup(Origin):
 
     @property
     def _directory(self) -> Path:
+        """The directory beside the data directory that holds pgBackRest's configuration and the repository's keys."""
         return Path(f"{os.path.realpath(self._member.data_dir)}.{repository.DIRECTORY_SUFFIX}")
 
     def configure(self, member: Member, text: str) -> str:
@@ -327,6 +338,8 @@ class FromBackup(Origin):
         method = origin.bootstrap_method(self._plan, self._directory, Path(member.data_dir), copy=self._copy)
         text = yaml_edit.put(yaml_edit.put(text, ("bootstrap", "method"), origin.BOOTSTRAP_METHOD), _METHOD_PATH, method)
         text = self._former_service.configure(text)
+        # The settings that turn backups on go into the cluster's initial settings. The parameters are added one by one, so
+        # that those already there stay.
         section = ("bootstrap", "dcs", "postgresql")
         patch = repository.patch_to_enable(self._repository.location, {}) if self._continues_in_repository else {}
         for name, value in json_values.fields(patch.pop("parameters", {})).items():
@@ -354,6 +367,7 @@ class FromBackup(Origin):
         context = self._context
         cluster = self._await_restore()
         text = host.required_text(hosts.LAYOUT.configuration)
+        # The receipt records the options with which the data were restored. An earlier run may have had other ones.
         receipt = host.text_of(str(self._directory / origin.RECEIPT_FILE))
         if mismatch := origin.describe_mismatch(self._plan, cluster.known_identifier, receipt):
             hint = "Repeat the command of the first run. Or set these data aside with `pgctl leave --local`, and start over."
@@ -368,7 +382,7 @@ class FromBackup(Origin):
         host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, text)])
         member_operations.send(context, cluster.members, core_operations.RELOAD, None)
         context.print_message(*report)
-        if self._copy:
+        if self._copy:  # print the agent's report of the subscriptions and scheduled jobs that it has switched off
             path = f"{os.path.realpath(self._member.data_dir)}.{outside_links.REPORT_SUFFIX}"
             context.print_message(*host.required_text(path).splitlines())
         elif not self._continues_in_repository:
@@ -379,7 +393,8 @@ class FromBackup(Origin):
     def _with_claim_request(self, state: RepositoryState) -> RepositoryState:
         """Returns the state that has the new primary take the repository over, and take a backup.
 
-        An owner does not take it over again: that would count as the operator's choice between two histories.
+        If an earlier run has made this cluster an owner, no take-over is requested. Another cluster may have taken the
+        repository since, and a new request would count as the operator's decision to displace that cluster.
         """
         return state._replace(
             configuration=self._repository.digest,
@@ -404,6 +419,7 @@ class FromBackup(Origin):
                     if explanation.job:
                         job_seen_at = context.clock.now()
                         progress = explanation.job.progress
+                        # The job's own text is shown only once it is about the replay of WAL.
                         context.print_status(progress if "WAL" in progress else f"restoring {show_bytes(size)}")
             context.clock.sleep(Seconds(0.5))
         raise _restore_error("the agent does not answer")

@@ -15,12 +15,13 @@ _ANSWER_WITHIN = 10.0
 
 
 class NewCluster(Origin):
-    """This origin is an empty cluster, and adds only that warning."""
+    """The origin, or source of data, of a cluster that starts empty. It only warns of an old pgBackRest."""
 
     def __init__(self, context: CommandContext) -> None:
         self._context = context
 
     def member(self, member: Member) -> Member:
+        # 0 stands for an unknown version, which causes no warning.
         major = machine.versioned_directories().get(member.bin_dir, 0)
         if warning := old_pgbackrest_warning(major):
             self._context.warn(warning)
@@ -29,7 +30,7 @@ class NewCluster(Origin):
 
 def old_pgbackrest_warning(major: int) -> str | None:
     """Returns a warning if the installed pgBackRest, or else the one that apt offers, is too old for this PostgreSQL."""
-    if backups.pgbackrest_needed("0", major) is None:  # any version will do
+    if backups.pgbackrest_needed("0", major) is None:  # even a version 0 would do, so this PostgreSQL has no minimum
         return None
     installed = installed_version()
     version = installed or _offered_version()
@@ -46,6 +47,7 @@ def old_pgbackrest_warning(major: int) -> str | None:
 def installed_version() -> str | None:
     """Returns the version of pgBackRest on this host; None if there is none."""
     with suppress(PgctlError):
+        # It prints, for example, "pgBackRest 2.55.1".
         return host.run(("pgbackrest", "version"), timeout=_ANSWER_WITHIN).strip().rpartition(" ")[2]
     return None
 

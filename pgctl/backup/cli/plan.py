@@ -1,4 +1,8 @@
-"""Chooses the recovery target, the member and the backup for `pgctl recover`, and forecasts the recovery."""
+"""Chooses the recovery target, the member and the backup for `pgctl recover`, and forecasts the recovery.
+
+`to` is the recovery target. `only` means that one member is restored for reading, and is not promoted. A *forecast* tells
+the user the steps, how long writes will wait, and which data will be lost.
+"""
 
 import shlex
 from collections.abc import Collection
@@ -89,7 +93,7 @@ def select_member(
     answering = {status.name for status in statuses if status.answered}  # the DCS may still list a dead member
 
     def rank(member: Member) -> tuple[bool, bool, bool, str]:
-        """The best member has the target already, answers, and is no synchronous standby."""
+        """The lowest rank is best: a member that has the target already, answers, and is no synchronous standby."""
         return member.name not in with_target, member.name not in answering, cluster.sync.lists(member.name), member.name
 
     return min(eligible, key=rank)
@@ -104,8 +108,10 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
     """Chooses the backup and estimates the WAL. Raises PgctlError if no backup is old enough."""
     failure_message = f"{member.name} did not list its backups"
     backup_list = member_operations.ask(context, member, operations.LIST_FOR_TARGET, Target(to), otherwise=failure_message)
+    # The archive may hold backups of other clusters. One whose system identifier is unknown (empty) is kept.
     cluster_backups = [backup for backup in backup_list.backups if backup.identifier in ("", cluster.known_identifier)]
     current_history = catalog.current_history(cluster)
+    # The timeline history that leads to the target. An older agent does not send it.
     history = backup_list.history or current_history
     backup = catalog.choose(cluster_backups, to, history)
     now = context.clock.wall()
@@ -117,6 +123,7 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
             detail=f"{backup_list.archive}, as {member.name} sees it, has {count} backups of {cluster.scope}",
             hint=f"The earliest possible recovery target is {_show_local_time(oldest.ended)}." if oldest else "",
         )
+    # The WAL from the end of the backup to the leader's last known position.
     written_bytes = lsns.lag(cluster.status.optime, backup.end_lsn)
     backup_age_s = max(1.0, now - backup.ended)
     target_age_s = now - to.timestamp()
@@ -133,17 +140,22 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
 
 
 def check_archive(context: CommandContext, member: Member, to: datetime, plan: RecoveryPlan) -> RecoveryPlan:
-    """Has the member read the backup and the WAL, and adds to the plan what it read. Raises PgctlError, OutcomeUnknown."""
+    """Has the member read the backup and the WAL, and adds to the plan what it read. Raises PgctlError, OutcomeUnknown.
+
+    The same request is repeated until the answer has a result (`segments`) or an error instead of a `progress`.
+    """
+    # `check` is the name by which the member recognizes the repeated request. The current time serves as a unique one.
     request = Target(to, check=str(context.clock.wall()))
     failure_message = f"{member.name} did not check the archive"
     deadline = context.deadline(LONGEST)
     while context.clock.now() < deadline:
         answer = member_operations.ask(context, member, operations.CHECK_ARCHIVE, request, otherwise=failure_message)
-        if answer.backups is not None:
+        if answer.backups is not None:  # an older agent takes the request for one that lists the backups
             return plan._replace(checked=f"nothing: the agent of {member.name} is too old for that")
-        if answer.segments is not None:  # it may have gone on to the other repository
+        if answer.segments is not None:
             wal = f"the WAL up to the target ({show_count(answer.segments, 'segment')})"
             checked = f"the backup, and {wal}" if answer.backup_verified else f"{wal}, but not the backup's files"
+            # The member may have fallen back to the other repository, and so to another backup.
             return plan._replace(
                 archive=answer.archive or plan.archive, backup=answer.backup or plan.backup, checked=checked
             )
@@ -158,7 +170,7 @@ def check_handover(context: CommandContext, cluster: Cluster, member: Member, to
     leader = cluster.leader_member
     if leader is None:
         raise PgctlError("there is no leader to hand over", hint="`pgctl explain` says why; --only restores all the same.")
-    request = FailoverRequest(None, member.name, restored_to=to.isoformat())
+    request = FailoverRequest(leader=None, candidate=member.name, restored_to=to.isoformat())
     result = member_operations.call(context, leader, operations.CHECK_HANDOVER, request)
     if result.outcome not in member_operations.SUCCESSFUL:
         raise PgctlError(f"{cluster.scope} cannot be recovered now", detail=f"{leader.name}: {result.text}")
@@ -186,6 +198,7 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
             f"  backup  {plan.backup.label} of {_show_local_time(plan.backup.ended)}{size}, in {plan.archive}",
             f"  WAL     about {show_bytes(plan.replay_bytes)} from the archive",
         ]
+        # The estimate of the WAL holds only for the current timeline.
         if plan.abandoned_timeline:
             steps[-1] = (
                 f"  WAL     of timeline {plan.abandoned_timeline}, which served then and was left by a later recovery"

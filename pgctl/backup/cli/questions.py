@@ -50,12 +50,13 @@ def read_repository(
 ) -> Repository:
     """Returns the repository that the command line describes, and asks for credentials that are missing.
 
-    Its passphrase is empty unless one was given. `needs_permanent_keys` means that the cluster keeps using the keys. Call
-    this before root becomes another user, who could not read root's files. Raises UsageError, PgctlError.
+    `text` is the repository's location. The passphrase is empty unless one was given. `salt` goes into the hash by which
+    the DCS identifies the keys. `needs_permanent_keys` means that the cluster keeps using the keys, so temporary ones will
+    not do. Call this before root becomes another user, who could not read root's files. Raises UsageError, PgctlError.
     """
     extra = dict(map(tuning.read_option, cli_options.extra))
-    without_keys = Repository(repository.read_location(text), "", {}, salt=salt)
-    kind = without_keys.parts.kind
+    without_keys = Repository(repository.read_location(text), passphrase="", options={}, salt=salt)
+    kind = without_keys.parts.kind  # the kind of storage, such as S3, SFTP or a directory
     _require_applicable(without_keys.location, kind, cli_options)
     sources = CredentialSources(
         options=cli_options,
@@ -68,6 +69,7 @@ def read_repository(
     )
     passphrase = _read_passphrase(sources)
     ca = _read_ca(cli_options.ca_file)
+    # `access` has the credentials, as options of pgBackRest and as key files. --option overrides those options.
     access = kind.read_access(sources, {**without_keys.parts.options, **extra})
     return without_keys._replace(passphrase=passphrase, options={**access.options, **extra}, ca=ca, key_files=access.files)
 

@@ -1,4 +1,8 @@
-"""Requests a backup or a restore test (a *run*), and follows it in the DCS, because it may move to another member."""
+"""Requests a backup or a restore test (a *run*), and follows it in the DCS, because it may move to another member.
+
+A cluster has one or two repositories, and an `Ordinal` says which is meant. The runs of a repository are numbered, so a
+command recognizes the run that it requested by a number above the count at the time of the request.
+"""
 
 import re
 from collections.abc import Callable
@@ -53,7 +57,7 @@ def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: s
         raise PgctlError("no agent answered", hint="`pgctl list` shows the members.")
     if (answer := result.read(operations.REQUEST_RUN)) is None:
         raise RequestRefused(f"{result.member} refused", detail=result.text)
-    if answer.which != ordinal:
+    if answer.which != ordinal:  # an older agent knows only the first repository
         raise PgctlError(f"{result.member} has requested it of the first repository", hint="Update its agent.")
     context.sent_requests[:] = [f"the {_run_name(kind)}: see `pgctl backup list`"]
     context.withdrawal_hint = "It cannot be withdrawn, and does not change the cluster's data."
@@ -83,6 +87,8 @@ def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, ear
         if shown_run is not None and cluster.member(shown_run.member) is not None:
             active_at = now
             _show_progress(context, shown_run)
+        # The wait also ends if no live member has run anything for a while. The lease's ttl is added, so that a failover
+        # has time to complete.
         if now >= deadline or now - active_at > _BEGINS_WITHIN + cluster.settings.ttl:
             problems = "; ".join(problem.text for problem in state.problems)
             hint = "It stays requested. `pgctl backup list` shows its progress."

@@ -43,13 +43,15 @@ def add_hba_rules(context: CommandContext, cluster: Cluster, database: str | Non
     new_lines = defaults.with_application_rules(current_lines, database, networks)
     if new_lines == current_lines:
         return
+    # The cluster-wide setting is not in use, so pgctl does not write pg_hba.conf from it.
     if not current_lines:
         context.warn(f"each host has its own pg_hba.conf: add this there: {'; '.join(new_lines)}")
         return
     settings_operations.change(context, cluster, {"postgresql": {"pg_hba": list(new_lines)}}, "a change of pg_hba")
     added_lines = new_lines[len(current_lines) :]
     context.print_message(*(f"pg_hba: added {line}" for line in added_lines))
-    # A standby cluster may not know the superuser's password, and an adopted server listens where it did until its restart.
+    # The wait needs a login to the leader, which may be impossible: a standby cluster may not know the superuser's
+    # password, and an adopted server keeps its former listen_addresses until its pending restart.
     leader = cluster.leader_member
     if cluster.settings.standby_cluster is None and leader is not None and not leader.pending_restart:
         _await_rules(context, dsn.select_hosts(cluster, "any", None)[0], added_lines)

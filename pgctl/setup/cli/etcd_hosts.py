@@ -53,6 +53,7 @@ def names(context: CommandContext, options: Mapping[str, object]) -> set[str]:
 def remove(context: CommandContext, options: Mapping[str, object], name: str) -> str | None:
     """Removes a lost host from etcd. Returns the message to print, or None if the host is not an etcd member.
 
+    A voting member whose etcd still answers is not lost, so it stays, and the message says how to stop it.
     Raises StoreUnreachable, OutcomeUnknown.
     """
     statuses = etcd_members.read_voting_members(options, context.clock, context.budget(_ANSWER_WITHIN))
@@ -68,6 +69,7 @@ def remove(context: CommandContext, options: Mapping[str, object], name: str) ->
         )
     with closing(EtcdMembers(options, context.clock)) as etcd:
         for member in etcd.list():
+            # A learner that has never started has no name in etcd, so a learner is compared as a whole.
             is_named = member == learner if learner else member.name == name
             if is_named:
                 etcd.remove(member, _LEAVE_WITHIN)

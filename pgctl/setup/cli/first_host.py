@@ -2,7 +2,8 @@
 
 A `Member` holds the choices from which the agent's configuration is written. A `Host` holds the facts found on this host,
 and `Needs` what the member requires of the host. To adopt a server is to make an existing PostgreSQL server, with its data,
-the first member.
+the first member; that server is the `adoptee`. `may_adopt` is false if the cluster's data come from elsewhere, such as a
+backup. A member whose `store` is None uses the etcd that `setup` runs on the hosts.
 """
 
 import os
@@ -59,6 +60,7 @@ def choose(this_host: Host, options: MemberOptions, *, ask: bool, may_adopt: boo
     server = next((server for server in servers_with_data if server.is_running), None)
     if server is not None and ask and may_adopt and not options.adopt:
         options = _ask_whether_to_adopt(server, options)
+    # `binaries` maps each directory of PostgreSQL programs to its major version. Without --version the first will do.
     bin_dir = next((path for path, major in this_host.binaries.items() if options.version in (None, major)), "")
     parameters = defaults.parameters(this_host._replace(data_space=host.free_space(options.data_dir)), options.scope)
     parameters |= defaults.crash_recovery_parameters(this_host, this_host.binaries.get(bin_dir, 0))
@@ -77,7 +79,8 @@ def choose(this_host: Host, options: MemberOptions, *, ask: bool, may_adopt: boo
         this_host = survey.with_adoptee(this_host, options.port)
     if this_host.adoptee is not None:
         member = plan.with_adopted_server(member, this_host.adoptee)
-        if options.version not in (None, survey.find_binaries(member.bin_dir).get(member.bin_dir)):
+        adopted_major = survey.find_binaries(member.bin_dir).get(member.bin_dir)
+        if options.version not in (None, adopted_major):
             hint = "Leave out --version; `pgctl upgrade` changes it later."
             raise UsageError(f"the server {this_host.adoptee.server.name} keeps its version", hint=hint)
     return member, this_host, _needs(member)._replace(major=options.version or 0, adopts=options.adopt, may_adopt=may_adopt)
@@ -92,7 +95,9 @@ def resume(this_host: Host, config_text: str, *, may_adopt: bool) -> tuple[Membe
     has_unsupervised_server = any(
         (server.is_running or server.starts_at_boot) and not server.supervisor for server in member_servers
     )
+    # Only an adoption gives the agent a superuser of this name.
     was_adopting = member.superuser == plan.SUPERUSER_OF_ADOPTED
+    # An interrupted adoption continues if the agent is not enabled yet, and the server is not under its control.
     adopts = may_adopt and was_adopting and not this_host.is_member and has_unsupervised_server
     if adopts:
         this_host = survey.with_adoptee(this_host, member.port)
@@ -100,7 +105,10 @@ def resume(this_host: Host, config_text: str, *, may_adopt: bool) -> tuple[Membe
 
 
 def require_same_member(member: Member, given_options: Mapping[str, object]) -> None:
-    """Raises UsageError if the options ask for another cluster or server than an earlier run has made."""
+    """Raises UsageError if the options ask for another cluster or server than an earlier run has made.
+
+    `given_options` are the options that the user has typed in this run, without the defaults.
+    """
     hint = "To start over with other options, run `pgctl leave` first."
     if given_options.get("scope", member.scope) != member.scope:
         raise UsageError(f"this host belongs to the cluster {member.scope}, not to {given_options['scope']}", hint=hint)

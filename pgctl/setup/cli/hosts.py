@@ -120,6 +120,7 @@ def read_config_text(purpose: str) -> str | None:
     if config_text is None:
         _refuse_foreign_agent()
         return None
+    # A file from `setup` or `join` is recognized by the CA or the etcd that those commands create.
     trusts_own_ca = configuration.section(config_text, "ctl").get("cacert") == LAYOUT.ca_certificate
     if trusts_own_ca or configuration.has_own_etcd(config_text, LAYOUT):
         return config_text
@@ -168,7 +169,9 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
     state = ""
     seen_progress = set[object]()
     failure = ""
-    saw_bootstrap = False  # a failure seen before that is from an earlier attempt, whose cause may be gone
+    # Whether the bootstrap job, which creates the server, was seen running without a failure. Only after that does its
+    # failure end the wait: a failure seen sooner is from an earlier attempt, whose cause may be gone.
+    saw_bootstrap = False
     while context.clock.now() < deadline:
         cluster = None
         with suppress(StoreUnreachable, NoSuchCluster):  # the DCS and the agent may still be starting
@@ -197,6 +200,7 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
             saw_bootstrap |= is_bootstrap
         job = member_operations.describe_job(explanation)
         context.print_status(job or "")
+        # Progress is a new status text of the agent's job, or a new WAL position. It restarts the timeout.
         if (progress := (job, member.replay_lsn or member.xlog_location)) not in seen_progress:
             seen_progress.add(progress)
             deadline = context.clock.now() + _UP_WITHIN
@@ -213,6 +217,7 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
 def create_join_command(context: CommandContext) -> str:
     """Creates a token, and returns the command by which another host joins. Raises ConfigError if hosts cannot join so."""
     config = context.configuration()
+    # Only a host that has the CA's key can sign the certificate of a host that joins.
     privileges.act_for(LAYOUT.ca_key, LAYOUT.configuration)
     ca_certificate = host.text_of(config.ctl.cacert) if config.ctl.cacert else None
     if ca_certificate is None or host.text_of(LAYOUT.ca_key) is None:

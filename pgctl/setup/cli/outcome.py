@@ -37,6 +37,7 @@ def confirm(context: CommandContext, before: Cluster, *started: str) -> ExitCode
 
 
 def _has_standby_for_commits(context: CommandContext, before: Cluster) -> bool:
+    """Returns whether a standby could confirm commits. One that `pgctl recover` has restored does not count."""
     cluster = context.read_cluster(before.scope, event_history=False)
     standbys = (member for member in cluster.members if member.name != cluster.leader_name)
     return any(member.state != State.RESTORED and sync_eligibility.may_confirm(cluster, member) for member in standbys)
@@ -71,7 +72,7 @@ def check_proxies(context: CommandContext, name: str) -> None:
     postgres = build.postgres(Reader(document), home="")
 
     def attempt() -> None:
-        if proxy.virtual_address and len(proxy.hosts) > 1:
+        if proxy.virtual_address and len(proxy.hosts) > 1:  # a single host cannot compete for the address
             _check_one_holder(context, proxy)
         faults = proxy_faults.probe_connections(postgres, context.read_cluster(event_history=False), name)
         if (fault := next(faults, None)) is not None:

@@ -122,6 +122,7 @@ def dry_run_steps(proxy_options: ProxyOptions, config_text: str) -> tuple[Step, 
     proxy = proxy_options.applied_to(Proxy({name: address}))
     initial_settings = json_values.fields(configuration.section(config_text, "bootstrap").get("dcs"))
     this_host = proxy_host.read_host_facts(config_text, proxy, settings_document.read(initial_settings)[0])
+    # The files are printed, so they must not hold the real password.
     this_host = this_host._replace(superuser=(this_host.superuser[0], "PASSWORD"))
     files: list[Step] = []
     for program in programs.needed(proxy):
@@ -147,6 +148,8 @@ def install(context: CommandContext, proxy_options: ProxyOptions, *, ask: bool =
         _remove_from_all_hosts(context, cluster, ask=ask)
         return
     has_proxies = cluster.settings.proxy and cluster.settings.proxy.hosts
+    # Unless an option asks for proxies, this host gets them only if the cluster has them, and `pgctl proxy remove` has
+    # not made this host an exception.
     if not proxy_options.asks_for_proxies and (not has_proxies or standing.is_removed(hosts.LAYOUT)):
         return
     current_proxy = proxy_host.stored_setting(cluster)
@@ -159,6 +162,7 @@ def install(context: CommandContext, proxy_options: ProxyOptions, *, ask: bool =
     new_proxy = with_options_and_host(current_proxy)
     other_members = proxy_members.check_hosts(context, cluster, new_proxy, name) if has_any_option else ()
     services.check(new_proxy)
+    # A host that is new to the proxies may run a later release than the others.
     if name not in current_proxy.hosts:
         proxy_members.warn_of_unknown_behaviours(context, cluster)
     if proxy_options.virtual_address and proxy_options.virtual_address != current_proxy.virtual_address:
@@ -166,6 +170,7 @@ def install(context: CommandContext, proxy_options: ProxyOptions, *, ask: bool =
     worker = host.Worker(hosts.LAYOUT)
     services.enable_follower()
     try:
+        # Deleting the marker file of `pgctl proxy remove` ends this host's exception.
         worker.run([_STOP_FOLLOWER, Command(("rm", "-f", standing.removed_file(hosts.LAYOUT)))])
         cluster = proxy_host.change_setting(context, cluster, with_options_and_host)
         proxy = proxy_host.stored_setting(cluster)
@@ -187,7 +192,9 @@ def _remove_from_all_hosts(context: CommandContext, cluster: Cluster, *, ask: bo
         proxy_host.change_setting(context, cluster, lambda _: Proxy())
     host.Worker(hosts.LAYOUT).run(services.removal(hosts.LAYOUT))
     name = configuration.scope_and_name(host.required_text(hosts.LAYOUT.configuration))[1]
-    proxy_members.wait_until_applied(context, cluster.scope, proxy_members.check_hosts(context, cluster, Proxy(), name))
+    # An empty `Proxy()` means no proxies.
+    other_members = proxy_members.check_hosts(context, cluster, Proxy(), name)
+    proxy_members.wait_until_applied(context, cluster.scope, other_members)
     context.print_message(f"{cluster.scope} has no proxies. `pgctl dsn --for libpq` prints how applications connect now.")
 
 

@@ -26,7 +26,8 @@ def faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[F
 def probe_connections(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Finding]:
     """Yields a finding for each address of the proxies at which a connection fails.
 
-    Without a leader nothing is tried, because another check reports that.
+    Nothing is tried unless the proxies have a primary to lead to. They have none in a standby cluster, or if the leader's
+    host is not among theirs, or without a leader, which another check reports. `name` is this host's member.
     """
     proxy = cluster.settings.proxy
     if proxy is None or cluster.leader_name not in proxy.hosts or cluster.settings.standby_cluster:
@@ -34,6 +35,7 @@ def probe_connections(postgres: PostgresSection, cluster: Cluster, name: str) ->
     role = postgres.superuser
     options = {**role.options, "sslmode": "verify-full", "sslrootcert": Layout().ca_certificate}
     login = Login(role.username, role.password, postgres.database, options)
+    # During a password change the server may still have the previous password.
     fallback = replace(login, password=role.previous_password) if role.previous_password else None
     login = replace(login, fallback=fallback)
     for member, address in proxy.hosts.items():
@@ -51,6 +53,7 @@ def probe_connections(postgres: PostgresSection, cluster: Cluster, name: str) ->
 def check_settings(proxy: Proxy, cluster: Cluster) -> Iterator[Finding]:
     """Yields a warning if postgresql.poolers or pg_hba does not match the setting `proxy`. It does no I/O."""
     config = cluster.config or {}
+    # Storing the same `proxy` again changes the poolers' settings only if they have drifted from it.
     if _pooler_settings(access.with_proxy(config, proxy, proxy)) != _pooler_settings(config):
         evidence = f"postgresql.poolers names each, and pg_hba begins with a line for {access.POOLER_SOURCE}"
         problem = "the cluster's settings do not match its poolers"
@@ -69,7 +72,7 @@ def _pooler_settings(config: Mapping[str, object]) -> tuple[set[str], bool]:
 def _probe_address(address: str, login: Login, proxy: Proxy, member: str) -> Iterator[Finding]:
     """Tries the proxies' ports at one address, and yields the first failure. `member` is empty for the virtual address."""
     if address not in proxy.entries:
-        # Certificates name only the addresses that clients are given.
+        # Certificates name only the addresses that clients are given (`entries`), so the name cannot be verified here.
         login = _modified_login(login, sslmode="verify-ca")
     target_of_port = {WRITE_PORT: "the primary", READ_PORT: "a server"}
     if proxy.pooler and not member:
@@ -96,5 +99,5 @@ def _probe_port(host: str, port: int, login: Login, *, needs_primary: bool, cons
         with Session(host, port, _modified_login(login, "pgbouncer") if console else login) as session:
             is_standby = not console and session.run("select pg_catalog.pg_is_in_recovery()", _ANSWER_WITHIN).rows[0][0]
     except SqlError as error:
-        return error.message.rpartition("failed: ")[2]
+        return error.message.rpartition("failed: ")[2]  # without libpq's prefix "connection to server ... failed: "
     return "a standby answers" if needs_primary and is_standby else None

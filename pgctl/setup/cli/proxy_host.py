@@ -32,7 +32,7 @@ from pgctl.setup.proxy import access, behaviours, heartbeat, programs, services,
 from pgctl.setup.proxy.programs import Program, ThisHost
 
 _POLL_INTERVAL = Seconds(5.0)
-"""Also how soon a renewed certificate is noticed, and a failure is tried again."""
+"""The longest wait in `follow`. It is also how soon a renewed certificate is noticed, and a failure is tried again."""
 
 
 def stored_setting(cluster: Cluster) -> Proxy:
@@ -65,8 +65,9 @@ def change_setting(context: CommandContext, cluster: Cluster, transform: Callabl
 def preserve_behaviours(context: CommandContext, cluster: Cluster, files: Mapping[Program, str | None]) -> Cluster:
     """Keeps a new release from changing how the proxies treat clients, and returns the updated cluster.
 
-    `files` are the proxies' current configuration files. If an earlier release wrote them without one of the `behaviours`,
-    the cluster's settings record that behaviour as pending, which leaves it off. Raises PgctlError.
+    A behaviour is a way of treating clients that a later release has added. `files` are the proxies' current configuration
+    files. If an earlier release wrote them without a behaviour, the cluster's settings record that behaviour as pending,
+    which leaves it off. Raises PgctlError.
     """
 
     def with_preserved(current: Cluster) -> Mapping[str, object]:
@@ -148,6 +149,13 @@ def _read_superuser(postgresql: Mapping[str, object]) -> tuple[str, str]:
 def follow(context: CommandContext) -> None:
     """Applies each change of the settings to this host's proxies, until the watcher can take over.
 
+    Each round has four steps:
+
+    1. Remove the proxies, and return, if the cluster has none or `pgctl proxy remove` was run on this host.
+    2. Add this host to the setting `proxy`, and rewrite the proxies' files if anything that goes into them has changed.
+    3. Give up the virtual address, once, when a drain (`pgctl drain`) of this host is complete.
+    4. Return if the watcher can take over, or else wait for the next change.
+
     The watcher can take over once this host is in the setting `proxy`, no password change is under way, and the agent
     writes its heartbeat. The function also returns when this host's configuration changes, or its proxies are removed.
     After an error, also while the DCS is unavailable, the proxies keep running as they are.
@@ -157,9 +165,9 @@ def follow(context: CommandContext) -> None:
     postgresql = configuration.section(config_text, "postgresql")
     # The watcher watches files, and no file shows when the server begins to accept the new password.
     is_password_changing = bool(_superuser_section(postgresql).get("previous_password"))
-    last_warning = ""
-    applied_inputs: object = None
-    applied_drain: Drain | None = None
+    last_warning = ""  # an error that repeats is printed once
+    applied_file_inputs: object = None  # what the proxies' files were last written from
+    previous_drain: Drain | None = None
     while host.text_of(layout.configuration) == config_text:
         try:
             cluster = context.read_cluster(event_history=False)
@@ -167,27 +175,27 @@ def follow(context: CommandContext) -> None:
                 context.print_message("this host is to have no proxies, so they are removed")
                 host.Worker(layout).run(services.removal(layout, by_follower=True))
                 return
-            if not standing.has_follower():
+            if not standing.has_follower():  # pgctl-proxy.service is not enabled yet
                 services.enable_follower()
             cluster = _add_this_host(context, cluster, config_text)
-            inputs = (
+            file_inputs = (
                 cluster.config,
                 host.text_of(layout.certificate),
                 host.text_of(layout.ca_certificate),
                 _read_superuser(postgresql),
             )
-            if inputs != applied_inputs:
+            if file_inputs != applied_file_inputs:
                 for unit in apply(context, cluster, config_text):
                     context.print_message(f"{unit} has its new configuration")
-            applied_inputs = inputs
+            applied_file_inputs = file_inputs
             last_warning = ""
             name, address = name_and_address(config_text)
             drain = cluster.drains.get(name)
-            is_newly_drained = drain != applied_drain and drain is not None and drain.complete
+            is_newly_drained = drain != previous_drain and drain is not None and drain.complete
             if is_newly_drained and _holds_address(cluster):
                 services.give_up_address()
                 context.print_message("this host is drained, so it has given up the virtual address")
-            applied_drain = drain
+            previous_drain = drain
             is_listed = stored_setting(cluster).hosts.get(name) == address
             if is_listed and not is_password_changing and heartbeat.read(context.clock.now()) is not None:
                 return

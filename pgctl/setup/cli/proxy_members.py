@@ -1,7 +1,8 @@
 """Asks the members' agents whether their hosts can run the proxies, and waits until the hosts have applied a change.
 
-A host "follows" when it applies the cluster-wide setting `proxy` by itself. A `Standing` is an agent's answer about that. A
-behaviour is a way of treating clients that a later release has added to the proxies; see `proxy.behaviours`.
+A host "follows" when it applies the cluster-wide setting `proxy` by itself. A `Standing` is an agent's answer about that.
+Its field `abstains` says why a host ignores the setting, for example because its proxies were removed. A behaviour is a way
+of treating clients that a later release has added to the proxies. A setting without hosts means that there are no proxies.
 """
 
 from collections.abc import Sequence
@@ -39,6 +40,7 @@ def check_hosts(context: CommandContext, cluster: Cluster, proxy: Proxy, own_nam
             detail="; ".join(f"{name}: {standing.error}" for name, standing in failures.items()),
             hint="; ".join(f"On {', '.join(names)}: {hint}" for hint, names in _names_by_hint(failures).items()),
         )
+    # The warnings name what an unreachable host will need, and the command for a host that ignores the setting.
     condition = f", if it has {', '.join(program.name for program in programs.needed(proxy))}" if proxy.hosts else ""
     command = "pgctl setup --proxy" if proxy.hosts else "pgctl proxy remove"
     for name in (member.name for member in membership.with_silent(cluster) if member.name != own_name):
@@ -78,6 +80,7 @@ def warn_of_unknown_behaviours(context: CommandContext, cluster: Cluster) -> Non
     if is_stored or not proxy.hosts:
         return
     results = _ask_agents(context, [member for member in cluster.members if member.name in proxy.hosts], proxy)
+    # An agent that does not know the request has answered too: that shows an earlier release.
     answers = [result for result in results if result.status == 200 or result.is_unsupported]
     if answers and not any(map(_reports_behaviours, answers)):
         context.warn(
@@ -103,6 +106,7 @@ def _find_members_reporting_behaviours(context: CommandContext, cluster: Cluster
 
 
 def _reports_behaviours(result: MemberResult) -> bool:
+    """Returns whether the answer has the field `behaviours`, which the agents of earlier releases do not send."""
     return "behaviours" in json_values.fields(json_values.load(result.body))
 
 
@@ -150,6 +154,8 @@ def _parse_standing(result: MemberResult) -> Standing | None:
     """Returns a member's answer about its proxies, or None if the member is unreachable."""
     if standing := result.read(operations.CHECK_PROXIES):
         return standing
-    if result.status == 501:
+    if result.status == 501:  # Not Implemented
         return Standing(abstains="runs Patroni or an earlier pgctl")
-    return Standing(error=result.text, hint="`pgctl doctor` checks its agent.") if result.status else None
+    if not result.status:  # no HTTP answer at all
+        return None
+    return Standing(error=result.text, hint="`pgctl doctor` checks its agent.")

@@ -1,8 +1,16 @@
 """Takes all members through a rotation, which is a change of the cluster's passwords or of its CA.
 
-One member takes the new secret first, and spreads it to the others, which then accept both the old and the new one. Next
-all members use the new secret, and finally each drops the old one. `setup.rotation` says why this order is safe. A mark
-identifies a secret without revealing it.
+The command requests these steps from the members' agents, and each step may be repeated:
+
+1. REPORT: each member says which secret it has, and whether it is in the middle of a rotation.
+2. TAKE: one member, the *source*, receives the new secret, and accepts it in addition to the old one.
+3. SPREAD: the source sends the new secret to each member, which then accepts both too.
+4. USE: all members use the new secret.
+5. FINISH: each member drops the old secret.
+
+So no member uses a secret that another one would refuse. A *mark* is a hash that identifies a secret without revealing it.
+The *partner* is the paired standby cluster at a second site, which shares the secrets. A *witness* is a host that runs only
+etcd, and a *voter* is an etcd member that counts for the quorum.
 """
 
 import secrets
@@ -48,6 +56,7 @@ class Rotation:
         self._context = context
         self._secret = secret
         self._mark = ""
+        """The mark of the new secret; empty until `run` knows it."""
         self.cluster = context.read_cluster()
         self.members = {str(member.name): member for member in _members_of_both_sites(self.cluster)}
         _check_rotation_allowed(self.cluster, secret)
@@ -60,6 +69,7 @@ class Rotation:
         self.unfinished_on = progress.source_of_unfinished_change(self._progress_by_member)
         """A member that has the new secret of an unfinished rotation; None if no rotation is unfinished."""
         self._partner_voters: Sequence[EtcdStatus] = ()
+        """The voters of the partner's etcd, as `_check_etcd_members` last read them."""
         self._check_etcd_members()
 
     def has_secret(self, mark: str) -> bool:
@@ -73,6 +83,8 @@ class Rotation:
         source = self.unfinished_on or next(iter(self.members))
         self._context.hint_if_interrupted = f"A change that is half done is safe, but cannot be withdrawn. {hosts.CONTINUE}"
         if self.unfinished_on is None:
+            # With `replaces` the source refuses if its secret has changed since its report. So of two rotations that begin
+            # at the same time, one is refused.
             self._progress_by_member |= self._request_step(
                 Step.TAKE, source, new=make_secret(), replaces=self._progress_by_member[source].mark
             )
@@ -122,6 +134,7 @@ class Rotation:
         superuser = self._context.configuration().superuser[0]
         tls = session.host_certificate(self._context)
         new_login = session.Login(superuser, roles[superuser].password, "postgres", tls)
+        # An interrupted run may have changed the role already, so the new password is tried if the old one fails.
         old_or_new_login = session.Login(
             superuser, roles[superuser].previous or roles[superuser].password, "postgres", tls, fallback=new_login
         )
@@ -162,16 +175,18 @@ class Rotation:
         voters = self._check_etcd_members()
         for witness in (voter for voter in voters if voter.name not in self.members):
             self._check_witness(witness.name, witness.url)
-        leaders = {voter.name for voter in voters if voter.leads}
-        return sorted(self.members, key=lambda name: name in leaders)
+        etcd_leaders = {voter.name for voter in voters if voter.leads}
+        return sorted(self.members, key=lambda name: name in etcd_leaders)  # False sorts first
 
     def _check_etcd_members(self) -> Sequence[EtcdStatus]:
         """Returns the etcd members that a change of the CA restarts, including those of a paired standby cluster.
 
-        Raises RequestRefused unless all are healthy.
+        There are none for a change of the passwords, or with a DCS that `setup` has not made. The partner's members are
+        also stored in `_partner_voters`. Raises RequestRefused unless all are healthy.
         """
         options = self._context.own_etcd if self._secret is Secret.CA else None
         voters = etcd_members.read_voting_members(options, self._context.clock, _ANSWER_WITHIN) if options else ()
+        # The partner's etcd runs on the hosts of its agents, so their REST addresses lead to it.
         partner_apis = filter(None, (addresses.host_port(member.api_url or "") for member in self.cluster.partner_members))
         partner_hosts = [addresses.join(address, configuration.CLIENT_PORT) for address, _ in partner_apis]
         if options and partner_hosts:
@@ -197,7 +212,7 @@ class Rotation:
         if any(voter.name == name for voter in self._partner_voters):  # it has to ask a member of its own cluster
             hint = f"Run `pgctl token new` in its cluster, and on {name} `pgctl rotate ca --witness HOST TOKEN` with that."
         else:
-            *_, member, token = hosts.create_join_command(self._context).split()
+            *_, member, token = hosts.create_join_command(self._context).split()  # pgctl join HOST TOKEN
             hint = f"Run this on {name}: `pgctl rotate ca --witness {member} {token}`."
         raise PgctlError(f"the witness {name} has no agent that could get its new certificate", hint=hint)
 

@@ -108,7 +108,8 @@ def _create_file(context: CommandContext, names: Sequence[str], may_operate: boo
     _change_grants(context, cluster.scope, lambda grants: _with_grant(grants, grant, now))
     context.sent_requests.append(f"access file for {grant.name}")
     messages.write_lines(sys.stderr, f"{summary} To end that sooner: `pgctl access revoke {grant.name}`")
-    if lifetime % _DAY:  # 30 may have been meant as days, and 1y6m as 18 months
+    # A lifetime that is not whole days may be a mistake: 30 means seconds, not days, and the m of 1y6m means minutes.
+    if lifetime % _DAY:
         messages.write_lines(
             sys.stderr, f"--expires means {_format_exact_duration(lifetime)}. Write days as 30d, months as 6months."
         )
@@ -159,9 +160,11 @@ def _with_grant(grants: Grants, new_grant: Grant, now: Wall) -> Grants:
 
 def _try_file(context: CommandContext, section: CtlSection, members: Sequence[Member]) -> None:
     """Warns of agents that reject the file, of agents that serve requests without any login, and of missing TLS."""
+    # The file works with an agent if the agent relays the contents of the DCS to its holder.
     for answer in _ask_agents(context, section, members, schema.DCS):
         if answer.response is None or relay.read(answer.response.text) is None:
             context.warn(f"the file does not work with {answer.call.name} now: {relayed_store.describe_failure(answer)}")
+    # This only asks whether a restart without a token would be permitted. It restarts nothing.
     anonymous_restarts = _ask_agents(context, section._replace(token=""), members, schema.permission(schema.RESTART))
     if names := [answer.call.name for answer in anonymous_restarts if answer.document.get("permitted")]:
         context.warn(

@@ -1,7 +1,11 @@
 """Implements `pgctl join`, which makes this host a member of a cluster that `setup` has made.
 
 `member` is the existing member that admits this host, and the `Newcomer` is this host. A `Placement` holds the options
---site, --tag and --delay. A witness is a host that runs only etcd.
+--site, --tag and --delay. A witness is a host that runs only etcd. `Needs` are what the cluster requires of a host, such as
+a port and a data directory. An obstacle is something about this host that must be fixed before the command changes anything.
+
+The command checks the host, fetches certificates and a configuration from `member`, prepares the host, joins etcd, and
+starts the agent. `config_text` is the agent's configuration. If it exists at the start, an earlier run is being continued.
 """
 
 from collections.abc import Sequence
@@ -108,6 +112,7 @@ def join(
         cluster_needs = admission.needs_in(config_text, layout)
     else:
         cluster_needs = contact.ask_needs(member, parsed_token, layout, context.clock, witness=witness)
+    # If the needs are unknown, only what is certain is checked now: a witness needs etcd.
     found_obstacles, steps = _check_and_plan(this_host, cluster_needs or Needs(etcd=witness), newcomer, member, ignored)
     if dry_run:
         _print_plan(context, newcomer, member, host_placement, (*plan.begin(this_host), *steps))
@@ -168,6 +173,7 @@ def _check_and_plan(
     needs = needs._replace(address=newcomer.address, etcd_members=other_etcds, ignored=ignored)
     this_host = survey.complete(this_host, needs)
     found_obstacles = list(obstacles.find(this_host, needs, hosts.LAYOUT))
+    # A new standby will clone the cluster, so the port of the server on `member` must be reachable.
     if needs.data_dir and not this_host.is_configured:
         try:
             contact.check_server(member, needs.port)
@@ -182,7 +188,7 @@ def _start(
     """Starts etcd and the agent of a host whose configuration is written. Raises PgctlError."""
     layout = hosts.LAYOUT
     scope, _ = configuration.scope_and_name(config_text)
-    _check_witness(host_placement, witness=newcomer.witness)
+    _check_witness(host_placement, witness=newcomer.witness)  # again: an earlier run may have made this host a witness
     context.print_message(f"{newcomer.name} ({newcomer.address}) joins {scope}")
     hosts.use_file_of_agent(context)
     if not newcomer.witness:
@@ -225,7 +231,8 @@ def _start_server(context: CommandContext, config_text: str, this_host: Host, de
     if oversized_parameters := list(memory_limits.too_large(parameters, this_host.memory)):
         hint = f"Lower it by `pgctl edit-config`, or for this host in postgresql.parameters of {hosts.LAYOUT.configuration}."
         raise ConfigError(f"the cluster has {oversized_parameters[0]}", hint=f"{hint} {hosts.CONTINUE}")
-    proxies.install(context, proxies.ProxyOptions())  # before this server can become the primary
+    # This host gets the cluster's proxies, if there are any, before its server can become the primary.
+    proxies.install(context, proxies.ProxyOptions())
     host.Worker(hosts.LAYOUT).run([plan.START_AGENT])
     hosts.wait_until_up(context, name)
     outcome.check_proxies(context, name)

@@ -1,7 +1,10 @@
 """Implements `pgctl leave`, which takes this host out of the cluster that `setup` or `join` has put it into.
 
 Usually the host's data are *set aside*: the data directory is renamed. On the cluster's last host they are *handed over*
-instead: an ordinary systemd service runs the server from then on. An *entry* is a server as Debian's pg_lsclusters lists it.
+instead: an ordinary systemd service runs the server from then on. An *entry* is a server as Debian's pg_lsclusters lists it,
+such as 17/main. A *plain unit* is any other systemd unit that runs a server.
+
+`_plan_departure` decides everything without changing anything, `_announce` prints the plan, and `_depart` carries it out.
 """
 
 import os
@@ -49,6 +52,7 @@ class _Departure(NamedTuple):
     member: Member | None
     """None if the host has no server, as on a witness."""
     informs_cluster: bool
+    """False with --local, and without a configuration: then only this host is changed."""
     cluster: Cluster | None
     """None if the cluster is not informed, or if no agent has created it."""
     other_names: Sequence[str]
@@ -82,6 +86,7 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
     hosts.act_as_owner()
     layout = hosts.LAYOUT
     config_text = hosts.read_config_text("leave it") or ""
+    # A key without a configuration is left from an interrupted `setup` or `join`, and has to be removed too.
     if not config_text and not os.path.exists(layout.key):
         context.print_message("This host is in no cluster.")
         return ExitCode.DONE
@@ -115,6 +120,7 @@ def _plan_departure(context: CommandContext, config_text: str, *, local: bool) -
     has_data = member is not None and os.path.exists(f"{member.data_dir}/PG_VERSION")
     host_servers = servers.read(layout.owner)
     service = _find_handed_over_service(member, host_servers) if member and has_data else None
+    # The last server of a standby cluster is not handed over: it stays stopped, and its data are set aside.
     is_last_host = informs_cluster and not other_names and not _is_standby_cluster(cluster)
     keeps_serving = has_data and (is_last_host or service is not None)
 
@@ -131,6 +137,7 @@ def _plan_departure(context: CommandContext, config_text: str, *, local: bool) -
     keys_message = None
     if member:
         key_steps, keys_message = _plan_backup_keys(context, member, cluster, keeps_serving=keeps_serving)
+    # First the drop-ins go, by which pgctl has kept other systemd units from starting the server.
     steps = (*leaving.release_units(servers.hold_files()), *steps, *key_steps)
 
     pgpass = configuration.section(config_text, "postgresql").get("pgpass") or os.path.expanduser(f"~{layout.owner}/pgpass")
@@ -173,7 +180,11 @@ def _announce(context: CommandContext, departure: _Departure, *, local: bool) ->
 
 
 def _depart(context: CommandContext, departure: _Departure, proxy_steps: Sequence[Step]) -> ExitCode:
-    """Takes this host out of the cluster and out of etcd, and returns the command's exit code. Raises PgctlError."""
+    """Takes this host out of the cluster and out of etcd, and returns the command's exit code. Raises PgctlError.
+
+    The phases are: switch over, remove the proxies and stop the agent, have the other members forget this one, deal with
+    the data, leave the DCS, and delete the host's keys and configuration.
+    """
     layout = hosts.LAYOUT
     cluster = departure.cluster
     name = departure.name
@@ -190,6 +201,7 @@ def _depart(context: CommandContext, departure: _Departure, proxy_steps: Sequenc
 
     code = ExitCode.DONE
     if cluster and departure.other_names:
+        # The cluster may keep nothing of this member any more, as after an interrupted run.
         if name in forget.known_names(cluster, [name]):
             _forget(context, name)
         if departure.has_data:
@@ -198,7 +210,7 @@ def _depart(context: CommandContext, departure: _Departure, proxy_steps: Sequenc
     host.Worker(layout).run(departure.data_steps)
     if departure.informs_cluster and context.own_etcd:
         _leave_etcd(context, departure.config_text, name)
-    elif cluster and not departure.other_names:
+    elif cluster and not departure.other_names:  # an external DCS outlives the last host, and would keep the cluster's keys
         context.store(cluster.scope).remove_cluster(budget=context.budget())
     host.Worker(layout).run(departure.cleanup_steps)
     return code
@@ -226,11 +238,12 @@ def _check_can_leave(context: CommandContext, cluster: Cluster, name: str) -> No
     if cluster.leader_member is None:
         raise RequestRefused(f"{cluster.scope} has no leader", hint=f"`pgctl explain` says why. {_LOCAL_HINT}")
     leader = member_operations.read_picture(context, cluster).members[cluster.leader_member.name]
-    if leader.source is Source.NONE:  # a dead leader's lock lasts a while, and this member may have to take over
+    # Nothing is known of the leader. A dead leader's lock lasts a while, and this member may have to take over.
+    if leader.source is Source.NONE:
         raise RequestRefused(f"the leader {leader.name} does not answer", hint=f"`pgctl status` says more. {_LOCAL_HINT}")
     if cluster.leader_name == name:
         try:
-            switchover.rehearse(context, cluster, FailoverRequest(name, None), "switchover")
+            switchover.rehearse(context, cluster, FailoverRequest(leader=name, candidate=None), "switchover")
         except RequestRefused as error:
             error.hint = f"{error.hint} `pgctl forget NAME` removes a member that is permanently lost.".strip()
             raise
@@ -266,6 +279,7 @@ def _plan_backup_keys(
         return (), None
     if keeps_serving and _is_archiving(member):
         return (), f"The passphrase and the keys of the backups stay in {directory}, because archive_command needs them."
+    # The keys are deleted only if another member is known to have them. Otherwise they are set aside.
     holders = leaving.holders_of_keys(cluster, repositories, member.name) if cluster else []
     step, message = leaving.dispose_of_keys(directory, holders, f"{_set_aside_path(context, member)}.pgbackrest-keys")
     return (step,), message
@@ -276,7 +290,8 @@ def _find_handed_over_service(member: Member, host_servers: Sequence[Server]) ->
     for server in host_servers:
         if server.data_dir != os.path.realpath(member.data_dir) or not server.starts_at_boot:
             continue
-        # The hand-over to a plain unit replaces the agent's postgresql.conf. Debian's entry has a file of its own.
+        # A plain unit has the data only once the hand-over has replaced the agent's postgresql.conf. Debian's entry has a
+        # postgresql.conf of its own, so for an entry it is enough that it starts at boot.
         if server.entry or not leaving.is_written_by_agent(_read_server_config(member)):
             return server
     return None
@@ -292,6 +307,7 @@ def _plan_hand_over(
     if os.path.exists(f"{member.data_dir}/standby.signal"):
         hint = "If it is to serve on, promote it with `pgctl failover`. To set its data aside: pgctl leave --local."
         raise RequestRefused("the last server is a standby", hint=hint)
+    # That file forbids writing to the repository, so archive_command would fail for ever.
     if os.path.exists(f"{_keys_directory(member)}/{READ_ONLY_MARK}") and _is_archiving(member):
         hint = "Run `pgctl backup disable` first, or its WAL would fill the disk."
         raise RequestRefused("the server archives to a repository that its cluster does not own", hint=hint)
@@ -303,6 +319,7 @@ def _plan_hand_over(
         else:
             config_dir = member.config_dir or server.data_dir
             settings = _read_server_config(member)
+            # The agent's postgresql.conf includes a base file with the server's other settings.
             base_settings = _read_server_config(member, leaving.BASE_CONF) if leaving.is_written_by_agent(settings) else ""
             steps = leaving.hand_over_to_unit(server, config_dir, settings, base_settings, hosts.LAYOUT)
     wait_step = Call("wait until the server accepts connections", partial(_await_server, context, server))
@@ -331,6 +348,7 @@ def _choose_service(member: Member, host_servers: Sequence[Server]) -> Server:
     last_bin_dir = (host.text_of(f"{data_dir}/postmaster.opts") or "").partition('/postgres "')[0]
     candidate_bin_dirs = (last_bin_dir, member.bin_dir, *(server.bin_dir for server in units))
     major_of_bin_dir = survey.find_binaries(*candidate_bin_dirs)
+    # The directories with the version of the data, best first: the candidates, then any other that was found.
     matching_bin_dirs = [
         path for path in (*candidate_bin_dirs, *major_of_bin_dir) if str(major_of_bin_dir.get(path)) == major
     ]
@@ -339,6 +357,7 @@ def _choose_service(member: Member, host_servers: Sequence[Server]) -> Server:
         raise ConfigError(f"PostgreSQL {major} is not installed", hint=f"{install_command}. Then run this again.")
     if unit := next((server for server in units if server.bin_dir in matching_bin_dirs), None):
         return unit
+    # An entry's name may be reused unless its server starts at boot, or has databases in another directory.
     taken_entries = {
         server.entry
         for server in host_servers
@@ -346,6 +365,7 @@ def _choose_service(member: Member, host_servers: Sequence[Server]) -> Server:
     }
     name = next((name for name in ("main", member.scope) if f"{major}/{name}" not in taken_entries), "pgctl")
     debian_server = facts.debian_server(f"{major}/{name}", member.port, data_dir)
+    # A Debian entry needs Debian's own programs and layout, and a member without a separate config_dir.
     has_debian_binaries = debian_server.bin_dir == matching_bin_dirs[0]
     if has_debian_binaries and not member.config_dir and os.path.isdir(facts.DEBIAN_CONFIG_DIR):
         return debian_server
@@ -387,7 +407,7 @@ def _is_running(member: Member) -> bool:
 
 
 def _switch_over(context: CommandContext, cluster: Cluster) -> None:
-    request = FailoverRequest(cluster.leader_name, None)
+    request = FailoverRequest(leader=cluster.leader_name, candidate=None)
     result = switchover.run(context, cluster, request, member_operations.ask_cluster(context, cluster))
     if result.code is not ExitCode.DONE:
         raise PgctlError("this host is still a member: the switchover did not succeed", detail=result.detail)
@@ -407,8 +427,10 @@ def _leave_etcd(context: CommandContext, config_text: str, name: str) -> None:
         members = etcd.list()
     own_member = etcd_members.find_member(members, peer_url)
     other_hosts = tuple(member.host for member in members if member != own_member and not member.learner)
+    # Either an earlier run has removed this member, or it is the last voting one, and etcd ends with it.
     if own_member is None or not other_hosts:
         return
+    # The configuration names only the other hosts from now on, so that an interrupted run can still reach etcd.
     host.Worker(hosts.LAYOUT).run(
         [File(hosts.LAYOUT.configuration, configuration.with_store_hosts(config_text, other_hosts))]
     )

@@ -40,7 +40,11 @@ def proxy(context: CommandContext, what: str, until_applied: bool, yes: bool) ->
 
 
 def _follow(context: CommandContext, *, until_applied: bool) -> None:
-    """Turns this process into the watcher, which runs this command with `until_applied` whenever something changes."""
+    """Turns this process into the watcher, or with `until_applied` applies the current settings to the proxies.
+
+    The watcher is the small permanent process of pgctl-proxy.service. Whenever the settings or the watched files change, it
+    runs this command again as a child, with the hidden option `until_applied`.
+    """
     if until_applied:
         proxy_host.follow(context)
         return
@@ -57,6 +61,7 @@ def _remove(context: CommandContext, config_text: str, *, yes: bool) -> None:
         question = f"Sessions through {name} end, and no other host's proxy reaches its server any more. Continue?"
         prompt.confirm(question, hint="Use --yes to skip the question.")
     context.hint_if_interrupted = f"{hosts.CONTINUE} `pgctl setup --proxy` undoes it."
+    # The empty marker file keeps the proxies from coming back while the other hosts have them.
     host.Worker(hosts.LAYOUT).run([File(standing.removed_file(hosts.LAYOUT), ""), *services.removal(hosts.LAYOUT)])
     proxies.forget_hosts(context, cluster, [name])
     proxies.await_others(context, name)

@@ -1,4 +1,8 @@
-"""Implements `pgctl reset-votes`, which rebuilds etcd from this host after a permanent loss of quorum."""
+"""Implements `pgctl reset-votes`, which rebuilds etcd from this host after a permanent loss of quorum.
+
+The command checks that the quorum is really lost, copies etcd's data, restarts etcd with this host as its only member, and
+waits for a primary. `own_host` is the client address of this host's etcd.
+"""
 
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -82,7 +86,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     context.print_message(f"etcd's data as they were are kept in {backup_path}.")
     host.Worker(layout).run(plan.reset_votes(config_text, host.text_of(layout.etcd) or "", own_host, layout, wait_step))
     context.print_message(f"etcd: {describe_tolerance((EtcdStatus(name, own_host),))}")
-    if not configuration.section(config_text, "postgresql"):
+    if not configuration.section(config_text, "postgresql"):  # a witness, which has no server
         return ExitCode.DONE
     hosts.use_file_of_agent(context)
     leader = _await_primary(context, name)
@@ -114,11 +118,13 @@ def _await_primary(context: CommandContext, name: str) -> str:
             leader = statuses.get(cluster.leader_name or "")
             if leader is not None and leader.reachable and membership.is_leading(cluster.leader_member):
                 return leader.name
+            # While a lost leader's lock lasts, there is no election yet. After that, the blocker is what keeps `name` from
+            # being elected. If that is missing WAL, only a requested failover promotes it.
             blocker = None if cluster.leader else failover_outcome.if_leader_fails(cluster, statuses).blockers.get(name)
             reason = f"{name} {blocker.text}" if blocker else ""
             if blocker and blocker.lacks_wal:
                 context.print_progress(name, f"is promoted by a failover, and the commits that it lacks are lost ({reason})")
-                switchover.run(context, cluster, FailoverRequest(None, name), statuses, "failover")
+                switchover.run(context, cluster, FailoverRequest(leader=None, candidate=name), statuses, "failover")
         context.clock.sleep(Seconds(1.0))
     hint = f"`pgctl explain` says why. `pgctl failover --candidate {name}` promotes this member."
     raise PgctlError("etcd works again, but the cluster has no primary", detail=reason, hint=hint)

@@ -1,4 +1,8 @@
-"""Implements `pgctl rotate`, which changes the passwords or the CA of a cluster that `setup` has made."""
+"""Implements `pgctl rotate`, which changes the passwords or the CA of a cluster that `setup` has made.
+
+A witness is a host that runs only etcd. It has no agent that could take part, so it fetches its new certificate with
+--witness. A mark is a hash that identifies a secret.
+"""
 
 from contextlib import closing
 from typing import NamedTuple
@@ -60,12 +64,12 @@ def rotate(
             key=options.read_file(key, limit=_MAX_FILE_BYTES), certificate=options.read_file(cert, limit=_MAX_FILE_BYTES)
         )
         succession.check(supplied_ca.key, supplied_ca.certificate, context.clock.wall())
-    hosts.act_as_owner(keep_root=bool(witness))
+    hosts.act_as_owner(keep_root=bool(witness))  # a witness restarts its etcd itself
     config_text = host.text_of(LAYOUT.configuration) or ""
     if configuration.section(config_text, "ctl").get("cacert") != LAYOUT.ca_certificate:
         raise ConfigError("this host is in no cluster that `pgctl setup` has made", hint=_MANUAL_STEPS_HINT)
     is_witness_host = not configuration.section(config_text, "postgresql")
-    if bool(witness) != is_witness_host:
+    if bool(witness) != is_witness_host:  # --witness is required on a witness, and wrong elsewhere
         problem = "this host is a witness" if is_witness_host else "this host is no witness"
         raise UsageError(problem, hint=f"On a member run `pgctl rotate {what}`.")
     hosts.use_file_of_agent(context)
@@ -115,6 +119,7 @@ def _rotate_ca(context: CommandContext, supplied_ca: _SuppliedCa | None, *, yes:
     if is_supplied_ca_in_use and change.unfinished_on is None:
         context.print_message("The cluster has this CA already.")
         return
+    # An unfinished rotation to another CA cannot be withdrawn, so it must be finished first.
     if supplied_ca and change.unfinished_on and not is_supplied_ca_in_use:
         hint = "Finish it first: pgctl rotate ca, without --cert and --key."
         raise RequestRefused(f"a change of the CA is half done on {change.unfinished_on}", hint=hint)
@@ -128,6 +133,7 @@ def _rotate_ca(context: CommandContext, supplied_ca: _SuppliedCa | None, *, yes:
     now = context.clock.wall()
 
     def make_key_file() -> str:
+        """Returns the secret that the members receive: the text of the new CA's key file."""
         new_key, new_certificate = supplied_ca or succession.new_ca(now)
         return succession.new_key_file(new_key, new_certificate, old_certificate, old_key, now)
 

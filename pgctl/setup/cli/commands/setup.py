@@ -1,7 +1,11 @@
 """Implements `pgctl setup`, which creates a cluster of one member, and its DCS, on this host. Other hosts join later.
 
 An `Origin` says where the cluster's data come from: an empty or adopted server, a backup, or another cluster. An obstacle
-is something about this host that must be fixed before the command changes anything.
+is something about this host that must be fixed before the command changes anything. `Needs` are what the member requires of
+the host, such as a port and a data directory. `survey` reads the facts about the host.
+
+`config_text` is the agent's configuration. If it exists at the start, an earlier run has written it, and this run continues
+that one or changes the running cluster.
 """
 
 import secrets
@@ -99,10 +103,13 @@ def setup(
     The command ends when the cluster accepts writes, also through its proxies. With --from-backup it has the backup's data
     then. With --standby-of it streams from its source instead. An adopted server may still need the restart that is printed.
     """
+    # Read the options.
     host_placement = placement.read(site)
     proxy_options = proxies.pop_options(other_options)
-    origins = [module.take(context, other_options) for module in _ORIGINS]  # each removes its own options
-    origin: Origin = next(filter(None, origins))  # the last module always returns one
+    # Each module removes its own options from `other_options`, and returns an origin if those options ask for one. The
+    # last module always returns one: without its options, that of an empty or adopted server.
+    origins = [module.take(context, other_options) for module in _ORIGINS]
+    origin: Origin = next(filter(None, origins))
     networks = applications.check_options(database, networks)
     if not dry_run:
         hosts.require_root()
@@ -112,6 +119,7 @@ def setup(
         context.warn("--version and --async count only in the first run: see `pgctl upgrade` and `pgctl edit-config`")
     ask = not (yes or dry_run)
 
+    # Choose the member, and check the host. Nothing is changed yet.
     this_host = survey.read(hosts.LAYOUT, context.clock, etcd or "")
     all_proxies, origin_obstacles = _ask_origin(origin, other_options, proxy_options, config_text)
     member, this_host, needs = _choose_member(this_host, other_options, config_text, origin, ask=ask)
@@ -121,13 +129,16 @@ def setup(
     found_obstacles = [*origin_obstacles, *obstacles.find(this_host, needs, hosts.LAYOUT)]
     if member.store is not None and not (config_text or dry_run):
         found_obstacles += first_host.obstacles_in_store(context, member.store)
-    if origin_obstacles or not dry_run:  # otherwise a dry run prints its steps first
+    # A dry run prints its steps before the obstacles. But an origin that has failed cannot say what its steps are.
+    if origin_obstacles or not dry_run:
         hosts.refuse_obstacles(found_obstacles)
     if ask and not config_text:
         first_host.confirm(member, adopts=needs.adopts)
 
+    # Build the agent's configuration and the steps. A dry run ends by printing them.
     if not dry_run:
-        host.Worker(hosts.LAYOUT).run(plan.begin(this_host))  # before the origin, which may write certificates
+        # These steps let `pgctl leave` undo the run, so they come before the origin, which may write certificates.
+        host.Worker(hosts.LAYOUT).run(plan.begin(this_host))
     if not config_text:
         pg_hba = defaults.with_application_rules(member.pg_hba, database, networks)
         member = origin.member(member._replace(pg_hba=pg_hba))
@@ -137,7 +148,7 @@ def setup(
         config_text = configuration.without_secrets(config_text)
     config_text = origin.configure(member, placement.write(config_text, host_placement))
     steps = origin.steps(plan.first_host(member, this_host, needs, hosts.LAYOUT, config_text), shown=dry_run)
-    if site is not None and this_host.is_configured:
+    if site is not None and this_host.is_configured:  # an agent that runs already must read the new site
         steps = (*steps, plan.RELOAD_AGENT)
     if dry_run:
         later_steps = (*proxies.dry_run_steps(proxy_options, config_text), *_fast_failover_steps(context, fast_failover))
@@ -145,11 +156,12 @@ def setup(
         hosts.end_dry_run(context, found_obstacles)
         return ExitCode.DONE
 
+    # Run the steps, try the result, and admit the application.
     context.hint_if_interrupted = hosts.CONTINUE if this_host.is_member else hosts.CONTINUE_OR_LEAVE
     _start(context, member, config_text, steps, origin)
     proxies.install(context, proxy_options, ask=not yes)
     host.Worker(hosts.LAYOUT).run(_fast_failover_steps(context, fast_failover))
-    hosts.act_as_owner(keep_root=False)
+    hosts.act_as_owner(keep_root=False)  # nothing below needs root
     cluster = context.read_cluster(event_history=False)
     _check_outcome(context, cluster, member, has_proxies=all_proxies.asks_for_proxies)
     applications.add_hba_rules(context, cluster, database, networks)
@@ -196,7 +208,9 @@ def _choose_member(
     given_options = {
         name: value for name, value in other_options.items() if get_source(name) is not click.core.ParameterSource.DEFAULT
     }
-    if origin.brings_data:  # a cluster that is paired again keeps its name, whatever --cluster the printed command has
+    # A cluster that becomes a standby cluster again keeps its name. The command for that, which `pgctl token new
+    # --standby-cluster` prints, may have another --cluster.
+    if origin.brings_data:
         given_options.pop("scope", None)
     first_host.require_same_member(member, given_options)
     return member, this_host, needs
@@ -267,6 +281,7 @@ def _fast_failover_steps(context: CommandContext, enable: bool | None) -> tuple[
 
     def change() -> None:
         cluster = context.read_cluster(event_history=False)
+        # To turn it off, None removes the setting.
         settings_operations.change(context, cluster, {"fast_failover": enable or None}, "a change of fast_failover")
         context.print_message(
             "Fast failover is on. `pgctl status` says whether it is in effect." if enable else "Fast failover is off."

@@ -54,7 +54,7 @@ def _create_standby_cluster_command(context: CommandContext) -> str:
     if cluster.settings.pair is not None:
         hint = "Its further hosts join by `pgctl token new` there. To replace it, run `pgctl unpair` first."
         raise RequestRefused(f"{cluster.scope} is paired with {cluster.settings.pair.partner} already", hint=hint)
-    member, secret = hosts.create_join_command(context).split()[-2:]
+    member, secret = hosts.create_join_command(context).split()[-2:]  # pgctl join HOST TOKEN
     proxy = cluster.settings.proxy
     proxy_option = ""
     if proxy is not None and proxy.hosts:
