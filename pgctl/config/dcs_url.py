@@ -35,7 +35,8 @@ def section(url: str, document: Mapping[str, object]) -> StoreSection:
         return StoreSection("sqlite", {"path": _sqlite_path(after_scheme, url)}, namespace, scope)
     try:
         parts = urlsplit(f"//{after_scheme if separator else url}")
-        user, password = parts.username, parts.password
+        user = parts.username
+        password = parts.password
     except ValueError as error:
         raise _invalid_url_error(url) from error
     if kind == "kubernetes":

@@ -131,8 +131,10 @@ _NO_QUORUM = "Without a quorum the DCS stops, and no member can be promoted."
 _NO_SERVER = "Applications that connect this way get no server, now or after a failover."
 _NOT_SENT_AGAIN = "The publisher does not send them again, and nothing reports the gap."
 _NOT_DONE = "Its work may not have been done, and it may fail again when it is needed."
-_ERROR, _WARNING = Severity.ERROR, Severity.WARNING
-_PROBLEM, _RISK = Impact.PROBLEM, Impact.RISK
+_ERROR = Severity.ERROR
+_WARNING = Severity.WARNING
+_PROBLEM = Impact.PROBLEM
+_RISK = Impact.RISK
 
 CHECKS = (
     Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary refuses writes.",

@@ -1,4 +1,4 @@
-"""The files that a new contributor reads first are the example for the rest, and every package says what it does."""
+"""No line of the source makes two assignments, and every package says what it does."""
 
 import ast
 
@@ -6,34 +6,6 @@ import pytest
 
 from tests.checks import source
 from tests.checks.source import SourceFile
-
-READ_FIRST = (
-    "agent/api/*",
-    "agent/commands/execute.py",
-    "agent/driver.py",
-    "agent/collectors/server_log.py",
-    "agent/collectors/database_trials.py",
-    "agent/leadership.py",
-    "agent/loop.py",
-    "agent/shared/tasks.py",
-    "backup/*",
-    "cli/views/explain.py",
-    "ha/*",
-    "model/*",
-    "postgresql/messages/*",
-    "postgresql/operations/trials.py",
-    "postgresql/run.py",
-    "postgresql/sql/connection.py",
-    "postgresql/wal/*",
-    "primitives/quoting.py",
-    "rest/bodies.py",
-    "rest/operation*.py",
-    "upgrade/*",
-    "verdict/alerts.py",
-    "verdict/commits.py",
-    "verdict/failures.py",
-    "verdict/judge.py",
-)
 
 
 def parallel_assignments(file):
@@ -48,10 +20,8 @@ def parallel_assignments(file):
     return lines
 
 
-@pytest.mark.parametrize("pattern", READ_FIRST)
-def test_a_line_makes_one_assignment(pattern):
-    files = [file for file in source.package_files() if file.matches([pattern])]
-    assert files, "the file has moved: correct READ_FIRST"
+def test_a_line_makes_one_assignment():
+    files = source.package_files()
     assert [f"pgctl/{file.path}:{line}" for file in files for line in parallel_assignments(file)] == []
 
 

@@ -94,7 +94,8 @@ class KubernetesWatch:
         """Records one event of a stream. Returns the version reached, or START_OVER if the stream's version is too old."""
         try:
             event = json.loads(line)
-            kind, document = event["type"], event["object"]
+            kind = event["type"]
+            document = event["object"]
         except (ValueError, KeyError, TypeError) as error:
             raise NoReply("an event of a watch is not JSON") from error
         if kind == "ERROR":

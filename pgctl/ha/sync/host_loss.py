@@ -115,7 +115,8 @@ def watch(view: View) -> Watch:
 
     def is_probed(name: str) -> bool:
         # The leader and its synchronous standbys probe each other. To know that it is isolated, a leader probes all hosts.
-        is_partner = sync.is_standby(name) if is_leader else sync.leads(name) and sync.is_standby(view.me)
+        is_leader_of_this_standby = sync.leads(name) and sync.is_standby(view.me)
+        is_partner = sync.is_standby(name) if is_leader else is_leader_of_this_standby
         return name != view.me and (stops_if_isolated or is_partner or name in view.silent)
 
     members = {member.name: member for member in (*view.recall(Vacancy).known_members, *cluster.members)}
