@@ -85,7 +85,11 @@ def as_failure(events, event, add=own_events._with_event):
         ((leader_change, "cause", lambda _, event: f"{event.source} was lost"), only("cut store"), "told causes are true"),
         ((downtime, "needs_standbys", lambda view: False), WAITS_FOR_ONLY_STANDBY, "told downtimes are true"),
         ((LocalServer, "own_wal", lambda *_: LostWal(8, 1)), LOSES_COMMITS, "told losses are true"),
-        ((leader_change, "_own_account", lambda *_: None), only("cut store"), "a plain fault is explained"),
+        (
+            (leader_change, "_cause_reported_by_former_leader", lambda *_: None),
+            only("cut store"),
+            "a plain fault is explained",
+        ),
         ((downtime, "ended_at", lambda *_: None), only("lose host"), "a plain fault is explained"),
         ((own_events, "_with_event", as_failure), only("reboot"), "routine work is quiet"),
     ],

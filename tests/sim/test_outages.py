@@ -29,7 +29,7 @@ def has_no_patience_with_a_slow_dcs(monkeypatch):
 
     monkeypatch.setattr(lease_renewal, "renewal_timeout", budget)
     monkeypatch.setattr(Driver, "_lease_lasts", lambda self, lease: lease.held)
-    monkeypatch.setattr(Endpoints, "_patience", property(lambda self: {}, lambda self, value: None), raising=False)
+    monkeypatch.setattr(Endpoints, "_min_timeouts", property(lambda self: {}, lambda self, value: None), raising=False)
 
 
 def job_owns_the_server_during_its_checkpoint(monkeypatch):
