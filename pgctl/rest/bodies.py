@@ -61,7 +61,10 @@ def write(value: Any) -> Any:
 def write_without_defaults(record: Any) -> Mapping[str, object]:
     """Returns the JSON object of a named tuple, without the fields that have their default."""
     defaults = record._field_defaults.items()
-    return {name: value for name, value in write(record).items() if (name, getattr(record, name)) not in defaults}
+    omitted_keys = {
+        json_codec.key_of_field(type(record), name) for name, default in defaults if getattr(record, name) == default
+    }
+    return {key: value for key, value in write(record).items() if key not in omitted_keys}
 
 
 def form_requiring(field: str, kind: type[T]) -> Form[T]:

@@ -1,4 +1,4 @@
-"""These are the REST operations of upgrades, and the bodies of their requests, whose fields are the JSON keys.
+"""These are the REST operations of upgrades, and the bodies of their requests.
 
 A request names a version and never a directory, because each host chooses its own binaries. Several operations share
 `POST /upgrade`; the fields in `verb` tell them apart.
@@ -10,7 +10,7 @@ perhaps a timeout in seconds. A `Form` parses a JSON value, and gives None for a
 from typing import Annotated, NamedTuple
 
 from pgctl.model.features.upgrade import BACK, IN_PLACE, LIVE
-from pgctl.model.values.json_codec import Form
+from pgctl.model.values.json_codec import Form, Key
 from pgctl.rest.operation import NO_BODY, DryRun, Level, Operation
 from pgctl.upgrade.host_report import read_host_report, write_host_report
 from pgctl.upgrade.outdated import AgentRelease
@@ -20,7 +20,9 @@ _MAJOR = Form(
     problem="should be the number of a major version, such as 17",
 )
 # The error names "back" too, although such a request matches one of the rollback operations below.
-_METHOD = Form(lambda way: way if way in (IN_PLACE, LIVE) else None, problem=f'should be "{IN_PLACE}", "{LIVE}" or "{BACK}"')
+_METHOD = Form(
+    lambda method: method if method in (IN_PLACE, LIVE) else None, problem=f'should be "{IN_PLACE}", "{LIVE}" or "{BACK}"'
+)
 _REPORT = Form(read_host_report, write_host_report)
 _LONG_TIMEOUT = 300.0
 """Seconds for the slow operations, such as `pg_upgrade --check`, which looks into every database."""
@@ -36,13 +38,13 @@ class Upgrade(NamedTuple):
     """This requests an upgrade to the major version `to`."""
 
     to: Annotated[int, _MAJOR]
-    way: Annotated[str, _METHOD] = IN_PLACE
+    method: Annotated[str, _METHOD, Key("way")] = IN_PLACE
     """The method: in place, or live."""
-    first: str | None = None
+    new_primary: Annotated[str | None, Key("first")] = None
     """Live: the standby that gets the new version first, and becomes the primary. By default the leader chooses it."""
     copies: tuple[str, ...] = ()
     """Live: the standbys that have the disk space to clone the new version before the handover."""
-    way_back: bool = False
+    keeps_rollback: Annotated[bool, Key("way_back")] = False
     """Live: whether the former leader keeps the old version, so that the cluster can roll back."""
     dry_run: bool = False
 

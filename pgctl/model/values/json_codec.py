@@ -42,6 +42,17 @@ class Form(NamedTuple, Generic[T]):
     """A strict codec says this after the field's name if `read` returns None."""
 
 
+class Key(NamedTuple):
+    """Gives a field a JSON key that differs from its name: `method: Annotated[str, Key("way")]`."""
+
+    name: str
+
+
+class _Field(NamedTuple):
+    key: str
+    form: Form[Any]
+
+
 class Codec(NamedTuple):
     """Derives the form of a type from the forms of its parts. A *record* is a named tuple, written as a JSON object."""
 
@@ -58,9 +69,9 @@ class Codec(NamedTuple):
         `kind` may also be a ready-made `Form`. Like any other form, a strict codec makes it raise for a wrong value.
         """
         arguments = get_args(kind)
-        if get_origin(kind) is Annotated:  # `Annotated[float, Form(...)]`
-            annotated_form = arguments[1]
-            return self.form(annotated_form)
+        if get_origin(kind) is Annotated:  # a form among the notes takes the place of the type, which comes first
+            type_and_form = [argument for argument in arguments if not isinstance(argument, Key)]
+            return self.form(type_and_form[-1])
         is_optional = type(None) in arguments  # `X | None`
         if is_optional and kind not in self.forms:
             required_form = self.form(arguments[0])
@@ -69,9 +80,13 @@ class Codec(NamedTuple):
         form = kind if isinstance(kind, Form) else self._derive_form(kind)
         return _refusing_wrong_values(form) if self.is_strict else form
 
-    def field_forms(self, kind: Any, without: Collection[str] = ()) -> Mapping[str, Form[Any]]:
-        """Returns the forms of the fields of a named tuple or a dataclass, by their names."""
-        return {name: self.form(field_type) for name, field_type in kind.__annotations__.items() if name not in without}
+    def fields(self, kind: Any, without: Collection[str] = ()) -> Mapping[str, _Field]:
+        """Returns the JSON key and the form of each field of a named tuple or a dataclass, by the field's name."""
+        return {
+            name: _Field(key_of_field(kind, name), self.form(annotation))
+            for name, annotation in kind.__annotations__.items()
+            if name not in without
+        }
 
     def _derive_form(self, kind: Any) -> Form[Any]:
         """Returns the form that `forms` has for the type, or else builds one from the forms of the type's parts."""
@@ -91,8 +106,8 @@ class Codec(NamedTuple):
 
     def _record_form(self, kind: Any) -> Form[Any]:
         """Returns the form of a named tuple. A missing field gets its default, or makes the record wrong if it has none."""
-        forms = self.field_forms(kind)
-        required = forms.keys() - kind._field_defaults.keys()
+        fields = self.fields(kind)
+        required = fields.keys() - kind._field_defaults.keys()
         omitted_values = (None, "") if kind in self.sparse_records else ()
 
         def read_record(raw: object) -> object:
@@ -100,32 +115,38 @@ class Codec(NamedTuple):
                 return None
             if self.is_strict:
                 # A required field is read even if it is missing, so that the error names it.
-                names = [name for name in forms if name in required or raw.get(name) is not None]
-                return kind(**{name: read_field(forms[name], raw, name) for name in names})
-            values = _read_known_fields(forms, raw)
+                names = [name for name in fields if name in required or raw.get(fields[name].key) is not None]
+                return kind(**{name: read_field(fields[name].form, raw, fields[name].key) for name in names})
+            values = _read_known_fields(fields, raw)
             return kind(**values) if required <= values.keys() else None
 
         def write_record(record: tuple[object, ...]) -> object:
             document = {}
-            for name, value in zip(forms, record, strict=True):
+            for field, value in zip(fields.values(), record, strict=True):
                 if value not in omitted_values:
-                    document[name] = None if value is None else forms[name].write(value)
+                    document[field.key] = None if value is None else field.form.write(value)
             return document
 
         return Form(read_record, write_record, "should be an object")
 
 
-def read_field(form: Form[T], document: Mapping[str, object], name: str) -> T | None:
-    """Reads one field by a strict form. Raises ValueError, whose text begins with the field's name."""
+def key_of_field(kind: Any, name: str) -> str:
+    """Returns the JSON key of a field of `kind`. That is the field's name, unless its annotation has a `Key`."""
+    notes = get_args(kind.__annotations__[name])
+    return next((note.name for note in notes if isinstance(note, Key)), name)
+
+
+def read_field(form: Form[T], document: Mapping[str, object], key: str) -> T | None:
+    """Reads one field by a strict form. Raises ValueError, whose text begins with the field's key."""
     try:
-        return form.read(document.get(name))
+        return form.read(document.get(key))
     except ValueError as error:
-        raise ValueError(f"{name} {error}") from error
+        raise ValueError(f"{key} {error}") from error
 
 
-def _read_known_fields(forms: Mapping[str, Form[Any]], document: Mapping[str, object]) -> dict[str, object]:
+def _read_known_fields(fields: Mapping[str, _Field], document: Mapping[str, object]) -> dict[str, object]:
     """Returns the values of the fields that can be read. A field that is missing or has a wrong type is left out."""
-    return {name: value for name, form in forms.items() if (value := form.read(document.get(name))) is not None}
+    return {name: value for name, (key, form) in fields.items() if (value := form.read(document.get(key))) is not None}
 
 
 def _refusing_wrong_values(form: Form[T]) -> Form[T]:
@@ -211,19 +232,19 @@ def read_stored(kind: Callable[..., T], raw: object, **given: object) -> T:
     `given` has the fields that the caller has read itself. A field that is missing or has a wrong type gets its default.
     In a named tuple, a field without a default gets the empty value of its type.
     """
-    forms, empty_values = _stored_fields(kind, tuple(given))
-    return kind(**{**empty_values, **_read_known_fields(forms, json_values.fields(raw)), **given})
+    fields, empty_values = _stored_fields(kind, tuple(given))
+    return kind(**(empty_values | _read_known_fields(fields, json_values.fields(raw)) | given))
 
 
 @cache
-def _stored_fields(kind: Any, given: tuple[str, ...]) -> tuple[Mapping[str, Form[Any]], Mapping[str, object]]:
-    """Returns the forms of the fields that are not given, and the empty value of each one that has no default."""
-    forms = Codec(_STORED_FORMS).field_forms(kind, without=given)
+def _stored_fields(kind: Any, given: tuple[str, ...]) -> tuple[Mapping[str, _Field], dict[str, object]]:
+    """Returns the fields that are not given, and the empty value of each one that has no default."""
+    fields = Codec(_STORED_FORMS).fields(kind, without=given)
     is_named_tuple = hasattr(kind, "_field_defaults")
     if not is_named_tuple:
-        return forms, {}
-    required = forms.keys() - kind._field_defaults.keys()
-    return forms, {name: _empty_value(kind.__annotations__[name]) for name in required}
+        return fields, {}
+    required = fields.keys() - kind._field_defaults.keys()
+    return fields, {name: _empty_value(kind.__annotations__[name]) for name in required}
 
 
 def _empty_value(field_type: Any) -> object:

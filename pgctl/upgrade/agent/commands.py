@@ -42,21 +42,21 @@ def upgrade(executor: CommandExecutor, command: Command[Upgrade], view: View) ->
         return Reply(409, why)
     plan = UpgradePlan(
         to=request.to,
-        method=request.way,
+        method=request.method,
         leader=view.me,
         old=view.server.system_identifier or "",
         by=command.requested_by,
         former=(view.server.version or 0) // 10000,
     )
     if plan.method == LIVE:
-        requested_primary = request.first
+        requested_primary = request.new_primary
         candidates = [requested_primary] if requested_primary else None
         new_primary, copies = assignment.assign(cluster, view.me, with_space=request.copies, candidates=candidates)
         if new_primary is None and requested_primary:
             return Reply(409, f"{requested_primary} does not stream, or may not be the leader afterwards")
         if new_primary is None:
             return Reply(409, _NO_STANDBY)
-        rollback_member = view.me if request.way_back else ""
+        rollback_member = view.me if request.keeps_rollback else ""
         plan = plan._replace(new_primary=new_primary, copies=copies, rollback_member=rollback_member, format=FORMAT)
     if request.dry_run:
         return _POSSIBLE

@@ -167,9 +167,9 @@ def _upgrade_major(
         hint += _IN_PLACE_HINT
     _announce_and_confirm(context, plan, major.confirmation_question(reading), "nothing was upgraded", hint, force=force)
     new_primary, copies = major.assign(cluster, reading)
-    request = Upgrade(to=reading.to, way=method)
+    request = Upgrade(to=reading.to, method=method)
     if is_live:
-        request = request._replace(first=new_primary, copies=copies, way_back=keeps_rollback)
+        request = request._replace(new_primary=new_primary, copies=copies, keeps_rollback=keeps_rollback)
     major_run.request_change(context, cluster, operations.UPGRADE, request)
     return major_run.follow(context, context.read_cluster(cluster.scope), login)
 

@@ -36,7 +36,7 @@ def request_change(
     `recipient` is the member whose agent is asked, by default the leader. An unknown outcome is no error, because the caller
     next reads in the DCS what has happened.
     """
-    new_primary = body.first if isinstance(body, Upgrade) else None
+    new_primary = body.new_primary if isinstance(body, Upgrade) else None
     if new_primary:
         # The leader's agent refuses a new primary that does not stream, so give it some time after a restart.
         deadline = context.deadline(_STREAMS_WITHIN)

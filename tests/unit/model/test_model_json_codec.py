@@ -1,11 +1,11 @@
 """The one codec reads a wrong value as unknown in a report and as the default in a stored document. A request fails."""
 
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 import pytest
 
 from pgctl.model.values import json_codec
-from pgctl.model.values.json_codec import REPORTED_FORMS, Codec
+from pgctl.model.values.json_codec import REPORTED_FORMS, Codec, Key
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Wall
 from pgctl.rest import bodies
@@ -53,3 +53,16 @@ def test_a_request_is_read_as_it_was_written():
     sender = Sender((Slot("a", Lsn(7), True), Slot("b", Lsn(9))))
     assert bodies.read(Sender, bodies.write(sender)) == sender
     assert bodies.write_without_defaults(sender.slots[1]) == {"name": "b", "restart_lsn": 9}
+
+
+class Renamed(NamedTuple):
+    method: Annotated[str, Key("way")] = "in place"
+    new_primary: Annotated[str | None, Key("first")] = None
+
+
+def test_a_renamed_field_keeps_its_key_in_documents_and_in_errors():
+    assert bodies.write_without_defaults(Renamed("live")) == {"way": "live"}
+    assert bodies.read(Renamed, {"first": "b", "method": "live"}) == Renamed("in place", "b")
+    assert json_codec.read_stored(Renamed, {"way": "live"}) == Renamed("live")
+    with pytest.raises(ValueError, match=r"^way should be a text$"):
+        bodies.read(Renamed, {"way": 1})

@@ -571,7 +571,7 @@ def test_a_standby_whose_primary_was_just_restarted_is_waited_for(
     asked = []
     accepted = member_operations.MemberResult("a", member_operations.RequestOutcome.DONE)
     monkeypatch.setattr(major_run, "_send_request", lambda *request: asked.append(context.time) or accepted)
-    major_run.request_change(context, state(leader, back), operations.UPGRADE, Upgrade(17, first="b"))
+    major_run.request_change(context, state(leader, back), operations.UPGRADE, Upgrade(17, new_primary="b"))
     assert asked == [waited]
 
 
