@@ -9,6 +9,7 @@ WAL. The leaders find hazards by *trials*, which test in advance what a promotio
 """
 
 from collections.abc import Iterable
+from datetime import datetime
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -23,6 +24,7 @@ from pgctl.model.settings.pair_setting import Pair
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import json_values
 from pgctl.primitives.units import show_duration
 
 LINK_BROKEN_AFTER = 6.0
@@ -108,6 +110,12 @@ def terms_conflict(link: Link) -> bool:
     return partner_term.number == link.own.term.number and partner_term != link.own.term
 
 
+def last_commit_time(report: Report) -> datetime | None:
+    """Returns when the last commit that the reporting member has replayed was made, or None if that is unknown."""
+    committed_at, _ = json_values.timestamp(report.last_commit or None)
+    return committed_at
+
+
 def measured_lag(link: Link) -> Lag | None:
     """Returns the standby cluster's lag, as the primary cluster has last measured it."""
     return link.own.lag if link.own.accepts_writes or link.partner is None else link.partner.lag
@@ -119,27 +127,39 @@ def switch_obstacle(pair: Pair, link: Link | None, *, allow_hazard: bool = False
         return "the leader of this cluster does not answer"
     if link.partner is None or is_broken(link):
         return f"{pair.partner} does not answer"
-    if obstacle := link.own.obstacle or link.partner.obstacle:
+    if obstacle := _obstacle_in_reports(link, link.partner) or _lag_obstacle(link):
+        return obstacle
+    standby = link.partner if pair.is_primary else link.own
+    # Trials that have not finished could hide a hazard, so they are an obstacle too.
+    why_hazards_are_unknown = hazards.why_unknown(_as_status(standby))
+    if allow_hazard:
+        return None
+    if hazard := promotion_hazard(pair, link):
+        return hazard
+    return f"{standby.member} {why_hazards_are_unknown}" if why_hazards_are_unknown else None
+
+
+def _obstacle_in_reports(link: Link, partner_report: Report) -> str | None:
+    """Returns the obstacle that either leader reports, or the conflict between the two reports, or None."""
+    if obstacle := link.own.obstacle or partner_report.obstacle:
         return obstacle
     if terms_conflict(link):
         return "the clusters disagree on their last change of roles"
-    if link.own.term != link.partner.term:
+    if link.own.term != partner_report.term:
         return "a change of roles is under way"
-    if shared_names := common_names(link.own.members, link.partner.members):
+    if shared_names := common_names(link.own.members, partner_report.members):
         return f"both clusters have a member {shared_names[0]}"
+    return None
+
+
+def _lag_obstacle(link: Link) -> str | None:
+    """Returns why the standby cluster's lag forbids a planned switch, or None."""
     lag = measured_lag(link)
     if lag is None:
         return "the lag of the standby cluster is not known yet"
     if lag.seconds > MAX_SWITCH_LAG:
         return f"the standby cluster is {show_duration(lag.seconds)} behind"
-    standby = link.partner if pair.is_primary else link.own
-    # Trials that have not finished could hide a hazard, so they are an obstacle too.
-    why_untried = hazards.why_unknown(_as_status(standby))
-    if allow_hazard:
-        return None
-    if hazard := promotion_hazard(pair, link):
-        return hazard
-    return f"{standby.member} {why_untried}" if why_untried else None
+    return None
 
 
 def promotion_hazard(pair: Pair, link: Link) -> str | None:
@@ -158,8 +178,8 @@ def promotion_hazard(pair: Pair, link: Link) -> str | None:
 
 def switch_losses(primary: Report) -> tuple[str, ...]:
     """Returns what a planned switch away from this primary loses."""
-    slots = (f"the logical slots ({', '.join(primary.logical_slots)})",) if primary.logical_slots else ()
-    return (*slots, *promotion_losses.of_any_switchover(_as_status(primary).report))
+    slot_loss = (f"the logical slots ({', '.join(primary.logical_slots)})",) if primary.logical_slots else ()
+    return (*slot_loss, *promotion_losses.of_any_switchover(_as_status(primary).report))
 
 
 def _as_status(report: Report) -> PeerStatus:
@@ -192,7 +212,10 @@ def with_fresh_findings(link: Link, statuses: Iterable[PeerStatus]) -> Link:
 
 
 def common_names(own_names: Iterable[str], partner_names: Iterable[str]) -> list[str]:
-    """Returns the names that both clusters use. PostgreSQL would take the other site's member for a synchronous standby."""
+    """Returns the member names that both clusters use.
+
+    Such a name is harmful, because PostgreSQL would take the other site's member for its own synchronous standby.
+    """
     lowercase_partner_names = {name.lower() for name in partner_names}
     return sorted(name for name in own_names if name.lower() in lowercase_partner_names)
 

@@ -31,7 +31,7 @@ _CLOCK_SKEW = 2.0
 _STANDBY_CLUSTER_LABEL = "Standby cluster"
 _FOLLOWS_LABEL = "Follows"
 _AT_RISK_LABEL = "At risk"
-_PROMOTE = "pgctl promote-cluster"
+_PROMOTE_COMMAND = "pgctl promote-cluster"
 
 
 def _find_link(reading: Reading, pair: Pair) -> Link | None:
@@ -71,17 +71,19 @@ def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[F
     evidence = link.failure or "no answer in time"
     remedy = (
         f"restore the link, and the cluster continues by itself. If you cannot, run `pgctl status` at {pair.partner}. "
-        f"Run `{_PROMOTE}` here only if {pair.partner} accepts no writes and will not be promoted"
+        f"Run `{_PROMOTE_COMMAND}` here only if {pair.partner} accepts no writes and will not be promoted"
     )
+    is_known_to_be_primary = link.own.cleared_ago is not None
     if pair.step is Step.HANDED_OVER:
         yield Finding(f"{reading.scope} has handed over to {pair.partner}, which has not confirmed that", evidence, remedy)
     elif pair.step is Step.TAKING_OVER and not pair.term.forced:
         problem = f"the last WAL of {pair.partner} has not reached {link.own.member}"
-        yield Finding(problem, evidence, f"start the member that has it, or restore the link. `{_PROMOTE}` accepts its loss")
+        yield Finding(
+            problem, evidence, f"start the member that has it, or restore the link. `{_PROMOTE_COMMAND}` accepts its loss"
+        )
     elif reading.known_cluster and readiness.partner_was_promoted(reading.known_cluster, link):
         return  # `_promoted_partner` reports this
-    # Without `cleared_ago`, the member has no recent evidence that its cluster is still the primary one.
-    elif pair.is_primary and link.own.cleared_ago is None:
+    elif pair.is_primary and not is_known_to_be_primary:
         problem = f"{reading.scope} was out of service, and cannot ask {pair.partner} whether that was promoted meanwhile"
         yield Finding(problem, evidence, remedy)
 
@@ -95,7 +97,7 @@ def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fi
             return
         problem = f"{reading.scope} is a standby cluster, and {pair.partner} is lost or cut off"
         evidence = link.failure or "no answer in time"
-        remedy = f"find out whether clients still write at {pair.partner}. Only if they do not, run `{_PROMOTE}`"
+        remedy = f"find out whether clients still write at {pair.partner}. Only if they do not, run `{_PROMOTE_COMMAND}`"
     elif link.partner is not None and not link.partner.accepts_writes:
         problem = f"neither {reading.scope} nor {pair.partner} has a primary that answers"
         evidence = link.partner.obstacle or f"{link.partner.member} reports this"
@@ -110,7 +112,7 @@ def _still_gets_commits(reading: Reading, link: Link) -> bool:
 
     Its primary still runs then, and perhaps only the REST port is blocked.
     """
-    committed_at = json_values.timestamp(link.own.last_commit or None)[0]
+    committed_at = readiness.last_commit_time(link.own)
     if committed_at is None or not link.own.streams:
         return False
     # The commit's time is by the other site's clock. It must be later than the break of the link, even with a clock skew.
@@ -124,7 +126,9 @@ def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
         return
     advice = f"check the hosts of {pair.partner} and the network between the sites"
     advice_if_lost = (
-        "If it is permanently lost, run `pgctl unpair`" if pair.is_primary else f"If that site is lost, run `{_PROMOTE}`"
+        "If it is permanently lost, run `pgctl unpair`"
+        if pair.is_primary
+        else f"If that site is lost, run `{_PROMOTE_COMMAND}`"
     )
     yield Finding(
         f"no member of {pair.partner} has answered for {show_duration(link.silent_for)}",
@@ -173,6 +177,7 @@ def _common_names(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]
 
 
 def _different_proxies(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
+    """Reports that only one of the two sites has proxies, or that their poolers differ."""
     own_proxy = link.own.proxy
     is_same_choice = bool(own_proxy.hosts) == bool(pair.proxy.hosts) and own_proxy.pooler == pair.proxy.pooler
     has_partner_reported = bool(pair.leader)
@@ -219,8 +224,8 @@ def _status_lines(reading: Reading) -> Iterator[tuple[str, str]]:
     yield partner_label, _partner_line(pair, link)
     if link is not None and (link.own.accepts_writes or not pair.is_primary):
         yield _AT_RISK_LABEL, _describe_commits_at_risk(reading.scope, pair, link)
-    # Warn of a wait after a future outage only while the cluster is in service, which `cleared_ago` shows.
-    if link is not None and link.own.cleared_ago is not None and readiness.restart_would_wait(pair, link):
+    is_in_service = link is not None and link.own.cleared_ago is not None
+    if is_in_service and readiness.restart_would_wait(pair, link):
         yield "Restart", readiness.describe_waiting_restart(reading.scope, pair)
     if left_behind := _describe_set_aside_commits(cluster, pair):
         yield "Left behind", left_behind
@@ -258,7 +263,7 @@ def _describe_commits_at_risk(scope: str, pair: Pair, link: Link) -> str:
 
 
 def _describe_last_commit(report: Report) -> str:
-    committed_at = json_values.timestamp(report.last_commit or None)[0]
+    committed_at = readiness.last_commit_time(report)
     return "the last WAL arrived" if committed_at is None else show_moment(committed_at)
 
 
@@ -274,13 +279,14 @@ def _describe_set_aside_commits(cluster: Cluster, pair: Pair) -> str | None:
     for event in cluster.event_history.events:
         if event.what != EventKind.REINITIALIZE or event.lost is None:
             continue
-        reinitialized_at = json_values.timestamp(event.at)[0]
+        reinitialized_at, _ = json_values.timestamp(event.at)
         if reinitialized_at is not None and reinitialized_at > promoted_at:
             losses.append((event.lost.commits or 0, event.lost.size, str(event.lost), event.member))
     if not losses:
         return None
     _commits, _size, amount, member = max(losses)
-    took_over = f"which {'got its role back' if pair.term.is_withdrawal else 'took over'} at {show_moment(promoted_at)}"
+    role_change = "got its role back" if pair.term.is_withdrawal else "took over"
+    took_over = f"which {role_change} at {show_moment(promoted_at)}"
     return f"{amount} never reached {pair.partner}, {took_over}: {member} keeps them beside its data, in *.diverged-DATE"
 
 

@@ -47,6 +47,14 @@ _FASTER = {
     id(sync.truncated_name): lru_cache(100)(sync.truncated_name),
 }
 _taken = lru_cache(2000)(lambda text, take=settings_document._read_values: take(json.loads(text)))
+
+
+def _read_settings(document):
+    """As `settings_document._read_values`. It returns copies, so that a caller cannot change the cached result."""
+    reading = _taken(json.dumps(document, default=dict))
+    return reading._make(map(copy.copy, reading))
+
+
 _CACHED = (
     *(
         (module, name, _FASTER[id(value)])
@@ -57,7 +65,7 @@ _CACHED = (
     ),
     (events, "read", lru_cache(500)(events.read)),
     (keys, "member_name", lru_cache(200)(keys.member_name)),
-    (settings_document, "_read_values", lambda document: tuple(map(copy.copy, _taken(json.dumps(document, default=dict))))),
+    (settings_document, "_read_values", _read_settings),
     *(
         (cluster_documents, name, lru_cache(2000)(reader))
         for name, reader in inspect.getmembers(cluster_documents, inspect.isfunction)

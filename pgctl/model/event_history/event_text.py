@@ -91,7 +91,7 @@ WORDINGS: Mapping[EventKind, Wording] = {
     ),
     EventKind.DROPPED: Wording(("{request} was dropped, because {why}.", "{request} was dropped.")),
     EventKind.TIMELINE: Wording(
-        ("{member} changed to a new timeline{number}, {why}.", "{member} changed to a new timeline.")
+        ("{member} changed to a new timeline{timeline_number}, {why}.", "{member} changed to a new timeline.")
     ),
     EventKind.START: Wording(
         ("The server on {member} was started.",),
@@ -151,9 +151,10 @@ WORDINGS: Mapping[EventKind, Wording] = {
 }
 """Every kind of event, by the value of its field `what`."""
 
-_OF_LATER_RELEASE = Wording(
+_WORDING_OF_UNKNOWN_KIND = Wording(
     ("{member} reported this event. Reason: {why}.", "{member} reported this event."), failed="{member} reported a failure"
 )
+"""A later release of pgctl may have stored a kind of event that this one does not know."""
 
 
 def describe(event_history: EventHistory, event: Event) -> str:
@@ -199,25 +200,22 @@ def side_effects(event: Event) -> list[str]:
 
 def _what_happened(event_history: EventHistory, event: Event) -> str:
     """Returns the event's main sentence: its failure, or else the first template whose placeholders all have a value."""
-    wording = WORDINGS.get(event.what, _OF_LATER_RELEASE)
+    wording = WORDINGS.get(event.what, _WORDING_OF_UNKNOWN_KIND)
     values = _placeholder_values(event_history, event)
     if event.failed:
         error, _, hint = Failure.parse(event.failed)
-        attempt = (wording.failed or _OF_LATER_RELEASE.failed).format_map(values)
+        attempt = (wording.failed or _WORDING_OF_UNKNOWN_KIND.failed).format_map(values)
         return f"{attempt}: {error.removesuffix('.')}. {hint}".rstrip()
-    for_rule = (sentence for rules, sentence in wording.by_rule.items() if event.rule in rules.split())
-    for_kind = (wording.noticed,) if event.noticed and wording.noticed else wording.done
-    usable = (sentence for sentence in (*for_rule, *for_kind) if _can_fill(sentence, values))
+    rule_sentences = (sentence for rules, sentence in wording.by_rule.items() if event.rule in rules.split())
+    general_sentences = (wording.noticed,) if event.noticed and wording.noticed else wording.done
+    usable = (sentence for sentence in (*rule_sentences, *general_sentences) if _can_fill(sentence, values))
     return next(usable).format_map(values)
 
 
 def _placeholder_values(event_history: EventHistory, event: Event) -> Mapping[str, str | None]:
     """Returns the value of each placeholder. None means unknown, and rules out the sentences that have the placeholder."""
     target = event.target or event.member or "a member"
-    # If the member's agent had stopped the server itself, a later start follows no crash, and a restart only starts it.
-    may_follow_stop = event.crashed or event.what == EventKind.RESTART
-    previous = leader_change.previous_event(event_history, event.member, event) if may_follow_stop else None
-    was_stopped = previous is not None and previous.what in STOPS and not previous.failed
+    was_stopped = _follows_stop_by_agent(event_history, event)
     requested_target = event.target or None
     ended_by = "the leader's agent as it shut down" if event.ended_by == events.BY_AGENT_EXIT else event.ended_by
     return {
@@ -225,7 +223,7 @@ def _placeholder_values(event_history: EventHistory, event: Event) -> Mapping[st
         "source": event.source if event.source not in ("", target) else None,
         "target": requested_target if event.what == EventKind.UNFULFILLED else target,
         "timeline": f" (timeline {event.timeline})" if event.timeline else "",
-        "number": f" ({event.timeline})" if event.timeline else "",
+        "timeline_number": f" ({event.timeline})" if event.timeline else "",
         "why": event.why.removesuffix(".") or None,
         "restored_to": event.restored_to or None,
         "request": _ended_request(event),
@@ -235,6 +233,17 @@ def _placeholder_values(event_history: EventHistory, event: Event) -> Mapping[st
         "outage": "crashed" if event.crashed and not was_stopped else "was down",
         "restarted": "started again" if was_stopped else "restarted",
     }
+
+
+def _follows_stop_by_agent(event_history: EventHistory, event: Event) -> bool:
+    """Returns whether the member's agent had stopped the server itself, before this restart or this start after an outage.
+
+    The server has then not crashed, and a restart has only started it.
+    """
+    if not event.crashed and event.what != EventKind.RESTART:
+        return False
+    previous = leader_change.previous_event(event_history, event.member, event)
+    return previous is not None and previous.what in STOPS and not previous.failed
 
 
 def _ended_request(event: Event) -> str:
@@ -284,11 +293,11 @@ def _downtime_sentence(event: Event) -> str | None:
     return "It is not known how long writes paused." if interrupts else None
 
 
-def _show_downtime(refused: WriteDowntime) -> str:
-    shortest = show_duration(refused.min_s)
-    if refused.max_s is None:
+def _show_downtime(downtime: WriteDowntime) -> str:
+    shortest = show_duration(downtime.min_s)
+    if downtime.max_s is None:
         return f"at least {shortest}"
-    longest = show_duration(refused.max_s)
+    longest = show_duration(downtime.max_s)
     return f"about {shortest}" if shortest == longest else f"{shortest} to {longest}"
 
 
@@ -313,4 +322,6 @@ def _loss_sentence(event: Event) -> str | None:
         return "No data was lost."
     if lost.commits == 0:
         return f"Only uncommitted work was lost ({show_bytes(lost.size)} of WAL)."
-    return f"The cluster lost {lost}" + (", but kept all synchronous commits." if event.synchronous else ".")
+    if event.synchronous:
+        return f"The cluster lost {lost}, but kept all synchronous commits."
+    return f"The cluster lost {lost}."

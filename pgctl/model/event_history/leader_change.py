@@ -24,7 +24,7 @@ MAX_CLOCK_DRIFT_S = 2.0
 """Seconds by which two hosts' clocks may differ before their times are not compared any more."""
 _WITHOUT_EFFECT_ON_SERVER = ENDED_REQUESTS | {EventKind.GONE, EventKind.JOINED, EventKind.AGENT, EventKind.LEAD}
 
-_STOP_REASONS = {
+_STOP_REASONS_BY_RULE_GROUP = {
     "follow.10 restored.10": "it accepted writes while another member was the leader",
     "upgrade.10": "the cluster continued with another major version",
     "alien.05": "it accepted writes with the data of another cluster",
@@ -46,13 +46,14 @@ _STOP_REASONS = {
     "lead.55": "the cluster was moving {why}",
     "upgrade.07": "it needed a new timeline to follow the upgraded primary",
 }
-"""The ids of the rules that stop a server → why they do, to follow "because". `{why}` is that field of the event."""
-STOP_REASONS = {rule: reason for rules, reason in _STOP_REASONS.items() for rule in rules.split()}
+"""Why these rules stop a server, in words that follow "because". `{why}` stands for the event's field `why`."""
+STOP_REASONS = {rule: reason for rules, reason in _STOP_REASONS_BY_RULE_GROUP.items() for rule in rules.split()}
 
 
 def time_of(event: Event) -> datetime:
     """Returns the time of the event. An unreadable time is the earliest."""
-    return timestamp(event.at)[0] or datetime.min.replace(tzinfo=UTC)
+    time, _ = timestamp(event.at)
+    return time or datetime.min.replace(tzinfo=UTC)
 
 
 def previous_event(event_history: EventHistory, member: str, event: Event) -> Event | None:
@@ -136,14 +137,14 @@ def cause(event_history: EventHistory, event: Event) -> str:
     return _cause_reported_by_former_leader(event_history, event) or seen_by_new_leader or default_cause
 
 
-def show_downtime(refused: WriteDowntime | None) -> str:
+def show_downtime(downtime: WriteDowntime | None) -> str:
     """Returns the write downtime in short: `0.4s`, `18s to 19s` or `15s or more`."""
-    if refused is None or not refused.is_known:
+    if downtime is None or not downtime.is_known:
         return UNKNOWN
-    if refused.max_s is None:
-        return f"{show_duration(refused.min_s, compact=True)} or more"
-    shortest = show_duration(refused.min_s, compact=True)
-    longest = show_duration(refused.max_s, compact=True)
+    shortest = show_duration(downtime.min_s, compact=True)
+    if downtime.max_s is None:
+        return f"{shortest} or more"
+    longest = show_duration(downtime.max_s, compact=True)
     return shortest if shortest == longest else f"{shortest} to {longest}"
 
 

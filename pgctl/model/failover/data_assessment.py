@@ -39,11 +39,7 @@ class Assessment(NamedTuple):
 
 def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None) -> Assessment:
     """Returns the assessment of that member's data. The status of a running `leader` is more recent than the DCS."""
-    reported_lsn = leader.lsn if leader else None
-    leader_lsn = reported_lsn or cluster.status.optime
-    # `lacks` is 0 if the missing bytes complete no WAL record. Such a difference is no lag.
-    may_be_behind = not member.reachable or member.lacks(leader_lsn)
-    lag = lsns.lag(leader_lsn, received_lsn(member, leader)) if may_be_behind else 0
+    lag = _lag(cluster, member, leader)
     leader_timeline = leader.timeline if leader else None
     timeline = max(cluster.history.timeline, leader_timeline or 0)
     # In a standby cluster no member is promoted: timelines are the remote primary's.
@@ -73,6 +69,15 @@ def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None
     return Assessment(state, evidence, lag, on_old_timeline)
 
 
+def _lag(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> int:
+    """Returns the bytes by which the member is behind the leader's last known WAL position."""
+    reported_lsn = leader.lsn if leader else None
+    leader_lsn = reported_lsn or cluster.status.optime
+    # `lacks` is 0 if the missing bytes complete no WAL record. Such a difference is no lag.
+    may_be_behind = not member.reachable or member.lacks(leader_lsn)
+    return lsns.lag(leader_lsn, received_lsn(member, leader)) if may_be_behind else 0
+
+
 def is_foreign(cluster: Cluster, identifier: str | None) -> bool:
     """Returns whether data with this system identifier is known not to be the cluster's."""
     cluster_identifier = cluster.known_identifier
@@ -80,7 +85,10 @@ def is_foreign(cluster: Cluster, identifier: str | None) -> bool:
 
 
 def received_lsn(member: PeerStatus, leader: PeerStatus | None) -> Lsn:
-    """Returns how far the member's WAL goes at least. Its answer is up to a loop_wait old, so its primary may know more."""
+    """Returns the WAL position that the member is known to have reached.
+
+    The member's own answer is up to a loop_wait old, so the leader's pg_stat_replication may show a later position.
+    """
     senders = leader.senders_to(member.name) if leader else ()
     return max([member.lsn or Lsn(0), *(sender.flush_lsn or Lsn(0) for sender in senders)])
 

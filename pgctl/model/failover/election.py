@@ -84,11 +84,10 @@ class Reason(Enum):
     NO_STANDBY = auto()  # as the primary it would have no synchronous standby, which strict mode needs
 
 
-# These groups of reasons make up the values of `Assume`. `_CATCHING_UP` ends by itself while the primary runs, `_LESS_WAL`
-# says that the member may lack commits, and `_TEMPORARY` can end even without a leader.
-_CATCHING_UP = {Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING, Reason.SLOT_NOT_READY}
-_LESS_WAL = {Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG}
-_TEMPORARY = {*_LESS_WAL, Reason.UNREACHABLE, Reason.PROMISED}
+# These groups of reasons make up the values of `Assume`.
+_ENDS_BY_CATCHING_UP = {Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING, Reason.SLOT_NOT_READY}
+_MAY_LACK_COMMITS = {Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG}
+_CAN_END_WITHOUT_LEADER = {*_MAY_LACK_COMMITS, Reason.UNREACHABLE, Reason.PROMISED}
 
 # These reasons forbid a promotion, but cast no doubt on the member's WAL.
 _AGAINST_PROMOTION_ONLY = {
@@ -106,19 +105,19 @@ class Assume(Enum):
     NOTHING = frozenset[Reason]()
     ANSWERS = frozenset({Reason.UNREACHABLE})
     """The member is reachable."""
-    CATCHES_UP = frozenset(_CATCHING_UP)
+    CATCHES_UP = frozenset(_ENDS_BY_CATCHING_UP)
     """The member catches up while the primary keeps running, as after a restart or a burst of writes."""
-    RETURNS = frozenset({*_CATCHING_UP, Reason.UNREACHABLE})
+    RETURNS = frozenset({*_ENDS_BY_CATCHING_UP, Reason.UNREACHABLE})
     """The member catches up, although it is unreachable now or was not asked."""
-    ENOUGH_WAL = frozenset(_LESS_WAL)
+    ENOUGH_WAL = frozenset(_MAY_LACK_COMMITS)
     """The caller compares the WAL itself."""
-    FETCHES = frozenset({*_LESS_WAL, Reason.TIMELINE, Reason.NOT_IN_FAILSAFE})
+    FETCHES = frozenset({*_MAY_LACK_COMMITS, Reason.TIMELINE, Reason.NOT_IN_FAILSAFE})
     """The member gets the WAL of another standby."""
     ANY_DATA = frozenset({Reason.UNREACHABLE, Reason.IS_PRIMARY, Reason.TIMELINE})
     """The member's data is accepted as it is, whether its server runs or not."""
-    RECOVERS = frozenset(_TEMPORARY)
+    RECOVERS = frozenset(_CAN_END_WITHOUT_LEADER)
     """Every blocker has ended that can end while there is no leader."""
-    STAYS_STANDBY = frozenset(_TEMPORARY | _AGAINST_PROMOTION_ONLY)
+    STAYS_STANDBY = frozenset(_CAN_END_WITHOUT_LEADER | _AGAINST_PROMOTION_ONLY)
     """Only the member's WAL is wanted, and not its promotion."""
 
 
@@ -131,7 +130,7 @@ class Blocker(NamedTuple):
     @property
     def lacks_wal(self) -> bool:
         """The member is kept out because it may lack commits."""
-        return self.reason in {*_LESS_WAL, Reason.TIMELINE}
+        return self.reason in {*_MAY_LACK_COMMITS, Reason.TIMELINE}
 
 
 def blocker(election: Election, member: PeerStatus, assume: Assume = Assume.NOTHING) -> Blocker | None:
@@ -165,11 +164,13 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     cluster = election.cluster
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
     timeline = (member.timeline or cluster.history.timeline) if cluster.settings.synchronous else 0
-    wal = (timeline, _replaces_standby_with_hazard(cluster, member), data_assessment.received_lsn(member, election.leader))
+    goes_before_hazard = _replaces_standby_with_hazard(cluster, member)
+    wal = (timeline, goes_before_hazard, data_assessment.received_lsn(member, election.leader))
     unready_slot_count = len(member.unready_slots or ())
     replay_backlog = replay.backlog_steps(member.lsn, member.replayed)
     readiness = (not member.hazard, -unready_slot_count, -replay_backlog)
-    # The former leader lets the others go first after a switchover, so they must not wait for its site or its priority.
+    # After a switchover the former leader lets the other members go first. If its site or its priority counted, they
+    # would wait for it in turn.
     no_preference = (0, 0)
     preference = no_preference if member.name == election.former_leader else _preference(cluster, member)
     # A leader that stops on request sends the rest of its WAL to every candidate.
@@ -301,13 +302,31 @@ def stored_status(member: Member) -> PeerStatus:
 
 def _member_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
     """Yields the blockers that do not depend on how much WAL the member has."""
-    cluster = election.cluster
-    recovery_target = election.request.restored_to if election.request else ""
-    is_coming_up = not member.reachable and member.state in (State.STARTING, State.RESTARTING)
-    if is_coming_up and _switching_primary(election):  # the primary can wait for it
+    yield from _reachability_blockers(election, member)
+    yield from _data_and_tag_blockers(election, member, data)
+    yield from _health_blockers(election, member)
+    yield from _promise_blockers(election, member)
+    if member.primary:
+        yield Blocker(Reason.IS_PRIMARY, "is not a standby")
+    failsafe_members = election.cluster.failsafe_members
+    if failsafe_members and member.name not in failsafe_members and not election.failsafe_void:
+        yield Blocker(
+            Reason.NOT_IN_FAILSAFE, "is not in the failsafe topology, so a leader without the DCS would not ask it"
+        )
+
+
+def _reachability_blockers(election: Election, member: PeerStatus) -> Iterator[Blocker]:
+    """Yields a blocker if the member's server does not answer."""
+    is_starting = not member.reachable and member.state in (State.STARTING, State.RESTARTING)
+    if is_starting and _primary_asked_to_switch(election):  # the primary can wait for it
         yield Blocker(Reason.NOT_STREAMING, state_phrase(member.state))
     elif not member.reachable:
         yield Blocker(Reason.UNREACHABLE, member.why_unreachable)
+
+
+def _data_and_tag_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
+    """Yields a blocker if the member has the wrong data, or if its agent or its tag keeps it out of elections."""
+    recovery_target = election.request.restored_to if election.request else ""
     if recovery_target:
         # Restored data carries the tag nofailover, which only prevents an automatic failover to it.
         if member.restored_to != recovery_target:
@@ -317,23 +336,25 @@ def _member_blockers(election: Election, member: PeerStatus, data: Assessment) -
     elif member.withdrawn:
         yield Blocker(Reason.WITHDRAWN, member.withdrawn)
     elif member.tags.nofailover:
-        yield Blocker(Reason.NOFAILOVER, cluster.why_tagged(member.name, "nofailover"))
+        yield Blocker(Reason.NOFAILOVER, election.cluster.why_tagged(member.name, "nofailover"))
+
+
+def _health_blockers(election: Election, member: PeerStatus) -> Iterator[Blocker]:
+    """Yields the failures on the member's host that would keep a promotion from succeeding."""
     if member.watchdog_failed is True:
         yield Blocker(Reason.WATCHDOG, "has no working watchdog, which it requires")
     if member.replay_hangs is True and not _accepts_losses(election):
         yield Blocker(Reason.REPLAY_HANGS, "has a replay that hangs, so its promotion would not end")
-    if member.dcs_unseen_for > cluster.settings.ttl:  # it could not acquire the leader lock
+    if member.dcs_unseen_for > election.cluster.settings.ttl:  # it could not acquire the leader lock
         yield Blocker(Reason.PARTITIONED, "cannot reach the DCS")
+
+
+def _promise_blockers(election: Election, member: PeerStatus) -> Iterator[Blocker]:
+    """Yields the blockers that follow from the member's promise to a leader in failsafe mode."""
     if (leader := _leader_in_failsafe_mode(election)) is not None:
         yield from _failsafe_handover_blockers(election, leader, member)
     elif member.failsafe is True and not election.promises_over:  # on a standby, `failsafe` means a promise
         yield Blocker(Reason.PROMISED, "has promised a leader in failsafe mode not to take over for a while")
-    if member.primary:
-        yield Blocker(Reason.IS_PRIMARY, "is not a standby")
-    if cluster.failsafe_members and member.name not in cluster.failsafe_members and not election.failsafe_void:
-        yield Blocker(
-            Reason.NOT_IN_FAILSAFE, "is not in the failsafe topology, so a leader without the DCS would not ask it"
-        )
 
 
 def _leader_in_failsafe_mode(election: Election) -> PeerStatus | None:
@@ -371,7 +392,7 @@ def _replication_blockers(election: Election, member: PeerStatus, data: Assessme
         limit = "more than maximum_lag_on_failover" if allowed_lag else "and no WAL may be lost"
         yield Blocker(Reason.LAG, f"is {show_bytes(data.lag)} behind, {limit}")
     yield from _timeline_blockers(election, member, data)
-    if (primary := _switching_primary(election)) is not None:
+    if (primary := _primary_asked_to_switch(election)) is not None:
         yield from _streaming_blockers(election.cluster, primary, member)
 
 
@@ -478,7 +499,7 @@ def _streaming_blockers(cluster: Cluster, leader: PeerStatus, member: PeerStatus
         yield Blocker(Reason.NOT_STREAMING, "does not stream from the leader")
 
 
-def _switching_primary(election: Election) -> PeerStatus | None:
+def _primary_asked_to_switch(election: Election) -> PeerStatus | None:
     """Returns the primary that is asked for a switchover, if any. It still runs, so it can wait for a standby."""
     leader = election.leader
     is_switchover = election.request is not None and election.request.switchover

@@ -37,23 +37,23 @@ class Rejection:
 
 
 @dataclass(frozen=True, slots=True)
-class _Case:
+class _RequestFacts:
     """The request that is checked, together with all that the checks know about it."""
 
     cluster: Cluster
     request: FailoverRequest
     now: datetime
-    failover: bool
+    is_failover: bool
     """Whether a failover was requested. A failover that names a leader is still judged as a switchover."""
-    patroni_leads: bool
-    """The leader runs Patroni, which makes no candidate synchronous."""
+    leader_runs_patroni: bool
+    """Unlike pgctl, Patroni does not make the candidate of a switchover a synchronous standby."""
 
     @property
     def action(self) -> str:
         return "switchover" if self.request.switchover else "failover"
 
     @property
-    def scheduled(self) -> bool:
+    def is_scheduled(self) -> bool:
         return self.request.scheduled_at is not None or bool(self.request.schedule_error)
 
     @property
@@ -65,7 +65,7 @@ class _Case:
         return is_priority_mode and self.cluster.sync.active
 
     @property
-    def others(self) -> tuple[Member, ...]:
+    def standbys_with_api(self) -> tuple[Member, ...]:
         """The members that have an API URL, except the leader."""
         leader = self.cluster.leader_name
         return tuple(member for member in self.cluster.members if member.name != leader and member.api_url)
@@ -89,17 +89,17 @@ def rejections(
     judged as it is now.
     """
     leader = (statuses or {}).get(cluster.leader_name or "")
-    patroni_leads = leader is not None and leader.reachable and leader.patroni
+    leader_runs_patroni = leader is not None and leader.reachable and leader.patroni
     if request.scheduled_at is None and not failover:
         # A switchover to a site gets its candidate now. A scheduled one gets it when it is due.
         request = sites.with_candidate(cluster, request, statuses or {})
     if failover is None:
         failover = not request.switchover
-    case = _Case(cluster, request, now, failover=failover, patroni_leads=patroni_leads)
-    if case.scheduled:
-        return tuple(_against_any_request(case))
-    basic_rejections = (*_against_any_request(case), *_against_immediate_request(case))
-    return basic_rejections or tuple(_against_candidates(case, statuses, final=final))
+    facts = _RequestFacts(cluster, request, now, is_failover=failover, leader_runs_patroni=leader_runs_patroni)
+    if facts.is_scheduled:
+        return tuple(_rejections_of_any_request(facts))
+    basic_rejections = (*_rejections_of_any_request(facts), *_rejections_of_immediate_request(facts))
+    return basic_rejections or tuple(_rejections_by_trial_election(facts, statuses, final=final))
 
 
 def rejections_when_due(cluster: Cluster, now: datetime, statuses: Mapping[str, PeerStatus] | None) -> tuple[Rejection, ...]:
@@ -127,35 +127,40 @@ def hazard_warnings(cluster: Cluster, request: FailoverRequest, statuses: Mappin
     return tuple(warnings)
 
 
-def _against_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Rejection]:
+def _rejections_by_trial_election(
+    facts: _RequestFacts, statuses: Mapping[str, PeerStatus] | None, *, final: bool
+) -> Iterator[Rejection]:
     """Yields a rejection if no member could win the election that the request would cause.
 
-    It holds that election as a trial. Without `final` it ignores the blockers that the agents would wait out. `assume` says
-    which blockers of the members are ignored.
+    Unless the check is `final`, the blockers that the agents would wait out are ignored.
     """
     assume = Assume.NOTHING
     if statuses is None:
         # Only the members' keys are known. They may be outdated, so lag and a server that is down do not count.
-        statuses = {member.name: election.stored_status(member) for member in case.others}
+        statuses = {member.name: election.stored_status(member) for member in facts.standbys_with_api}
         assume = Assume.RETURNS
-    elif final and case.request.switchover:
-        statuses = _answers_that_leader_gets(case.cluster, statuses)
-    trial_election = election.from_answers(case.cluster, statuses, case.request)
-    members = election.candidates(case.cluster, statuses)
-    if not case.patroni_leads:  # a leader that runs pgctl first makes its candidate synchronous
+    elif final and facts.request.switchover:
+        statuses = _answers_that_leader_gets(facts.cluster, statuses)
+    trial_election = election.from_answers(facts.cluster, statuses, facts.request)
+    members = election.candidates(facts.cluster, statuses)
+    if not facts.leader_runs_patroni:  # a leader that runs pgctl first makes its candidate synchronous
         trial_election = election.after_waiting(trial_election)
     if not final and trial_election.cluster.leader is None:
         # The request stays open until the members' promises to a leader in failsafe mode have ended.
         trial_election = trial_election._replace(promises_over=True)
-    elif not final and assume is Assume.NOTHING and not all(status.live for status in statuses.values()):
-        # Only pgctl waits for a candidate to catch up. Patroni queries its server for each answer, which makes the status
-        # `live`. So any other status shows that pgctl runs here.
+    elif not final and assume is Assume.NOTHING and _shows_pgctl_agent(statuses):
+        # Only pgctl waits for a candidate to catch up.
         assume = Assume.CATCHES_UP
     if not election.eligible(trial_election, members, assume):
-        reasons = election.explain(trial_election, members, assume) or (f"{case.request.candidate} is the leader already",)
-        text = f"{case.action} is not possible: no good candidates have been found"
+        reasons = election.explain(trial_election, members, assume) or (f"{facts.request.candidate} is the leader already",)
+        text = f"{facts.action} is not possible: no good candidates have been found"
         hint = " ".join(f"{reason}." for reason in reasons)
         yield Rejection(412, text, hint, "no standby is eligible", rests_on_answers=True)
+
+
+def _shows_pgctl_agent(statuses: Mapping[str, PeerStatus]) -> bool:
+    """Returns whether a status cannot be from Patroni, which queries its server for each answer and so is always `live`."""
+    return not all(status.live for status in statuses.values())
 
 
 def _answers_that_leader_gets(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Mapping[str, PeerStatus]:
@@ -168,62 +173,69 @@ def _answers_that_leader_gets(cluster: Cluster, statuses: Mapping[str, PeerStatu
     return answers
 
 
-def _leader_hint(case: _Case) -> str:
-    name = case.cluster.leader_name
+def _leader_hint(facts: _RequestFacts) -> str:
+    name = facts.cluster.leader_name
     return f"The leader is {name}." if name else "The cluster has no leader now."
 
 
-def _sync_standbys_hint(case: _Case) -> str:
-    names = ", ".join(case.cluster.sync.standbys)
+def _sync_standbys_hint(facts: _RequestFacts) -> str:
+    names = ", ".join(facts.cluster.sync.standbys)
     return f"Synchronous standbys are {names}." if names else "There is no synchronous standby now."
 
 
-def _other_members_hint(case: _Case) -> str:
-    names = ", ".join(member.name for member in case.cluster.members if member.name != case.cluster.leader_name)
+def _other_members_hint(facts: _RequestFacts) -> str:
+    names = ", ".join(member.name for member in facts.cluster.members if member.name != facts.cluster.leader_name)
     return f"Other members are {names}." if names else "The cluster has no other member."
 
 
-def _against_any_request(case: _Case) -> Iterator[Rejection]:
+def _rejections_of_any_request(facts: _RequestFacts) -> Iterator[Rejection]:
     """Yields the reasons that apply to a request whether it is scheduled or immediate."""
-    request = case.request
-    paused = case.cluster.settings.pause
-    scheduled_at = case.request.scheduled_at
-    lacks_zone = request.schedule_lacks_zone or (scheduled_at is not None and scheduled_at.tzinfo is None)
-    if case.failover and not request.candidate:
+    request = facts.request
+    paused = facts.cluster.settings.pause
+    if facts.is_failover and not request.candidate:
         text = "Failover could be performed only to a specific candidate"
-        yield Rejection(400, text, _other_members_hint(case), "a failover needs a candidate")
-    if not case.failover and not request.leader:
+        yield Rejection(400, text, _other_members_hint(facts), "a failover needs a candidate")
+    if not facts.is_failover and not request.leader:
         text = "Switchover could be performed only from a specific leader"
-        yield Rejection(400, text, _leader_hint(case), "there is no leader to switch over from")
-    if case.failover and case.scheduled:
-        yield Rejection(400, "Failover can't be scheduled", "Schedule a switchover instead.")
-    if not case.failover and case.scheduled and paused:
-        yield Rejection(400, "Can't schedule switchover in the paused state", "Resume the cluster first.")
-    if lacks_zone:
-        text = "Timezone information is mandatory for the scheduled switchover"
-        yield Rejection(400, text, "Add an offset, such as +00:00.")
-    if scheduled_at is not None and not lacks_zone and scheduled_at < case.now:
-        now = case.now.isoformat(timespec="seconds")
-        yield Rejection(422, "Cannot schedule switchover in the past", f"It is {now} now.")
-    if request.schedule_error and not lacks_zone:
-        text = "Unable to parse scheduled timestamp. It should be in an unambiguous format, e.g. ISO 8601"
-        yield Rejection(422, text)
+        yield Rejection(400, text, _leader_hint(facts), "there is no leader to switch over from")
+    yield from _rejections_of_schedule(facts)
     if paused and request.switchover and not request.candidate:
         yield Rejection(
-            400, "Switchover is possible only to a specific candidate in a paused state", _other_members_hint(case)
+            400, "Switchover is possible only to a specific candidate in a paused state", _other_members_hint(facts)
         )
     if request.switchover and request.leader == request.candidate:
         own_text = f"{request.candidate} is the leader already"
-        yield Rejection(400, "Switchover target and source are the same", _other_members_hint(case), own_text)
-    if request.site is not None and request.switchover and not case.failover:
-        yield from _against_site(case, request.site)
-    if conflict := request_conflicts.against_change_of_leader(case.cluster, request, case.now):
+        yield Rejection(400, "Switchover target and source are the same", _other_members_hint(facts), own_text)
+    if request.site is not None and request.switchover and not facts.is_failover:
+        yield from _rejections_of_site(facts, request.site)
+    if conflict := request_conflicts.against_change_of_leader(facts.cluster, request, facts.now):
         yield Rejection(409, conflict, "Wait until it has ended; `pgctl list` shows it.")
 
 
-def _against_site(case: _Case, site: str) -> Iterator[Rejection]:
+def _rejections_of_schedule(facts: _RequestFacts) -> Iterator[Rejection]:
+    """Yields the reasons why the request cannot be scheduled, or why its time is invalid."""
+    request = facts.request
+    paused = facts.cluster.settings.pause
+    scheduled_at = request.scheduled_at
+    lacks_time_zone = request.schedule_lacks_zone or (scheduled_at is not None and scheduled_at.tzinfo is None)
+    if facts.is_failover and facts.is_scheduled:
+        yield Rejection(400, "Failover can't be scheduled", "Schedule a switchover instead.")
+    if not facts.is_failover and facts.is_scheduled and paused:
+        yield Rejection(400, "Can't schedule switchover in the paused state", "Resume the cluster first.")
+    if lacks_time_zone:
+        text = "Timezone information is mandatory for the scheduled switchover"
+        yield Rejection(400, text, "Add an offset, such as +00:00.")
+    if scheduled_at is not None and not lacks_time_zone and scheduled_at < facts.now:
+        now = facts.now.isoformat(timespec="seconds")
+        yield Rejection(422, "Cannot schedule switchover in the past", f"It is {now} now.")
+    if request.schedule_error and not lacks_time_zone:
+        text = "Unable to parse scheduled timestamp. It should be in an unambiguous format, e.g. ISO 8601"
+        yield Rejection(422, text)
+
+
+def _rejections_of_site(facts: _RequestFacts, site: str) -> Iterator[Rejection]:
     """Yields the reasons to refuse a switchover to a site, for which no candidate has been named."""
-    cluster = case.cluster
+    cluster = facts.cluster
     leader = cluster.leader_member
     known_sites = sorted({member.site for member in cluster.members if member.site})
     if not sites.standbys_in(cluster, site):
@@ -237,35 +249,35 @@ def _against_site(case: _Case, site: str) -> Iterator[Rejection]:
         yield Rejection(412, text, "Give it a site, or name a candidate.")
 
 
-def _why_stays_asynchronous(case: _Case) -> str | None:
+def _why_stays_asynchronous(facts: _RequestFacts) -> str | None:
     """Returns why the candidate is not synchronous, and will not be made so."""
-    member = sync_candidate.requested_standby(case.cluster, case.request)
-    if member is None or case.cluster.sync.is_standby(member.name):
+    member = sync_candidate.requested_standby(facts.cluster, facts.request)
+    if member is None or facts.cluster.sync.is_standby(member.name):
         return None
-    if case.patroni_leads:
+    if facts.leader_runs_patroni:
         return f"{member.name} is not a synchronous standby, and the leader runs Patroni, which does not make it one"
-    obstacle = sync_eligibility.obstacle(case.cluster, member)
+    obstacle = sync_eligibility.obstacle(facts.cluster, member)
     return f"{member.name} cannot be made a synchronous standby: it {obstacle}" if obstacle else None
 
 
-def _against_immediate_request(case: _Case) -> Iterator[Rejection]:
+def _rejections_of_immediate_request(facts: _RequestFacts) -> Iterator[Rejection]:
     """Yields the reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
-    request = case.request
-    cluster = case.cluster
-    impossible = f"{case.action} is not possible"
+    request = facts.request
+    cluster = facts.cluster
+    impossible = f"{facts.action} is not possible"
     sync_standbys = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
     if request.switchover and request.leader != cluster.leader_name:
-        yield Rejection(412, "leader name does not match", _leader_hint(case), f"{request.leader} is not the leader")
-    if request.switchover and case.needs_listed_candidate and (own_text := _why_stays_asynchronous(case)):
-        yield Rejection(412, "candidate name does not match with sync_standby", _sync_standbys_hint(case), own_text)
+        yield Rejection(412, "leader name does not match", _leader_hint(facts), f"{request.leader} is not the leader")
+    if request.switchover and facts.needs_listed_candidate and (own_text := _why_stays_asynchronous(facts)):
+        yield Rejection(412, "candidate name does not match with sync_standby", _sync_standbys_hint(facts), own_text)
     if request.candidate and not cluster.member(request.candidate):
         is_silent_member = request.candidate in membership.silent_members(cluster)
         own_text = f"{request.candidate} is unreachable" if is_silent_member else f"{request.candidate} is not a member"
-        yield Rejection(412, "candidate does not exists", _other_members_hint(case), own_text)
-    if case.needs_listed_candidate and not request.candidate and not sync_standbys:
+        yield Rejection(412, "candidate does not exists", _other_members_hint(facts), own_text)
+    if facts.needs_listed_candidate and not request.candidate and not sync_standbys:
         yield Rejection(
-            412, f"{impossible}: can not find sync_standby", _sync_standbys_hint(case), "no standby is synchronous"
+            412, f"{impossible}: can not find sync_standby", _sync_standbys_hint(facts), "no standby is synchronous"
         )
-    if not case.others:
+    if not facts.standbys_with_api:
         text = f"{impossible}: cluster does not have members except leader"
-        yield Rejection(412, text, _leader_hint(case), "the cluster has no other member")
+        yield Rejection(412, text, _leader_hint(facts), "the cluster has no other member")

@@ -93,13 +93,8 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
     has one. The winner is then the first in rank that has no blocker and has the votes that it needs.
     """
     cluster = election.cluster
-    leader = election.leader
-    reported_lsn = leader.lsn if leader else None
-    leader_position = max(cluster.status.optime, reported_lsn or 0)
     standbys = [_status_at_election(election, member) for member in members if member.name != cluster.leader_name]
-    # The members will know only the position that the leader last wrote into the DCS.
-    leader_without_position = replace(leader, lsn=None) if leader else None
-    leaderless = election._replace(cluster=cluster._replace(leader=None), leader=leader_without_position)
+    leaderless = _after_leader_lock_expired(election)
     before_fetching = [standing(leaderless, member, standbys) for member in elections.ranked(leaderless, standbys)]
     after_fetching = [_after_fetching(leaderless, before, standbys) for before in before_fetching]
     winner = next((contender for contender in after_fetching if contender.blocker is None and contender.elected), None)
@@ -108,21 +103,40 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
 
     name = winner.member.name
     blockers = {contender.member.name: contender.blocker for contender in after_fetching}
-    sources = _sources(leaderless, [standby for standby in standbys if standby is not winner.member])
     winner_lacked_wal = before_fetching[after_fetching.index(winner)].source is not None
-    is_unlisted = cluster.synchronous and not cluster.sync.lists(name)
-    # An unlisted winner may rely on a listed source to prove that it has every commit, even if it lacks no WAL.
-    fetches_from_source = bool(sources) and (winner_lacked_wal or is_unlisted)
     runners_up = (other for other, blocker in blockers.items() if blocker is None and other != name)
     return Outcome(
         blockers,
         candidates=(name, *runners_up),
-        source=max(sources, key=_wal_end).name if fetches_from_source else "",
+        source=_source_of_winner(leaderless, winner.member, standbys, lacked_wal=winner_lacked_wal),
         awaited=tuple(member.name for member in winner.awaited),
-        behind=lsns.lag(leader_position, winner.member.position),
+        behind=lsns.lag(_last_leader_position(election), winner.member.position),
         # `local_commits` means that some commits wait for no standby.
         lossless=cluster.synchronous and bool(cluster.sync.standbys) and not cluster.local_commits,
     )
+
+
+def _after_leader_lock_expired(election: Election) -> Election:
+    """Returns the election without a leader. The members then know only the position that it last wrote into the DCS."""
+    leader_without_position = replace(election.leader, lsn=None) if election.leader else None
+    return election._replace(cluster=election.cluster._replace(leader=None), leader=leader_without_position)
+
+
+def _last_leader_position(election: Election) -> int:
+    """Returns the leader's latest known WAL position, from its answer or from the DCS."""
+    reported_lsn = election.leader.lsn if election.leader else None
+    return max(election.cluster.status.optime, reported_lsn or 0)
+
+
+def _source_of_winner(election: Election, winner: PeerStatus, standbys: Collection[PeerStatus], *, lacked_wal: bool) -> str:
+    """Returns the name of the source from which the winner first fetches WAL, or "" if it needs none."""
+    cluster = election.cluster
+    sources = _sources(election, [standby for standby in standbys if standby is not winner])
+    # An unlisted winner may rely on a listed source to prove that it has every commit, even if it lacks no WAL.
+    is_unlisted = cluster.synchronous and not cluster.sync.lists(winner.name)
+    if sources and (lacked_wal or is_unlisted):
+        return max(sources, key=_wal_end).name
+    return ""
 
 
 def standing(election: Election, member: PeerStatus, members: Collection[PeerStatus]) -> Standing:
@@ -137,8 +151,8 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     # An unlisted member is not itself one of the `quorum` + 1, so it needs one more voter.
     votes = listed_voter_count if sync.lists(member.name) else listed_voter_count - 1
     # A member without data has no commit to lose.
-    without_data = {other.name.lower() for other in others if other.role == Role.UNINITIALIZED}
-    missing_voters = tuple(name for name in election.remembered_voters if name.lower() not in voters | without_data)
+    members_without_data = {other.name.lower() for other in others if other.role == Role.UNINITIALIZED}
+    missing_voters = tuple(name for name in election.remembered_voters if name.lower() not in voters | members_without_data)
     has_quorum = votes >= sync.quorum or sync.leads(member.name)
 
     contenders = [other for other in others if elections.worth_waiting_for(election, other)]

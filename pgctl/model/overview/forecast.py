@@ -72,21 +72,22 @@ def measured_downtime(event_history: EventHistory, what: EventKind) -> WritesWai
             downtimes.append((downtime.max_s, day))
     if not downtimes:
         return WritesWait(f"Writes will pause. It is not known for how long, because no {what} has been measured here yet.")
-    last, day = downtimes[-1]
-    text = f"Writes will pause for about {show_duration(last)}, as in the last {what} ({day})."
+    last_downtime_s, day = downtimes[-1]
+    text = f"Writes will pause for about {show_duration(last_downtime_s)}, as in the last {what} ({day})."
     shortest = show_duration(min(seconds for seconds, _ in downtimes))
     longest = show_duration(max(seconds for seconds, _ in downtimes))
     if shortest != longest:
         text += f" The last {len(downtimes)} pauses were between {shortest} and {longest}."
-    return WritesWait(text, last)
+    return WritesWait(text, last_downtime_s)
 
 
 def of_switchover(
     cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], action: str = "switchover"
 ) -> Forecast:
     """Returns the forecast of a switchover or failover."""
-    plan = switchover_steps(cluster, request, statuses)
-    steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *plan) if request.scheduled_at else plan
+    steps = switchover_steps(cluster, request, statuses)
+    if request.scheduled_at:
+        steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *steps)
     lost = _losses_besides_commits(cluster, request, statuses)
     if request.switchover:
         return Forecast(action, steps, _downtime_until_promoted(cluster, request, statuses), loss_with_all_wal(lost))
@@ -252,6 +253,7 @@ def describe_new_leader(cluster: Cluster, request: FailoverRequest, statuses: Ma
 
 
 def _replay_step(request: FailoverRequest, candidate: PeerStatus | None) -> tuple[str, ...]:
+    """Returns the step in which the candidate replays its backlog before a switchover, if that is worth a mention."""
     if candidate is None or not request.switchover or candidate.replay_held:
         return ()
     backlog_bytes = replay.backlog(candidate.lsn, candidate.replayed)
@@ -290,8 +292,8 @@ def pooler_steps(cluster: Cluster) -> tuple[str, ...]:
 
 def _end_of_rollback_step(cluster: Cluster) -> tuple[str, ...]:
     """Returns the warning that a change of leader ends the chance to roll back an upgrade, if there is one."""
-    plan = cluster.upgrade
-    return (f"After that the cluster cannot roll back to PostgreSQL {plan.former}.",) if plan.keeper else ()
+    can_roll_back = bool(cluster.upgrade.keeper)
+    return (f"After that the cluster cannot roll back to PostgreSQL {cluster.upgrade.former}.",) if can_roll_back else ()
 
 
 def reinit_step(name: str, why_data_go_first: str | None, *, sets_aside: bool = False) -> str:
@@ -325,14 +327,8 @@ def of_reinit(
     names = [member.name for member in members]
     ready = [name for name in names if name not in unready]
     steps = [reinit_step(name, data_go_first.get(name), sets_aside=name in set_aside) for name in ready]
-    other_standbys = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
-    statuses = [
-        election.stored_status(standby)
-        for standby in cluster.members
-        if standby.name in other_standbys and is_streaming(standby)
-    ]
-    # Any streaming standby is counted as if the leader had made it synchronous.
-    eligible = election.eligible(Election(cluster, made_synchronous=True), statuses)
+    other_standbys = [member for member in cluster.members if member.name not in {*names, cluster.leader_name}]
+    eligible = _eligible_by_keys(cluster, other_standbys)
     steps.append(
         f"Until then {', '.join(eligible) or 'no member'} could take over from {cluster.leader_name or 'a leader'}."
     )
@@ -345,3 +341,9 @@ def of_reinit(
     deleted = [name for name in names if name not in set_aside]
     loss = f"Any data that is only on {', '.join(deleted)} will be lost." if deleted else NO_LOSS
     return Forecast("reinitialization", tuple(steps), writes, loss, problems)
+
+
+def _eligible_by_keys(cluster: Cluster, standbys: Sequence[Member]) -> tuple[str, ...]:
+    """Returns which of the standbys could take over, by their keys in the DCS. Each that streams counts as synchronous."""
+    statuses = [election.stored_status(standby) for standby in standbys if is_streaming(standby)]
+    return election.eligible(Election(cluster, made_synchronous=True), statuses)

@@ -123,10 +123,11 @@ def draw(
         cluster = _with_leader_from_answers(cluster, answers)
 
     def is_key_trusted(name: str) -> bool:
-        was_not_asked = name not in statuses
+        """Returns whether the key of a member that gave no answer may still describe it."""
+        was_asked = name in statuses
         caller_may_be_partitioned = not answers  # that no agent answers says little about the members
-        rejects_credentials = not was_not_asked and statuses[name].refused  # so its agent runs
-        may_be_alive = was_not_asked or rejects_credentials or name in listening or caller_may_be_partitioned
+        rejects_credentials = was_asked and statuses[name].refused  # so its agent runs
+        may_be_alive = not was_asked or rejects_credentials or name in listening or caller_may_be_partitioned
         return dcs_answers and name in member_keys and may_be_alive
 
     members: dict[str, MemberPicture] = {}
@@ -137,14 +138,21 @@ def draw(
             picture = _picture_from_key(cluster, member, answers)
         else:
             picture = MemberPicture(member, Source.NONE)
-        # Only the positions in the key show whether a standby of Patroni has asked its upstream for WAL yet.
-        with_stored_positions = picture.member._replace(receive_lsn=member.receive_lsn, replay_lsn=member.replay_lsn)
-        expected = expectations.of_member(cluster, with_stored_positions, answers.get(member.name))
-        members[member.name] = picture._replace(expected=expected, upstream=expectations.upstream(cluster, member))
+        members[member.name] = _with_expectations(cluster, picture, member, answers.get(member.name))
     updated_cluster = cluster._replace(members=tuple(members[name].member for name in member_keys))
     # Without the DCS only the leader's own answer shows that it still leads.
     is_led = cluster.leader is not None and (dcs_answers or cluster.leader_name in answers)
-    return Picture(updated_cluster, members, cluster.leader_name or last_leader, is_led)
+    return Picture(updated_cluster, members, last_leader=cluster.leader_name or last_leader, is_led=is_led)
+
+
+def _with_expectations(
+    cluster: Cluster, picture: MemberPicture, member_key: Member, answer: PeerStatus | None
+) -> MemberPicture:
+    """Returns the member's picture with whether it is expected to stream, and from which member."""
+    # Only the positions in the key show whether a standby of Patroni has asked its upstream for WAL yet.
+    with_stored_positions = picture.member._replace(receive_lsn=member_key.receive_lsn, replay_lsn=member_key.replay_lsn)
+    expected = expectations.of_member(cluster, with_stored_positions, answer)
+    return picture._replace(expected=expected, upstream=expectations.upstream(cluster, member_key))
 
 
 def role(cluster: Cluster, name: str) -> str:
@@ -194,6 +202,7 @@ def _with_leader_from_answers(last_reading: Cluster, answers: Answers) -> Cluste
 
 
 def _picture_from_answer(cluster: Cluster, member_key: Member, answers: Answers) -> MemberPicture:
+    """Returns the picture of a member that has answered. Its answer replaces the state and the positions in its key."""
     answer = answers[member_key.name]
     replication_state = None if is_overdue(cluster, answer) else answer.report.replication_state
     member = member_key._replace(
@@ -205,31 +214,37 @@ def _picture_from_answer(cluster: Cluster, member_key: Member, answers: Answers)
         replay_lsn=answer.replayed,
         replication_state=replication_state or None,
     )
-    streams = _streams(cluster, member, answers, reports_stream=replication_state is not None)
+    streams = _streams(cluster, member, answers, has_own_replication_state=replication_state is not None)
     age = answer.report.looked_age_s or 0.0
     if _has_old_positions(answer):
         lag = WalLag(at_least=_lag_from_dcs(cluster, member).at_least)
     else:
         lag = _lag_from_answers(cluster, answer, answers)
-    return MemberPicture(_with_replication_state(member, streams), Source.ANSWER, age, streams, lag)
+    return MemberPicture(_with_replication_state(member, streams), Source.ANSWER, age=age, streams=streams, lag=lag)
 
 
 def _picture_from_key(cluster: Cluster, member: Member, answers: Answers) -> MemberPicture:
     # The key of a server that hangs still says "running", but lacks the fields that come from a query.
     was_queried = bool(member.replication_state or member.xlog_location)
-    streams = _streams(cluster, member, answers, reports_stream=was_queried and not membership.omits_stream(member))
+    streams = _streams(
+        cluster, member, answers, has_own_replication_state=was_queried and not membership.omits_stream(member)
+    )
     return MemberPicture(
-        _with_replication_state(member, streams), Source.DCS, cluster.settings.ttl, streams, _lag_from_dcs(cluster, member)
+        _with_replication_state(member, streams),
+        Source.DCS,
+        age=cluster.settings.ttl,
+        streams=streams,
+        lag=_lag_from_dcs(cluster, member),
     )
 
 
-def _streams(cluster: Cluster, member: Member, answers: Answers, *, reports_stream: bool) -> bool | None:
+def _streams(cluster: Cluster, member: Member, answers: Answers, *, has_own_replication_state: bool) -> bool | None:
     """Returns whether a member streams, or None if that is unknown.
 
-    `reports_stream` says that the member's own `replication_state` tells. Otherwise the others' pg_stat_replication decides:
-    a row in any of them proves a stream, but only the member's upstream can show that there is none.
+    If the member does not report that itself, pg_stat_replication of the other members decides. A row on any of them
+    proves a stream, but only the member's upstream can show that there is none.
     """
-    if reports_stream or member.state != State.RUNNING or member.role == Role.PRIMARY:
+    if has_own_replication_state or member.state != State.RUNNING or member.role == Role.PRIMARY:
         return membership.is_streaming(member)
     if member.name == cluster.leader_name:
         return None  # its upstream is in another cluster

@@ -50,8 +50,8 @@ def version_error(text: str) -> str | None:
 
 def has_failed_start(member: Member) -> bool:
     """Returns whether its server has fallen back to its former settings, or does not start at all."""
-    tries_again = member.state == State.STARTING and bool(member.problems)
-    return member.failed_start is not None or is_failed_start(member.state) or tries_again
+    is_retrying_start = member.state == State.STARTING and bool(member.problems)
+    return member.failed_start is not None or is_failed_start(member.state) or is_retrying_start
 
 
 def blocker(cluster: Cluster, except_member: str | None = None) -> str | None:
@@ -139,7 +139,7 @@ def is_due(cluster: Cluster, member: Member) -> bool:
 
 
 def without_useless_restart(cluster: Cluster, member: Member) -> Member:
-    """Returns the member as people are shown it: a restart is pending only if `restart --pending` would make it."""
+    """Returns the member for display, without a pending restart that `restart --pending` would skip as useless."""
     is_useless = member.pending_restart and not is_due(cluster, member)
     return member._replace(pending_restart=False, pending_restart_reason=()) if is_useless else member
 
@@ -168,7 +168,10 @@ def are_all_blocked(changes: Iterable[PendingParameter]) -> bool:
 
 
 def has_to_replay(cluster: Cluster, name: str) -> bool:
-    """Whether the leader has lowered limits that a standby has not replayed yet: a start now would keep the old ones."""
+    """Returns whether the leader has lowered limits, and the named standby has yet to replay that change.
+
+    If the standby restarted now, it would keep the old limits.
+    """
     leader = cluster.leader_member
     leader_has_yet_to_restart = leader is not None and may_lower_limits(leader)
     return bool(blocked_limits(cluster.member(name))) and not leader_has_yet_to_restart
@@ -244,15 +247,15 @@ def restart_order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, 
     start shows whether a server works with the other changes.
     """
     standbys = sorted((member for member in members if member.name != cluster.leader_name), key=lambda member: member.name)
-    leader = [member for member in members if member.name == cluster.leader_name]  # one or none
-    if not leader:
+    leader = next((member for member in members if member.name == cluster.leader_name), None)
+    if leader is None:
         return tuple(standbys)
     # If the leader does not name its changes, those of the standbys show whether a limit is lowered.
-    standbys_show_lowering = UNNAMED_CHANGE in testable_changes(leader[0]) and any(map(limits_to_lower, standbys))
-    if not limits_lowered_by_leader(leader[0]) and not standbys_show_lowering:
-        return (*standbys, *leader)
+    standbys_show_lowering = UNNAMED_CHANGE in testable_changes(leader) and any(map(limits_to_lower, standbys))
+    if not limits_lowered_by_leader(leader) and not standbys_show_lowering:
+        return (*standbys, leader)
     restarted_twice = [standby for standby in standbys if testable_changes(standby)]
-    return (*restarted_twice, *leader, *standbys)
+    return (*restarted_twice, leader, *standbys)
 
 
 def restarting_members(cluster: Cluster) -> frozenset[str]:
@@ -265,8 +268,8 @@ def restarting_members(cluster: Cluster) -> frozenset[str]:
 
 def unfinished_restarts(cluster: Cluster, restarted: Collection[str]) -> list[str]:
     """Returns those of the members that were seen restarting whose restart has not ended. The next one waits for them."""
-    busy = restarting_members(cluster) | {member.name for member in cluster.members if member.state in IN_TRANSITION}
-    return sorted(busy.intersection(restarted))
+    in_progress = restarting_members(cluster) | {member.name for member in cluster.members if member.state in IN_TRANSITION}
+    return sorted(in_progress.intersection(restarted))
 
 
 def member_left_down(cluster: Cluster, restarted: Collection[str]) -> str | None:

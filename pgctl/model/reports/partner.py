@@ -30,7 +30,7 @@ class Lag(NamedTuple):
 
 
 class Report(NamedTuple):
-    """What one member reports of its cluster. In the docstrings of the fields "it" is that member.
+    """What one member reports of its cluster.
 
     The state and the WAL positions are those of the member's own server, so they matter only if it is the leader.
     """
@@ -51,11 +51,11 @@ class Report(NamedTuple):
     is_fenced: bool = False
     """The member knows that the partner has taken over, and neither its server nor its leader's is a primary any more."""
     cleared_ago: float | None = None
-    """Seconds since it last had evidence that its cluster is the primary one; None if it has none."""
+    """Seconds since the member last had evidence that its cluster is the primary one; None if it has none."""
     obstacle: str = ""
-    """Why its cluster could not take part in a planned switch now."""
+    """Why the member's cluster could not take part in a planned switch now."""
     requests: int = 0
-    """How many switchovers to the partner were requested in its cluster."""
+    """How many switchovers to the partner were requested in the member's cluster."""
     withdrawn: str = ""
     """Why the last of those requests was withdrawn."""
     version: int = 0
@@ -63,22 +63,22 @@ class Report(NamedTuple):
     received: Lsn = Lsn(0)
     replayed: Lsn = Lsn(0)
     last_commit: str = ""
-    """When the last commit that it has replayed was made."""
+    """The time of the last commit that the member's server has replayed."""
     kept_from: Lsn = Lsn(0)
-    """The position from which it retains WAL for the standby cluster."""
+    """The position from which the member's server retains WAL for the standby cluster."""
     lag: Lag | None = None
     repositories: tuple[str, ...] = ()
-    """The hashes of the keys of its first and its second backup repository."""
+    """The hashes of the keys of the cluster's first and second backup repository."""
     highest_timeline: int = 0
-    """The highest timeline that it knows of in those repositories, of whichever cluster."""
+    """The highest timeline that the member knows of in those repositories, of whichever cluster."""
     settings: Mapping[str, object] | None = None
     """`/config`, from the leader of the primary cluster."""
     findings: Mapping[str, object] | None = None
-    """The results of its trials: tests in advance of what must work after a promotion. The keys are as in its status."""
+    """The results of the member's trials, which test in advance what a promotion needs. The keys are as in its status."""
     hazard: str = ""
-    """Why its cluster would be a bad primary even with all WAL, as that cluster's DCS shows it. It is a `hazards.Hazard`."""
+    """The `hazards.Hazard` that would make the cluster a bad primary even with all WAL, as the cluster's DCS shows it."""
     logical_slots: tuple[str, ...] = ()
-    """The logical slots of its server. They do not move to the other site."""
+    """The logical slots of the member's server. They do not move to the other site."""
     from_repository: str = ""
     """In an emergency promotion: the progress of the replay from the backup repositories, or its outcome, in words."""
 
@@ -98,11 +98,11 @@ class Contact(NamedTuple):
     asked_since: Instant | None = None
     """Since when this agent has asked without an answer."""
     failure: str = ""
-    """Why it got no answer."""
+    """Why this agent got no answer."""
     highest: Term | None = None
     """The highest term that any member of the partner has reported."""
     highest_at: Instant | None = None
-    """When that was first heard."""
+    """When this agent first heard of the highest term."""
     vouched_at: Instant | None = None
     """When the partner, another member or an operator last confirmed that this cluster is the primary one."""
     own: Report | None = None
@@ -144,8 +144,9 @@ def write_report(report: Report) -> dict[str, object]:
     # `to_mapping` drops empty values at any depth. That would change the settings, so they are added afterwards.
     non_empty = json_values.fields(pair_setting.to_mapping(report._replace(settings=None)))
     lag = None if report.lag is None else report.lag._asdict()
-    kept_if_zero = {"cleared_ago": report.cleared_ago, "lag": lag, "settings": report.settings}
-    return {**non_empty, **{name: value for name, value in kept_if_zero.items() if value is not None}}
+    optional_fields = {"cleared_ago": report.cleared_ago, "lag": lag, "settings": report.settings}
+    known_optional_fields = {name: value for name, value in optional_fields.items() if value is not None}
+    return {**non_empty, **known_optional_fields}
 
 
 def link_of(contact: Contact, now: Instant) -> Link | None:

@@ -42,7 +42,7 @@ class Term(NamedTuple):
     declined: str = ""
     """Why the cluster that the previous term named has declined or withdrawn it. Empty for an ordinary term.
 
-    That cluster has begun this term to give the right to accept writes back.
+    That cluster has then begun this term, in order to give the right to accept writes back to its partner.
     """
     since: float = 0.0
     """When it began, in seconds since 1970."""
@@ -125,7 +125,10 @@ class Pair(NamedTuple):
         return partner_has_had_leader and not self.partner_lost
 
     def may_open(self, timeline: int) -> bool:
-        """Returns whether this cluster may open that timeline. Both share one archive, so they use alternate numbers."""
+        """Returns whether this cluster may begin a timeline with that number.
+
+        Both clusters share one WAL archive, so the first cluster uses the odd numbers and the second the even ones.
+        """
         return (timeline % 2 == 1) == self.first
 
 

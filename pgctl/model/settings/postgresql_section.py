@@ -4,13 +4,20 @@ It is for checking what a person wrote; `postgresql.pg_options` reads the values
 """
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.model.settings import managed_parameters, parameter_names, poolers
 from pgctl.model.values import json_values, pg_syntax
 from pgctl.primitives import quoting, spelling
 from pgctl.primitives.units import parse_bool, parse_duration
+
+LOCAL = "L"
+"""The scope of a key that is set in each member's own file."""
+DCS = "D"
+"""The scope of a key that is set in the cluster's settings."""
+BOTH = "B"
+"""The scope of a key that may be set in either place. The member's own file wins."""
 
 SHAPES: dict[str, tuple[type, ...]] = {
     "text": (str, int, float),
@@ -22,14 +29,13 @@ SHAPES: dict[str, tuple[type, ...]] = {
     "names": (str, list, tuple, dict),
     "any": (object,),
 }
-"""Shape → types whose values have it."""
+"""The Python types that a value of each shape may have."""
 
 
 class PostgresqlKey(NamedTuple):
     """A key of the section.
 
-    `scope` says where it may be set: L in the local file, D in the DCS, B in both, where the local file wins. `shape` is one
-    of `SHAPES`.
+    `scope` says where it may be set: `LOCAL`, `DCS` or `BOTH`. `shape` is one of `SHAPES`.
     """
 
     name: str
@@ -42,75 +48,77 @@ ROLES = ("primary", "replica", "standby_leader")
 """Roles of a server that may have parameters and lines of their own: `parameters_<role>`, `pg_hba_<role>`."""
 
 TABLE: tuple[PostgresqlKey, ...] = (
-    PostgresqlKey("listen", "L", "text", "the addresses and the port on which the server listens, as addr[,addr...]:port"),
-    PostgresqlKey("connect_address", "L", "text", "the host:port at which other members reach this server"),
-    PostgresqlKey("proxy_address", "L", "text", "the host:port of a pooler or proxy in front of this server"),
-    PostgresqlKey("data_dir", "L", "text", "the data directory"),
+    PostgresqlKey("listen", LOCAL, "text", "the addresses and the port on which the server listens, as addr[,addr...]:port"),
+    PostgresqlKey("connect_address", LOCAL, "text", "the host:port at which other members reach this server"),
+    PostgresqlKey("proxy_address", LOCAL, "text", "the host:port of a pooler or proxy in front of this server"),
+    PostgresqlKey("data_dir", LOCAL, "text", "the data directory"),
     PostgresqlKey(
-        "config_dir", "L", "text", "the directory of postgresql.conf; by default the one that the server already uses"
+        "config_dir", LOCAL, "text", "the directory of postgresql.conf; by default the one that the server already uses"
     ),
-    PostgresqlKey("config_base_name", "B", "text", "the name of the main configuration file, without .conf"),
-    PostgresqlKey("bin_dir", "B", "text", "the directory of PostgreSQL's binaries; by default the agent searches PATH"),
-    PostgresqlKey("bin_name", "B", "mapping", "the names of PostgreSQL's binaries, if they are not the usual ones"),
-    PostgresqlKey("database", "B", "text", "the database to which the agent connects"),
-    PostgresqlKey("pgpass", "L", "text", "the password file that the agent writes for the PostgreSQL binaries"),
-    PostgresqlKey("krbsrvname", "B", "text", "the Kerberos service name"),
-    PostgresqlKey("use_unix_socket", "B", "boolean", "connect to the local server through its Unix socket"),
-    PostgresqlKey("use_unix_socket_probe", "B", "boolean", "let the probe log in through the Unix socket, while that works"),
-    PostgresqlKey("use_unix_socket_repl", "B", "boolean", "open local replication connections through the Unix socket"),
-    PostgresqlKey("custom_conf", "B", "text", "a file that postgresql.conf includes instead of postgresql.base.conf"),
-    PostgresqlKey("parameters", "B", "mapping", "parameters of PostgreSQL"),
-    *(PostgresqlKey(f"parameters_{role}", "B", "mapping", f"server parameters of a {role}") for role in ROLES),
-    PostgresqlKey("pg_hba", "B", "list", "the lines of pg_hba.conf"),
-    *(PostgresqlKey(f"pg_hba_{role}", "B", "list", f"lines of pg_hba.conf on a {role}") for role in ROLES),
-    PostgresqlKey("pg_ident", "B", "list", "the lines of pg_ident.conf"),
-    *(PostgresqlKey(f"pg_ident_{role}", "B", "list", f"lines of pg_ident.conf on a {role}") for role in ROLES),
-    PostgresqlKey("recovery_conf", "B", "mapping", "the recovery parameters of a standby, such as restore_command"),
-    PostgresqlKey("pg_ctl_timeout", "B", "number", "how many seconds the agent waits for the server to start"),
-    PostgresqlKey("use_pg_rewind", "B", "boolean", "rewind a server whose data have diverged, instead of cloning it again"),
-    PostgresqlKey("rewind", "B", "options", "options for pg_rewind"),
+    PostgresqlKey("config_base_name", BOTH, "text", "the name of the main configuration file, without .conf"),
+    PostgresqlKey("bin_dir", BOTH, "text", "the directory of PostgreSQL's binaries; by default the agent searches PATH"),
+    PostgresqlKey("bin_name", BOTH, "mapping", "the names of PostgreSQL's binaries, if they are not the usual ones"),
+    PostgresqlKey("database", BOTH, "text", "the database to which the agent connects"),
+    PostgresqlKey("pgpass", LOCAL, "text", "the password file that the agent writes for the PostgreSQL binaries"),
+    PostgresqlKey("krbsrvname", BOTH, "text", "the Kerberos service name"),
+    PostgresqlKey("use_unix_socket", BOTH, "boolean", "connect to the local server through its Unix socket"),
+    PostgresqlKey(
+        "use_unix_socket_probe", BOTH, "boolean", "let the probe log in through the Unix socket, while that works"
+    ),
+    PostgresqlKey("use_unix_socket_repl", BOTH, "boolean", "open local replication connections through the Unix socket"),
+    PostgresqlKey("custom_conf", BOTH, "text", "a file that postgresql.conf includes instead of postgresql.base.conf"),
+    PostgresqlKey("parameters", BOTH, "mapping", "parameters of PostgreSQL"),
+    *(PostgresqlKey(f"parameters_{role}", BOTH, "mapping", f"server parameters of a {role}") for role in ROLES),
+    PostgresqlKey("pg_hba", BOTH, "list", "the lines of pg_hba.conf"),
+    *(PostgresqlKey(f"pg_hba_{role}", BOTH, "list", f"lines of pg_hba.conf on a {role}") for role in ROLES),
+    PostgresqlKey("pg_ident", BOTH, "list", "the lines of pg_ident.conf"),
+    *(PostgresqlKey(f"pg_ident_{role}", BOTH, "list", f"lines of pg_ident.conf on a {role}") for role in ROLES),
+    PostgresqlKey("recovery_conf", BOTH, "mapping", "the recovery parameters of a standby, such as restore_command"),
+    PostgresqlKey("pg_ctl_timeout", BOTH, "number", "how many seconds the agent waits for the server to start"),
+    PostgresqlKey("use_pg_rewind", BOTH, "boolean", "rewind a server whose data have diverged, instead of cloning it again"),
+    PostgresqlKey("rewind", BOTH, "options", "options for pg_rewind"),
     PostgresqlKey(
         "remove_data_directory_on_rewind_failure",
-        "B",
+        BOTH,
         "boolean",
         "clone the member again if pg_rewind fails; on unless it is set to `false`",
     ),
     PostgresqlKey(
         "remove_data_directory_on_diverged_timelines",
-        "B",
+        BOTH,
         "boolean",
         "clone the member again if its data have diverged and cannot be rewound; on unless it is set to `false`",
     ),
-    PostgresqlKey("use_slots", "D", "boolean", "keep a replication slot for each standby"),
+    PostgresqlKey("use_slots", DCS, "boolean", "keep a replication slot for each standby"),
     PostgresqlKey(
         "create_replica_methods",
-        "B",
+        BOTH,
         "names",
         "the methods by which the agent clones a member; it tries them in turn until one works",
     ),
-    PostgresqlKey("create_replica_method", "B", "names", "old name of create_replica_methods"),
-    PostgresqlKey("basebackup", "B", "options", "options for pg_basebackup"),
+    PostgresqlKey("create_replica_method", BOTH, "names", "old name of create_replica_methods"),
+    PostgresqlKey("basebackup", BOTH, "options", "options for pg_basebackup"),
     PostgresqlKey(
-        "backup_directory", "B", "text", "the directory with your own backups from pg_basebackup, each in a subdirectory"
+        "backup_directory", BOTH, "text", "the directory with your own backups from pg_basebackup, each in a subdirectory"
     ),
-    PostgresqlKey("backup_repository", "D", "text", "where the cluster keeps its backups; `pgctl backup enable` sets it"),
+    PostgresqlKey("backup_repository", DCS, "text", "where the cluster keeps its backups; `pgctl backup enable` sets it"),
     PostgresqlKey(
-        "backup_second_repository", "D", "text", "the second place for the backups; `pgctl backup enable --second` sets it"
+        "backup_second_repository", DCS, "text", "the second place for the backups; `pgctl backup enable --second` sets it"
     ),
-    PostgresqlKey("callbacks", "B", "mapping", "the commands that the agent runs when the server's state or role changes"),
-    PostgresqlKey("pre_promote", "B", "text", "a command that must succeed before a promotion"),
-    PostgresqlKey("before_stop", "B", "text", "a command that the agent runs before it stops the server"),
+    PostgresqlKey("callbacks", BOTH, "mapping", "the commands that the agent runs when the server's state or role changes"),
+    PostgresqlKey("pre_promote", BOTH, "text", "a command that must succeed before a promotion"),
+    PostgresqlKey("before_stop", BOTH, "text", "a command that the agent runs before it stops the server"),
     PostgresqlKey(
-        "poolers", "B", "list", "the PgBouncers, as host:port/database, that the agent pauses while the primary moves"
+        "poolers", BOTH, "list", "the PgBouncers, as host:port/database, that the agent pauses while the primary moves"
     ),
-    PostgresqlKey("authentication", "L", "mapping", "the database roles that the agent uses"),
-    PostgresqlKey("replication", "L", "mapping", "old place of authentication.replication"),
-    PostgresqlKey("superuser", "L", "mapping", "old place of authentication.superuser"),
-    PostgresqlKey("pg_rewind", "L", "mapping", "old place of authentication.rewind"),
-    PostgresqlKey("name", "L", "text", "old place of the member's name"),
+    PostgresqlKey("authentication", LOCAL, "mapping", "the database roles that the agent uses"),
+    PostgresqlKey("replication", LOCAL, "mapping", "old place of authentication.replication"),
+    PostgresqlKey("superuser", LOCAL, "mapping", "old place of authentication.superuser"),
+    PostgresqlKey("pg_rewind", LOCAL, "mapping", "old place of authentication.rewind"),
+    PostgresqlKey("name", LOCAL, "text", "old place of the member's name"),
 )
 KEYS: Mapping[str, PostgresqlKey] = {key.name: key for key in TABLE}
-IGNORED_IN_DCS = frozenset(key.name for key in TABLE if key.scope == "L")
+IGNORED_IN_DCS = frozenset(key.name for key in TABLE if key.scope == LOCAL)
 
 PARAMETERS = ("parameters", "recovery_conf", *(f"parameters_{role}" for role in ROLES))
 """The keys that hold server parameters."""
@@ -135,6 +143,8 @@ _HBA_TYPES = ("local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogsse
 _HBA_INCLUDES = ("include", "include_if_exists", "include_dir")
 _HBA_ADDRESS = r"(?a:[\d.]+|[\da-fA-F.]*:[\da-fA-F:.]*)\Z"
 """An address without a prefix length. Its mask follows in the next field."""
+_COMMA_BEFORE_BLANK = r",(\s|$)"
+"""A comma after which a list continues in the next word, as in `db1, db2`."""
 _HBA_METHODS = frozenset({
     "trust", "reject", "scram-sha-256", "md5", "password", "gss", "sspi", "ident", "peer", "ldap", "radius", "cert", "pam",
     "bsd", "oauth",
@@ -157,8 +167,10 @@ def changed_parameters(before: Mapping[str, object], after: Mapping[str, object]
         old = before.get(key)
         new = after.get(key)
         if isinstance(new, Mapping):
-            known = old if isinstance(old, Mapping) else {}
-            changed[key] = {name: value for name, value in new.items() if value is not None and known.get(name) != value}
+            old_parameters = old if isinstance(old, Mapping) else {}
+            changed[key] = {
+                name: value for name, value in new.items() if value is not None and old_parameters.get(name) != value
+            }
     return {key: section for key, section in changed.items() if section}
 
 
@@ -183,7 +195,7 @@ def changed_keys(before: Mapping[str, object], after: Mapping[str, object]) -> d
 
     The keys that hold server parameters are left out: `changed_parameters` compares those one by one.
     """
-    keys_for_both = (key.name for key in TABLE if key.scope == "B" and key.name not in PARAMETERS)
+    keys_for_both = (key.name for key in TABLE if key.scope == BOTH and key.name not in PARAMETERS)
     return {key: after[key] for key in keys_for_both if after.get(key) not in (None, before.get(key))}
 
 
@@ -217,7 +229,7 @@ def proper_section(key: str, settings: Collection[str]) -> str | None:
         return "postgresql.parameters"
     if key in settings:
         return "the top level"
-    return "postgresql" if key in KEYS and KEYS[key].scope != "L" else None
+    return "postgresql" if key in KEYS and KEYS[key].scope != LOCAL else None
 
 
 def shape_error(value: object, shape: str) -> str | None:
@@ -266,8 +278,8 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
     for name, value in written.items():
         if name in KEYS:
             problems += [(name, error) for error in _value_errors(KEYS[name], value, local=local)]
-        elif (place := _where_it_belongs(str(name), settings, local=local)) is not None:
-            problems.append((name, f"has no effect here: it belongs to {place}"))
+        elif (proper_place := _where_it_belongs(str(name), settings, local=local)) is not None:
+            problems.append((name, f"has no effect here: it belongs to {proper_place}"))
         else:
             defines_clone_method = name in clone_methods or (isinstance(value, Mapping) and "command" in value)
             if not defines_clone_method:
@@ -290,7 +302,7 @@ def _where_it_belongs(name: str, settings: Collection[str], *, local: bool) -> s
 
 def _value_errors(key: PostgresqlKey, value: object, *, local: bool) -> Iterator[str]:
     """Yields what is wrong with the value of a known key, in the `local` file or else in the DCS."""
-    scope_without_effect = "D" if local else "L"
+    scope_without_effect = DCS if local else LOCAL
     if key.scope == scope_without_effect:
         where = "in the cluster's settings" if local else "in each member's own file"
         yield f"has no effect here: it is set {where}"
@@ -298,19 +310,25 @@ def _value_errors(key: PostgresqlKey, value: object, *, local: bool) -> Iterator
         yield error
     elif key.shape == "names" and isinstance(value, Mapping):
         yield f"is a mapping: its names are the methods, in this order: {', '.join(replica_methods(value))}"
-    elif key.shape in ("list", "names") and isinstance(value, (list, tuple)) and None in value:
-        yield f"item {value.index(None) + 1} is empty and is left out"
-    elif key.name.startswith("pg_hba") and isinstance(value, (list, tuple)):
-        line_errors = ((line, hba_error(line)) for line in value if isinstance(line, str))
+    elif isinstance(value, (list, tuple)):
+        yield from _item_errors(key, value)
+
+
+def _item_errors(key: PostgresqlKey, items: Sequence[object]) -> Iterator[str]:
+    """Yields what is wrong with the items of a key whose value is a list."""
+    if key.shape in ("list", "names") and None in items:
+        yield f"item {items.index(None) + 1} is empty and is left out"
+    elif key.name.startswith("pg_hba"):
+        line_errors = ((line, hba_error(line)) for line in items if isinstance(line, str))
         yield from (f"{_quoted(line)}: {error}" for line, error in line_errors if error is not None)
-    elif key.name == "poolers" and isinstance(value, (list, tuple)):
-        yield from (error for error in map(poolers.error, value) if error is not None)
+    elif key.name == "poolers":
+        yield from (error for error in map(poolers.error, items) if error is not None)
 
 
 def has_wrong_shape(name: str, value: object) -> bool:
     """Returns whether a key of the local file has a value that the agent cannot use at all, such as a list for a text."""
     key = KEYS.get(name)
-    return key is not None and key.scope != "D" and shape_error(value, key.shape) is not None
+    return key is not None and key.scope != DCS and shape_error(value, key.shape) is not None
 
 
 def _describe_value(value: object) -> str:
@@ -329,7 +347,7 @@ def hba_error(line: str) -> str | None:
     Source: PostgreSQL 18, 20.1 The pg_hba.conf File.
     """
     words = pg_syntax.hba_fields(line)
-    has_spaced_list = any(re.search(r",(\s|$)", word) for word in words)
+    has_spaced_list = any(re.search(_COMMA_BEFORE_BLANK, word) for word in words)
     is_too_complex = '"' in line or has_spaced_list
     if not words or words[0] in _HBA_INCLUDES or is_too_complex:
         return None

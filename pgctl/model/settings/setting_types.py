@@ -173,7 +173,8 @@ def _on_off_reader(third_value: StrEnum) -> Callable[[object], tuple[StrEnum, st
             return third_value, ""
         if (parsed := parse_bool(value)) is None:
             raise ValueError(f"must be on, off or {third_value}, not {show_value(value)}")
-        return type(third_value)("on" if parsed else "off"), ""
+        enumeration = type(third_value)
+        return enumeration("on" if parsed else "off"), ""
 
     return reader
 
@@ -195,34 +196,36 @@ def _read_standby_cluster(value: object) -> tuple[StandbyCluster | None, str]:
     """Reads `standby_cluster`, which needs host, port or restore_command. A list of hosts is joined with commas."""
     section, _ = _read_mapping(value)
     port = json_values.integer(section.get("port"))
-    why = ""
+    error = ""
     if port is None and section.get("port"):
-        why = f"has a port that is not a number, {show_value(section['port'])}"
-    methods = section.get("create_replica_methods")
-    texts = {
-        key: None if section.get(key) in (None, "") else str(section[key])
-        for key in ("primary_slot_name", "restore_command", "archive_cleanup_command", "recovery_min_apply_delay")
-    }
-    if (delay := texts["recovery_min_apply_delay"]) is not None:
+        error = f"has a port that is not a number, {show_value(section['port'])}"
+    apply_delay = _text_or_none(section.get("recovery_min_apply_delay"))
+    if apply_delay is not None:
         try:
-            parse_seconds(delay)
-        except ValueError as error:
-            why = f"has a recovery_min_apply_delay that cannot be read: {error}"
-            texts["recovery_min_apply_delay"] = None
-    host = section.get("host")
-    if isinstance(host, list):
-        host = ",".join(map(str, host))
-    else:
-        host = None if host in (None, "") else str(host)
-    names = postgresql_section.replica_methods(methods)
-    own_configuration = json_values.flag(section.get("own_configuration"))
+            parse_seconds(apply_delay)
+        except ValueError as parse_error:
+            error = f"has a recovery_min_apply_delay that cannot be read: {parse_error}"
+            apply_delay = None
+    hosts = section.get("host")
+    host = ",".join(map(str, hosts)) if isinstance(hosts, list) else _text_or_none(hosts)
     standby_cluster = StandbyCluster(
-        host=host, port=port, create_replica_methods=names, own_configuration=own_configuration, **texts
+        host=host,
+        port=port,
+        primary_slot_name=_text_or_none(section.get("primary_slot_name")),
+        create_replica_methods=postgresql_section.replica_methods(section.get("create_replica_methods")),
+        restore_command=_text_or_none(section.get("restore_command")),
+        archive_cleanup_command=_text_or_none(section.get("archive_cleanup_command")),
+        recovery_min_apply_delay=apply_delay,
+        own_configuration=json_values.flag(section.get("own_configuration")),
     )
     has_source = bool(host or port or standby_cluster.restore_command)
-    if section and not has_source and not why:
-        why = "names neither host, port nor restore_command, so there is nothing to follow"
-    return (standby_cluster if has_source else None), why
+    if section and not has_source and not error:
+        error = "names neither host, port nor restore_command, so there is nothing to follow"
+    return (standby_cluster if has_source else None), error
+
+
+def _text_or_none(value: object) -> str | None:
+    return None if value in (None, "") else str(value)
 
 
 def _read_notify(value: object) -> tuple[Notify | None, str]:
@@ -230,18 +233,23 @@ def _read_notify(value: object) -> tuple[Notify | None, str]:
     section = json_values.mapping(value)
     if section is None or not section.keys() <= set(Notify._fields):
         raise ValueError("must be a mapping with the keys url, format, command or heartbeat, such as notify.url=https://...")
-    given = {key: text for key, text in section.items() if text not in (None, "")}
-    has_two_destinations = "url" in given and "command" in given
-    has_only_texts = all(isinstance(text, str) and text.strip() for text in given.values())
+    filled_keys = {key: text for key, text in section.items() if text not in (None, "")}
+    has_two_destinations = "url" in filled_keys and "command" in filled_keys
+    has_only_texts = all(isinstance(text, str) and text.strip() for text in filled_keys.values())
     if has_two_destinations or not has_only_texts:
         raise ValueError("must have one text: either url or command, and perhaps a heartbeat")
-    notify = Notify(**{key: str(text).strip() for key, text in given.items()})
+    notify = Notify(**{key: str(text).strip() for key, text in filled_keys.items()})
+    _check_format_and_urls(notify)
+    return (notify if filled_keys else None), ""
+
+
+def _check_format_and_urls(notify: Notify) -> None:
+    """Raises ValueError if the webhook's format is unknown, or if a URL is invalid."""
     if notify.format and notify.format not in tuple(WebhookFormat):
         raise ValueError(f"has a format that is none of {', '.join(WebhookFormat)}")
     for key, url in (("url", notify.url), ("heartbeat", notify.heartbeat)):
         if url and not (re.fullmatch(_URL_PATTERN, url) and _has_host_and_valid_port(url)):
             raise ValueError(f"has a {key} that is not https://HOST/PATH or http://HOST/PATH, in ASCII and without a login")
-    return (notify if given else None), ""
 
 
 def _has_host_and_valid_port(url: str) -> bool:
@@ -262,7 +270,8 @@ def _read_sites(value: object) -> tuple[Mapping[str, str], str]:
     written, _ = _read_mapping(value)
     sites = {name: site for name in written if (site := json_values.name(written[name]))}
     unusable = [name for name in written if name not in sites]
-    return sites, f"leaves out {', '.join(unusable)}: a site must be a name" if unusable else ""
+    error = f"leaves out {', '.join(unusable)}: a site must be a name" if unusable else ""
+    return sites, error
 
 
 def _read_names(value: object) -> tuple[tuple[str, ...], str]:
@@ -329,7 +338,7 @@ READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
 
 # --- the entries of `slots` and `ignore_slots` ---------------------------------------------------------------------------
 
-_CHOICES = {"type": ("physical", "logical"), "cluster_type": ("primary", "standby")}
+_SLOT_KEY_CHOICES = {"type": ("physical", "logical"), "cluster_type": ("primary", "standby")}
 _LOGICAL_SLOT_KEYS = ("database", "plugin")
 
 
@@ -360,7 +369,7 @@ def _key_errors(entry: Mapping[str, object], known: tuple[str, ...]) -> Iterator
             yield from postgresql_section.unknown_key_errors({key: value}, known)
         elif value in (None, ""):
             continue
-        elif (choices := _CHOICES.get(key)) and value not in choices:
+        elif (choices := _SLOT_KEY_CHOICES.get(key)) and value not in choices:
             hint = spelling.hint_in_brackets(str(value), choices)
             yield f"{key} must be {' or '.join(choices)}, not {show_value(value)}{hint}"
         elif isinstance(value, Mapping | list | tuple | bool):

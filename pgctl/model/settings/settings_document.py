@@ -1,7 +1,7 @@
 """Reads the cluster-wide settings from the document in `/config`, and checks a document before it is stored. Pure."""
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from pgctl.model.members.member import empty_mapping
 from pgctl.model.settings import parameter_durations, postgresql_section
@@ -10,8 +10,26 @@ from pgctl.model.settings.settings_table import BY_NAME, TABLE, Setting, Setting
 from pgctl.model.values import json_values, plain_values
 
 _DEFAULTS = Settings()
+_ROWS_BY_ANY_NAME = {name: row for row in TABLE for name in (row.name, *row.older)}
+"""The row of each setting, by its present name and by its older names."""
 _SCALAR_KINDS = frozenset({*MAXIMUM, Kind.FLAG, Kind.SYNC, Kind.CONSENT})
 """Kinds whose value is one number or word."""
+
+
+class _Reading(NamedTuple):
+    """This is the result of reading each setting of a document by itself."""
+
+    values: dict[str, Any]
+    """The usable values, by the name of their setting."""
+    errors: dict[str, str]
+    """The error of each setting that is not taken as written. Its value was either corrected, or is unusable."""
+    older_name_notes: list[str]
+    """A sentence for each setting that is written under an older name."""
+
+    @property
+    def unusable_names(self) -> list[str]:
+        """The settings that have an error and no value. A corrected value, such as one raised to its minimum, is usable."""
+        return [name for name in self.errors if name not in self.values]
 
 
 def read(
@@ -37,34 +55,37 @@ def read(
     before = previous or _DEFAULTS
     if document is None:
         return before, ()
-    values, rejected, remarks = _read_values(document)
-    leader_values, _, _ = _read_values(leader_substitutes)
-    for name, _ in rejected:
-        is_unusable = name not in values  # otherwise the value was only corrected
-        if is_unusable:
-            maximum = _maximum_if_too_large(BY_NAME[name], document) if previous is None else None
-            local_substitute = getattr(before, name) if maximum is None else maximum
-            values[name] = leader_values.get(name, local_substitute)
+    reading = _read_values(document)
+    leader_values = _read_values(leader_substitutes).values
+    values = dict(reading.values)
+    remarks = list(reading.older_name_notes)
+    for name in reading.unusable_names:
+        maximum = _maximum_if_too_large(BY_NAME[name], document) if previous is None else None
+        local_substitute = getattr(before, name) if maximum is None else maximum
+        values[name] = leader_values.get(name, local_substitute)
     if parameter_errors := _parameter_errors(values):
         values["postgresql"] = plain_values.with_usable_values(values["postgresql"], before.postgresql)
         remarks += [f"{sentence}: the last good value stays in effect" for sentence in parameter_errors]
-    notes = [f"{name} {why}{_replacement_note(values.get(name, BY_NAME[name].default))}" for name, why in rejected]
+    notes = [
+        f"{name} {why}{_replacement_note(values.get(name, BY_NAME[name].default))}" for name, why in reading.errors.items()
+    ]
     settings, repairs = _with_valid_timing(Settings(**values))
     return settings, (*notes, *remarks, *repairs)
 
 
 def substitutes_in_effect(document: Mapping[str, object], in_effect: Settings) -> dict[str, object]:
     """Returns the scalar values that are in effect instead of the document's unusable ones. The leader publishes them."""
-    values, rejected, _ = _read_values(document)
-    substitutes = {name: getattr(in_effect, name) for name, _ in rejected if name not in values}
+    substitutes = {name: getattr(in_effect, name) for name in _read_values(document).unusable_names}
     return {name: value for name, value in substitutes.items() if isinstance(value, (int, float, str))}
 
 
 def with_usable_values(document: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
     """Returns the document with each unusable value taken from `before`, or left out if `before` has none."""
     document = plain_numbers(document)
-    values, rejected, _ = _read_values(document)
-    unusable_keys = {_stored_name_and_value(BY_NAME[name], document)[0] for name, _ in rejected if name not in values}
+    unusable_keys = set()
+    for name in _read_values(document).unusable_names:
+        stored_name, _value = _stored_name_and_value(BY_NAME[name], document)
+        unusable_keys.add(stored_name)
     other_settings = {key: value for key, value in document.items() if key not in unusable_keys}
     repaired = plain_values.with_usable_values(other_settings, before)
     return repaired | {key: before[key] for key in unusable_keys if key in before}
@@ -82,10 +103,11 @@ def repair_timing(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[f
 
 def errors(document: Mapping[str, object]) -> tuple[str, ...]:
     """Returns a sentence for each error in a document that is about to be stored, in the order of the table."""
-    names = [name for row in TABLE for name in (row.name, *row.older)]
+    names = list(_ROWS_BY_ANY_NAME)
     proper_sections = {key: postgresql_section.proper_section(str(key), ()) for key in document if key not in names}
     misplaced = {key: section for key, section in proper_sections.items() if section is not None}
-    values, rejected, _ = _read_values(document)
+    reading = _read_values(document)
+    values = reading.values
     section = values.get("postgresql", {})
     stored_standby_cluster = document.get("standby_cluster")
     standby_cluster = stored_standby_cluster if isinstance(stored_standby_cluster, Mapping) else {}
@@ -93,14 +115,14 @@ def errors(document: Mapping[str, object]) -> tuple[str, ...]:
     sentences = [
         *postgresql_section.unknown_key_errors({key: None for key in document if key not in misplaced}, names),
         *(f"{key} has no effect here: it belongs to {proper_section}" for key, proper_section in misplaced.items()),
-        *(f"{name} {why}" for name, why in rejected),
+        *(f"{name} {why}" for name, why in reading.errors.items()),
         *_parameter_errors(values),
         *slot_errors(values.get("slots", {}), values.get("ignore_slots", ())),
         *(f"standby_cluster: {why}" for why in postgresql_section.unknown_key_errors(standby_cluster, standby_cluster_keys)),
         *(f"postgresql.{key}: {why}" for key, why in postgresql_section.errors(section, local=False, settings=names)),
     ]
     # The three times are compared only if each is valid by itself. Otherwise the note would quote values that nobody wrote.
-    if not any(BY_NAME[name].kind is Kind.TIMING for name, _ in rejected):
+    if not any(BY_NAME[name].kind is Kind.TIMING for name in reading.errors):
         _settings, timing_notes = _with_valid_timing(Settings(**values))
         sentences.extend(timing_notes)
     return tuple(sentences)
@@ -119,8 +141,10 @@ def plain_numbers(document: Mapping[str, object]) -> dict[str, object]:
     `10MB` becomes 10485760, and `5m` 300. A duration for PostgreSQL gets one of its units instead, so `5m` becomes `5min`.
     An unreadable value stays, and `errors` reports it.
     """
-    rows = {name: row for row in TABLE for name in (row.name, *row.older)}
-    converted = {key: plain_number(rows[key].kind, value) if key in rows else value for key, value in document.items()}
+    converted = {}
+    for key, value in document.items():
+        row = _ROWS_BY_ANY_NAME.get(key)
+        converted[key] = value if row is None else plain_number(row.kind, value)
     if isinstance(standby_cluster := converted.get("standby_cluster"), Mapping):
         converted["standby_cluster"] = parameter_durations.in_server_units(standby_cluster)
     if isinstance(section := converted.get("postgresql"), Mapping):
@@ -138,8 +162,8 @@ def _plain_in_section(key: str, value: object) -> object:
 def unusable_value_errors(document: Mapping[str, object]) -> tuple[str, ...]:
     """Returns a sentence for each value that no member can use. Unknown keys are not reported."""
     document = plain_numbers(document)
-    _, rejected_settings, _ = _read_values(document)
-    rejected = (f"{name} {why}" for name, why in rejected_settings if BY_NAME[name].kind in _SCALAR_KINDS)
+    setting_errors = _read_values(document).errors
+    rejected = (f"{name} {why}" for name, why in setting_errors.items() if BY_NAME[name].kind in _SCALAR_KINDS)
     malformed = (f"{path} {why}" for path, why in plain_values.errors(document))
     section = json_values.fields(document.get("postgresql"))
     unreadable = (f"postgresql.{key} {why}" for key, why in postgresql_section.unreadable_values(section))
@@ -158,42 +182,40 @@ def _maximum_if_too_large(row: Setting, document: Mapping[str, object]) -> objec
     return MAXIMUM[row.kind] if number > MAXIMUM[row.kind] else None
 
 
-def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[str, str]], list[str]]:
-    """Reads each setting by itself, and returns three results. Null counts as absent.
-
-    - `values` has the usable values by name.
-    - `rejected` has (name, error) for each value that is not taken as written. If the name is in `values` too, the value was
-      corrected, as by raising it to its minimum. Otherwise the value is unusable.
-    - `remarks` has a sentence for each setting that is written under an older name.
-    """
-    values: dict[str, Any] = {}
-    rejected: list[tuple[str, str]] = []
-    remarks: list[str] = []
+def _read_values(document: Mapping[str, object]) -> _Reading:
+    """Reads each setting by itself. Null counts as absent."""
+    reading = _Reading(values={}, errors={}, older_name_notes=[])
     for row in TABLE:
-        key, value = _stored_name_and_value(row, document)
-        if key != row.name:
-            remarks.append(f"{key} is an older name of {row.name}")
-        if value is None:
+        stored_name, stored_value = _stored_name_and_value(row, document)
+        if stored_name != row.name:
+            reading.older_name_notes.append(f"{stored_name} is an older name of {row.name}")
+        if stored_value is None:
             continue
-        # One bad value must not spoil the whole section `postgresql`, so `_parameter_errors` checks that section.
-        malformed = None if row.name == "postgresql" else next(plain_values.errors(value), None)
         try:
-            if malformed is not None:
-                _, why_malformed = malformed
-                raise ValueError(why_malformed)
-            values[row.name], why = READERS[row.kind](value)
+            value, correction = _read_value(row, stored_value)
         except ValueError as error:
-            rejected.append((row.name, str(error)))
+            reading.errors[row.name] = str(error)
             continue
-        if row.minimum is not None and values[row.name] < row.minimum:
-            values[row.name] = row.minimum
-            why = f"must be at least {row.minimum}, not {show_value(value)}"
-        if row.kind in MAXIMUM and values[row.name] > MAXIMUM[row.kind]:
-            del values[row.name]
-            why = f"must be at most {MAXIMUM[row.kind]}, not {show_value(value)}"
-        if why:
-            rejected.append((row.name, why))
-    return values, rejected, remarks
+        reading.values[row.name] = value
+        if correction:
+            reading.errors[row.name] = correction
+    return reading
+
+
+def _read_value(row: Setting, stored_value: object) -> tuple[Any, str]:
+    """Returns the value to use, and the error that was corrected in it or "". Raises ValueError if it is unusable."""
+    # One bad value must not spoil the whole section `postgresql`, so `_parameter_errors` checks that section.
+    malformed = None if row.name == "postgresql" else next(plain_values.errors(stored_value), None)
+    if malformed is not None:
+        _path, why_malformed = malformed
+        raise ValueError(why_malformed)
+    value, correction = READERS[row.kind](stored_value)
+    if row.minimum is not None and value < row.minimum:
+        value = row.minimum
+        correction = f"must be at least {row.minimum}, not {show_value(stored_value)}"
+    if row.kind in MAXIMUM and value > MAXIMUM[row.kind]:
+        raise ValueError(f"must be at most {MAXIMUM[row.kind]}, not {show_value(stored_value)}")
+    return value, correction
 
 
 def _parameter_errors(values: Mapping[str, Any]) -> tuple[str, ...]:

@@ -6,8 +6,7 @@ its `Contact`, which goes into the next cycle's view.
 The two leaders exchange reports every few seconds. Any other member asks only while its cluster has no leader, or while it
 lacks *clearance*: recent evidence that its cluster is still the primary one (see `ha.superseded`).
 
-The *urgent state* is the part of a report whose change the partner should learn at once, such as the term or the leader. In
-the contact, `asked_since` is the time of the first unanswered request. Any answer of the partner resets it to None.
+The *urgent state* is the part of a report whose change the partner should learn at once, such as the term or the leader.
 """
 
 import logging
@@ -43,6 +42,7 @@ _FAST_EXCHANGES_FOR = 30.0
 """Seconds for which `_FAST_INTERVAL` is used, counted from the last change of this member's urgent state."""
 _ANSWER_WITHIN = Seconds(3.0)
 _POSITIONS_WITHIN = Seconds(0.5)
+"""Seconds that the local server has to answer the query for its WAL positions."""
 _POLL_INTERVAL = Seconds(0.02)
 _CONTACT_LOCK = threading.Lock()
 """This lock is held while the contact is replaced. No I/O is done under it."""
@@ -124,21 +124,21 @@ class ReportExchanger:
             self._last_urgent_state = urgent_state
             self._changed_at = began
         roles_are_changing = pair is not None and pair.step is not Step.SETTLED
-        is_urgent = roles_are_changing and began - self._changed_at < _FAST_EXCHANGES_FOR
-        if pair is not None and self._has_to_ask(view, pair, at_once=has_changed or is_urgent):
+        uses_fast_interval = roles_are_changing and began - self._changed_at < _FAST_EXCHANGES_FOR
+        if pair is not None and self._has_to_ask(view, pair, has_urgent_news=has_changed or uses_fast_interval):
             self._exchange(view, pair)
-        interval = _FAST_INTERVAL if is_urgent else EXCHANGE_INTERVAL
+        interval = _FAST_INTERVAL if uses_fast_interval else EXCHANGE_INTERVAL
         return began + interval - self._services.clock.now()
 
-    def _has_to_ask(self, view: View, pair: Pair, *, at_once: bool) -> bool:
-        """Returns whether this member sends its report now. With `at_once`, a standby cluster does not wait to be asked."""
+    def _has_to_ask(self, view: View, pair: Pair, *, has_urgent_news: bool) -> bool:
+        """Returns whether this member sends its report now."""
         if _lacks_clearance(view, pair):
             return True
         # Leave the exchange to the leader. Without the DCS, only a member that still holds its lease goes on with it.
         if view.another_leads or (view.cluster is None and not view.lease.held):
             return False
         heard_at = self._services.published_state.contact.heard_at
-        if at_once or pair.is_primary:
+        if has_urgent_news or pair.is_primary:
             return True
         # The primary cluster's regular request informs both sides, so the standby cluster asks only if that is overdue.
         return heard_at is None or self._services.clock.now() - heard_at > EXCHANGE_INTERVAL + 0.5
@@ -153,7 +153,7 @@ class ReportExchanger:
         )
         problems = self._send_report(targets, pair, own_report)
         contact = self._services.published_state.contact
-        has_partner_answered = contact.asked_since is None
+        has_partner_answered = _has_partner_answered(contact)
         if problems and not has_partner_answered:
             if not contact.failure:
                 log.warning("no member of %s answers: %s", pair.partner, problems[0])
@@ -179,7 +179,7 @@ class ReportExchanger:
         if _lacks_clearance(view, pair):
             members = view.last_read.members if view.last_read is not None else ()
             return urls | {member.name: member.api_url or "" for member in members if member.name != view.me}
-        is_leader_enough = contact.asked_since is None and pair.step is not Step.FENCING
+        is_leader_enough = _has_partner_answered(contact) and pair.step is not Step.FENCING
         if is_leader_enough and last_report is not None and last_report.leads and last_report.member in urls:
             return {last_report.member: urls[last_report.member]}
         return urls
@@ -201,8 +201,8 @@ class ReportExchanger:
         roles_are_changing = pair.step is not Step.SETTLED
         problems = []
         while pending and self._services.clock.now() < deadline and not self._services.tasks.stopped():
-            was_answered = self._services.published_state.contact.asked_since is None
-            if self._services.tasks.is_due(_TASK) or (was_answered and roles_are_changing):
+            has_partner_answered = _has_partner_answered(self._services.published_state.contact)
+            if self._services.tasks.is_due(_TASK) or (has_partner_answered and roles_are_changing):
                 return []
             # This only waits a moment. The loop below collects whichever answers have arrived.
             pending[0].answer(_POLL_INTERVAL)
@@ -224,6 +224,7 @@ class ReportExchanger:
         return f"{result.call.name}: {problem}"
 
     def _measure_lag(self, pair: Pair, own_report: Report, sample: lag.Sample, standby: Report | None) -> None:
+        """Adds a sample of this primary's WAL position, and puts the standby cluster's lag into the own report."""
         self._samples = lag.with_sample(self._samples, sample, standby.replayed if standby else Lsn(0))
         report_with_lag = own_report._replace(lag=lag.measure(self._samples, standby) if standby else None)
         change_contact(self._services, pair, lambda contact: contact._replace(own=report_with_lag))
@@ -242,6 +243,11 @@ def store_repositories(services: SharedServices, view: View, primary: Report) ->
     with suppress(StoreUnreachable, OutcomeUnknown):  # the next report brings them again
         stored, revision = services.store.read_backup(budget=_ANSWER_WITHIN)
         services.store.write_backup(reports.with_repositories(stored, primary), expect=revision, budget=_ANSWER_WITHIN)
+
+
+def _has_partner_answered(contact: Contact) -> bool:
+    """Returns whether no request to the partner is unanswered. Any report from the partner resets `asked_since`."""
+    return contact.asked_since is None
 
 
 def _lacks_clearance(view: View, pair: Pair) -> bool:

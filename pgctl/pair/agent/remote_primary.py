@@ -28,6 +28,8 @@ from pgctl.setup import renewal
 
 _CONNECT_WITHIN = 2.0
 _WORK_WITHIN = 10.0
+_XLOGPOS_COLUMN = 2
+"""The column of IDENTIFY_SYSTEM that has the WAL position."""
 _CHECKPOINT_LENGTHS = (160, 168, 176)
 """The possible distances in bytes from the end of a shutdown checkpoint back to where reading can start.
 
@@ -52,11 +54,7 @@ def examine(services: SharedServices, _command: Command[None]) -> Examination:
         return Examination()
     instance = services.server.configured()
     hazard, losses = _hazard_and_losses(services, view.last_read)
-    servers = [Upstream(upstream.name, host.strip(), upstream.port) for host in upstream.host.split(",")]
-    probes = [_probe_server(instance, server) for server in servers]
-    remote_state = min((state for state, _ in probes), key=_STATE_PRECEDENCE.index)
-    remote_lsn = max(lsn for _, lsn in probes)
-
+    remote_state, remote_lsn = _probe_all_hosts(instance, upstream)
     positions = services.server.positions(Seconds(_CONNECT_WITHIN))
     replay_lsn = positions.replay_lsn or Lsn(0)
     is_caught_up = replay_lsn >= max(positions.lsn or 0, remote_lsn)
@@ -96,6 +94,14 @@ def _recorded_collations(instance: Instance) -> dict[str, str]:
         return {str(locale): str(version) for locale, version in conn.rows(query, None, deadline)}
 
 
+def _probe_all_hosts(instance: Instance, upstream: Upstream) -> tuple[RemoteState, Lsn]:
+    """Returns the state and the highest WAL position of the remote primary, whose `host` may list several hosts."""
+    servers = [Upstream(upstream.name, host.strip(), upstream.port) for host in upstream.host.split(",")]
+    probes = [_probe_server(instance, server) for server in servers]
+    decisive_state = min((state for state, _ in probes), key=_STATE_PRECEDENCE.index)
+    return decisive_state, max(lsn for _, lsn in probes)
+
+
 def _probe_server(instance: Instance, server: Upstream) -> tuple[RemoteState, Lsn]:
     """Returns a server's state and WAL position, which it asks for over a replication connection.
 
@@ -105,7 +111,7 @@ def _probe_server(instance: Instance, server: Upstream) -> tuple[RemoteState, Ls
         socket.create_connection((server.host, server.port), _CONNECT_WITHIN).close()
         deadline = instance.after(_CONNECT_WITHIN)
         with connection.remote_replication(instance, server, deadline) as conn:
-            xlogpos = conn.row("IDENTIFY_SYSTEM", None, deadline)[2]
+            xlogpos = conn.row("IDENTIFY_SYSTEM", None, deadline)[_XLOGPOS_COLUMN]
             position = lsns.parse(str(xlogpos))
             # A primary whose sessions begin read-only is still a primary.
             is_read_only = conn.row("SHOW transaction_read_only", None, deadline)[0] == "on"

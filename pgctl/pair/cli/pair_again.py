@@ -71,17 +71,7 @@ def _ask_for_pair(context: CommandContext, cluster: Cluster, source: str, token:
     fingerprint, secret = token
     contact.find_ca(source, fingerprint)
     source_member = member_at(source)
-    (status,) = member_operations.ask_status(context, [source_member])
-    if not status.identifier:
-        hint = (
-            f"Its server must run. If its passwords or its CA have changed, the data here cannot be kept. {_RECREATE_HINT}"
-        )
-        raise PeerError(f"{source} does not say which data it has", detail=status.problem, hint=hint)
-    if status.identifier != cluster.known_identifier:
-        raise RequestRefused(
-            f"{cluster.scope} is no copy of the data on {source}, as after a major upgrade", hint=_RECREATE_HINT
-        )
-
+    _require_same_data(context, cluster, source_member, source)
     own_member = first_host.read_member(host.required_text(hosts.LAYOUT.configuration))
     _use_token(context, source, secret, own_member.name, own_member.address)
     requested_pair = Pair(pair_id(token), partner=cluster.scope, members=reports.member_addresses(cluster))
@@ -94,6 +84,20 @@ def _ask_for_pair(context: CommandContext, cluster: Cluster, source: str, token:
         members=primary_report.members,
         proxy=primary_report.proxy,
     )
+
+
+def _require_same_data(context: CommandContext, cluster: Cluster, source_member: Member, source: str) -> None:
+    """Raises PgctlError unless the source reports the same system identifier as this cluster has."""
+    (status,) = member_operations.ask_status(context, [source_member])
+    if not status.identifier:
+        hint = (
+            f"Its server must run. If its passwords or its CA have changed, the data here cannot be kept. {_RECREATE_HINT}"
+        )
+        raise PeerError(f"{source} does not say which data it has", detail=status.problem, hint=hint)
+    if status.identifier != cluster.known_identifier:
+        raise RequestRefused(
+            f"{cluster.scope} is no copy of the data on {source}, as after a major upgrade", hint=_RECREATE_HINT
+        )
 
 
 def _use_token(context: CommandContext, source: str, secret: str, name: str, address: str) -> None:

@@ -30,7 +30,8 @@ def check(context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> s
     context.warn(*(f"{loss} will be lost" for loss in examination.losses))
     if examination.hazard:
         hazard = f"{leader.name} {examination.hazard}"
-        if not allow_hazard and examination.remote != RemoteState.UNKNOWN:  # if the primary is lost, writes matter more
+        remote_may_be_lost = examination.remote == RemoteState.UNKNOWN  # then writes matter more than the hazard
+        if not allow_hazard and not remote_may_be_lost:
             raise RequestRefused(refusal, detail=hazard, hint="Fix that, or add --allow-hazard.")
         context.warn(hazard)
     if examination.remote == RemoteState.WRITABLE:

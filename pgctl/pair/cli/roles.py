@@ -5,6 +5,9 @@ watches the `Link`, which holds the last reports of both clusters' leaders.
 
 Each change of roles begins a new *term* (`pair_setting.Term`). A *hazard* is a reason why a leader would be a bad primary.
 The leaders find hazards by *trials*, which test in advance what a promotion needs.
+
+An *emergency promotion* does without the partner's consent. In its first step, `Step.FENCING`, the leader waits for the
+partner's primary to stop, and replays any WAL that only the backup repository has.
 """
 
 from collections.abc import Callable
@@ -19,7 +22,6 @@ from pgctl.model.reports.partner import Link, Report
 from pgctl.model.settings.pair_setting import Pair, Step
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.values import json_values
 from pgctl.pair import operations, readiness
 from pgctl.pair.operations import NewTerm, Switch
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
@@ -64,6 +66,13 @@ def switch(
     new_term = request(context, leader, operations.SWITCH, Switch(allow_hazard))
     if not wait:
         return _print_result(context, "switchover", target, "started", "`pgctl status` shows how far it is")
+    return _await_switch(context, cluster, new_term, old_primary, source=source, target=target)
+
+
+def _await_switch(
+    context: CommandContext, cluster: Cluster, new_term: NewTerm, old_primary: Report, *, source: str, target: str
+) -> ExitCode:
+    """Waits until the cluster `target` accepts writes and the cluster `source` follows it, and prints the result."""
     new_primary = _await_primary(context, cluster, target, new_term, _SWITCH_WITHIN)
     follows = _await_streaming(context, cluster, source)
     source_state = f"{source} follows it" if follows else f"{source} does not follow it yet: see `pgctl status`"
@@ -95,6 +104,7 @@ def _await_streaming(context: CommandContext, cluster: Cluster, scope: str) -> b
 
 
 def _require_pair(cluster: Cluster, target: str) -> Pair:
+    """Returns the cluster's record of its pair. Raises RequestRefused without one, or if `target` is not in the pair."""
     pair = cluster.settings.pair
     if pair is None:
         hint = "`pgctl token new --standby-cluster` makes one. For other standby clusters see `pgctl demote-cluster`."
@@ -141,20 +151,31 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
         prompt.confirm(f"Promote {cluster.scope}?")
     context.sent_requests.append(f"promotion of {cluster.scope}")
     context.withdrawal_hint = f"Until {pair.partner} learns of it, `pgctl demote-cluster {cluster.scope}` withdraws it."
+    if cluster.settings.pause:
+        return _promote_in_maintenance_mode(context, cluster)
+    return _promote_leader(context, cluster, link.own)
+
+
+def _promote_in_maintenance_mode(context: CommandContext, cluster: Cluster) -> ExitCode:
+    """Requests the promotion from every member, because any of them may be the one that `pgctl start` starts."""
+    for member in cluster.members:
+        request(context, member, operations.PROMOTE, None)
+    return _print_result(context, "promotion", cluster.scope, "done", "it may accept writes; run `pgctl start`")
+
+
+def _promote_leader(context: CommandContext, cluster: Cluster, leader_report: Report) -> ExitCode:
+    """Requests the promotion from the leader, waits until its server accepts writes, and prints the result."""
     began = context.clock.now()
-    if cluster.settings.pause:  # any member may be the one that `pgctl start` starts
-        for member in cluster.members:
-            request(context, member, operations.PROMOTE, None)
-        return _print_result(context, "promotion", cluster.scope, "done", "it may accept writes; run `pgctl start`")
-    leader = readiness.reporting_member(link.own)
+    leader = readiness.reporting_member(leader_report)
     new_term = request(context, leader, operations.PROMOTE, None)
     # The agent may wait twice the ttl for the partner's primary to stop. The further minute is for the promotion itself.
     new_primary = _await_primary(context, cluster, cluster.scope, new_term, 2 * cluster.settings.ttl + 60)
     detail = (
         f"{new_primary.member} is the primary on timeline {new_primary.timeline} after {context.clock.now() - began:.1f} s"
     )
-    if new_primary.from_repository:
-        context.print_message(new_primary.from_repository)
+    repository_replay_outcome = new_primary.from_repository
+    if repository_replay_outcome:
+        context.print_message(repository_replay_outcome)
     return _print_result(context, "promotion", cluster.scope, "done", detail, outcome.confirm(context, cluster))
 
 
@@ -209,8 +230,8 @@ def warn_of_waiting_restart(context: CommandContext, cluster: Cluster) -> None:
 
 def warn_of_promoted_partner(context: CommandContext, cluster: Cluster, pair: Pair, link: Link | None) -> None:
     if readiness.partner_was_promoted(cluster, link):
-        ways_out = readiness.describe_split_brain_fix(cluster.scope, pair)
-        context.warn(f"the backup repository shows that {pair.partner} was promoted: {ways_out}")
+        advice = readiness.describe_split_brain_fix(cluster.scope, pair)
+        context.warn(f"the backup repository shows that {pair.partner} was promoted: {advice}")
 
 
 def _has_primary(cluster: Cluster) -> bool:
@@ -238,7 +259,7 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
             f"Once they are in contact {pair.partner} then stops, and sets aside what it has committed.",
         ]
     # This is the usual case: a standby cluster whose primary cluster has stopped answering.
-    committed_at = json_values.timestamp(link.own.last_commit or None)[0]
+    committed_at = readiness.last_commit_time(link.own)
     commit_time = "is not known" if committed_at is None else f"was made at {show_moment(committed_at)}"
     has_backups = bool(cluster.settings.postgresql.get("backup_repository"))
     later_commits = f"Later ones will be missing here{', unless the backup repository has them' if has_backups else ''}."
@@ -286,10 +307,11 @@ def _await_primary(context: CommandContext, cluster: Cluster, target: str, new_t
             why = pair.term.declined or "another promotion came in between"
             raise PgctlError(f"{target} has not taken over", detail=why, hint="`pgctl status` shows both clusters.")
         for report in filter(None, (link.own, link.partner)):
-            # `requests` numbers the requests for a switch, so the withdrawal of an earlier one is not taken for ours.
-            if report.withdrawn and report.cluster != target and report.requests == new_term.requests:
+            # Each cluster counts its requests for a switch, so the withdrawal of an earlier one is not taken for ours.
+            is_about_our_request = report.cluster != target and report.requests == new_term.requests
+            if report.withdrawn and is_about_our_request:
                 raise PgctlError("the switchover was given up, and nothing was handed over", detail=report.withdrawn)
-        replay_progress = link.own.from_repository if pair.step is Step.FENCING else ""
+        replay_progress = _repository_replay_progress(pair, link)
         context.print_status(f"{cluster.scope}: {replay_progress or pair.step}")
         report = _cluster_report(link, target)
         return report.term.number == term and report.accepts_writes
@@ -298,6 +320,11 @@ def _await_primary(context: CommandContext, cluster: Cluster, target: str, new_t
     if link is None:
         raise OutcomeUnknown(f"{target} is not known to accept writes", hint="`pgctl status` names the next step.")
     return _cluster_report(link, target)
+
+
+def _repository_replay_progress(pair: Pair, link: Link) -> str:
+    """Returns in words how far the leader has replayed WAL from the backup repository, or "" if it is not doing that."""
+    return link.own.from_repository if pair.step is Step.FENCING else ""
 
 
 def _poll_link(
@@ -316,7 +343,8 @@ def _poll_link(
             if is_done(pair, link):
                 return link
             # A replay from the backup repository may take any time. The agent itself ends one that makes no progress.
-            if pair.step is Step.FENCING and link.own.from_repository:
+            is_replaying_from_repository = bool(_repository_replay_progress(pair, link))
+            if is_replaying_from_repository:
                 deadline = context.deadline(within)
             if not pair.is_primary and link.silent_for > _FOLLOWS_WITHIN:
                 return None

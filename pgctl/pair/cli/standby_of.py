@@ -104,9 +104,12 @@ def _read_password(user: str, path: str | None) -> str:
     return getpass.getpass(f"The password of {user}: ", stream=sys.stderr)
 
 
-def _bin_dir(version: int) -> str:
-    """Returns the binaries for a source of that server_version_num. Raises ConfigError if they are not installed."""
-    major = version // 10000
+def _major_version(server_version_num: int) -> int:
+    return server_version_num // 10000
+
+
+def _require_bin_dir(major: int) -> str:
+    """Returns the directory with the binaries of that major version. Raises ConfigError if they are not installed."""
     for directory, installed in machine.versioned_directories().items():
         if installed == major:
             return directory
@@ -145,7 +148,7 @@ class _StandbyOrigin(Origin):
         if self._dry_run:
             self._context.print_message(f"{self._source} is not asked, so what comes from there is missing below.")
         elif not text and (major := self._source_major()):
-            _bin_dir(major * 10000)  # only to raise ConfigError if the binaries are missing
+            _require_bin_dir(major)
             wanted["version"] = major
 
     def _source_major(self) -> int:
@@ -211,7 +214,7 @@ class ClusterOrigin(_StandbyOrigin):
             self._config_entries[(*account.path, "username")] = account.username
             self._config_entries[(*account.path, "password")] = account.password
         self._context.print_message(f"{member.scope} is paired with {primary.cluster}, and has its settings and passwords.")
-        return member._replace(bin_dir=_bin_dir(primary.version))
+        return member._replace(bin_dir=_require_bin_dir(_major_version(primary.version)))
 
     def finish(self) -> None:
         if self._earlier_config:  # the cluster exists already, and may have to be paired again
@@ -279,7 +282,7 @@ class PlainServerOrigin(_StandbyOrigin):
     def _source_major(self) -> int:
         # An error is ignored here, because `member` meets it again and explains it.
         with suppress(session.SqlError), session.Session(*self._host_and_port, self._login) as source:
-            return int(str(source.run("SHOW server_version_num", _ANSWER_WITHIN).rows[0][0])) // 10000
+            return _major_version(int(_show_parameter(source, "server_version_num")))
         return 0
 
     def member(self, member: Member) -> Member:
@@ -290,28 +293,33 @@ class PlainServerOrigin(_StandbyOrigin):
         try:
             with session.Session(*self._host_and_port, self._login) as source:
                 names = ("server_version_num", *_NOT_BELOW_PRIMARY, *_COPIED_PARAMETERS)
-                source_parameters = {name: str(source.run(f"SHOW {name}", _ANSWER_WITHIN).rows[0][0]) for name in names}
-                bin_dir = _bin_dir(int(source_parameters.pop("server_version_num")))
+                source_parameters = {name: _show_parameter(source, name) for name in names}
+                bin_dir = _require_bin_dir(_major_version(int(source_parameters.pop("server_version_num"))))
                 _create_slot(source, slot)
         except session.SqlError as error:
             hba_line = f"host replication {self._login.username} ADDRESS/32 md5"
             hint = f"Check the role's password, and that pg_hba.conf there has a line for each new host: {hba_line}"
             raise PgctlError(f"cannot replicate from {self._source}", detail=error.message, hint=hint) from error
+        self._config_entries = self._entries_to_follow_source(slot)
+        self._context.print_message(f"{self._source} keeps WAL for this cluster in the slot {slot}. Drop it if you give up.")
+        parameters = _merge_parameters(dict(member.parameters), source_parameters)
+        return member._replace(bin_dir=bin_dir, parameters=parameters, pg_hba=self._adapt_pg_hba(member.pg_hba))
+
+    def _entries_to_follow_source(self, slot: str) -> dict[tuple[str, ...], object]:
+        """Returns the entries of the agent's configuration file that make the new cluster stream from the source."""
+        source_host, source_port = self._host_and_port
         role_path = ("postgresql", "authentication", "replication")
-        self._config_entries = {
+        return {
             (*role_path, "username"): self._login.username,
             (*role_path, "password"): self._login.password,
             (*_BOOTSTRAP_DCS, "standby_cluster"): {
-                "host": self._host_and_port[0],
-                "port": self._host_and_port[1],
+                "host": source_host,
+                "port": source_port,
                 "primary_slot_name": slot,
                 "own_configuration": True,
             },
             (*_BOOTSTRAP_DCS, "postgresql", "use_unix_socket"): True,
         }
-        self._context.print_message(f"{self._source} keeps WAL for this cluster in the slot {slot}. Drop it if you give up.")
-        parameters = _merge_parameters(dict(member.parameters), source_parameters)
-        return member._replace(bin_dir=bin_dir, parameters=parameters, pg_hba=self._adapt_pg_hba(member.pg_hba))
 
     def finish(self) -> None:
         """Also checks that the cluster follows this source, because a later run keeps the source of the first run."""
@@ -330,6 +338,10 @@ class PlainServerOrigin(_StandbyOrigin):
         agent_lines = defaults.agent_rules("postgres")
         renamed = (line.replace("replicator", str(self._login.username)) if line in agent_lines else line for line in lines)
         return tuple(line.replace("sameuser", "all").replace("scram-sha-256", "md5") for line in renamed)
+
+
+def _show_parameter(source: session.Session, name: str) -> str:
+    return str(source.run(f"SHOW {name}", _ANSWER_WITHIN).rows[0][0])
 
 
 def _create_slot(source: session.Session, slot: str) -> None:

@@ -5,7 +5,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations, settings_operations
 from pgctl.cli.output import prompt
 from pgctl.model.reports.partner import Link
-from pgctl.model.settings.pair_setting import Step
+from pgctl.model.settings.pair_setting import Pair, Step
 from pgctl.model.stored.cluster import Cluster
 from pgctl.pair import readiness
 from pgctl.pair.cli import roles
@@ -38,12 +38,17 @@ def unpair(context: CommandContext, cluster: str | None, force: bool) -> None:
     if not force:
         prompt.confirm(f"Forget {pair.partner}?")
     action = f"the end of the pair with {pair.partner}"
-    if not pair.is_primary:
+    if pair.is_primary:
+        _unpair_both_clusters(context, own_cluster, pair, action)
+    else:
         settings_operations.change(context, own_cluster, _patch_for_standby(own_cluster), action)
         context.print_message(
             f"{own_cluster.scope} has no partner. Run `pgctl unpair` at {pair.partner} too, unless you have."
         )
-        return
+
+
+def _unpair_both_clusters(context: CommandContext, own_cluster: Cluster, pair: Pair, action: str) -> None:
+    """Ends the pair in this primary cluster, and then in the standby cluster if that answers."""
     link = roles.read_link(context, own_cluster, pair)
     settings_operations.change(context, own_cluster, {"pair": None}, action)
     if not _unpair_standby_cluster(context, own_cluster, link):

@@ -52,7 +52,9 @@ def with_shared_settings(own_config: Document, primary_config: Document) -> dict
     document = config_owners.shared_settings(settings_document.plain_numbers(primary_config))
     document |= {key: value for key, value in own_config.items() if key in OWN_SETTINGS}
     section = dict(json_values.fields(document.get("postgresql")))
-    section |= {key: value for key, value in json_values.fields(own_config.get("postgresql")).items() if key == "poolers"}
+    own_section = json_values.fields(own_config.get("postgresql"))
+    if "poolers" in own_section:
+        section["poolers"] = own_section["poolers"]
     if section:
         document["postgresql"] = section
     return document
@@ -67,7 +69,8 @@ def _standby_cluster_section(view: ReadView, pair: Pair, stored_section: Documen
     """
     if not pair.is_primary:
         # The operator's own keys stay. Those that the agents have set are removed, and added again if still needed.
-        section = {key: value for key, value in stored_section.items() if value not in (RESTORE_COMMAND, pair_setting.SLOT)}
+        values_set_by_agents = (RESTORE_COMMAND, pair_setting.SLOT)
+        section = {key: value for key, value in stored_section.items() if value not in values_set_by_agents}
         section |= leader_section(pair, slot=wanted_slots.uses_slots(view))
         if _needs_repository(view):
             section["restore_command"] = RESTORE_COMMAND
@@ -106,4 +109,5 @@ def _needs_repository(view: ReadView) -> bool:
     report = protocol.fresh_report(view)
     if report is None or view.server.lsn is None or not view.leads:
         return False
-    return bool(view.settings.postgresql.get("backup_repository")) and report.kept_from > view.server.lsn
+    has_repository = bool(view.settings.postgresql.get("backup_repository"))
+    return has_repository and report.kept_from > view.server.lsn

@@ -14,7 +14,7 @@ These are the steps, and the functions that lead to them:
     SETTLED       no change of roles is under way
     STOPPING      a planned switch is requested, and the primary shuts down (`with_switch_request`)
     HANDED_OVER   this cluster has begun a term that names the partner, which has yet to confirm it: by a handover
-                  (`_while_stopping`, way 1 of the proof) or by declining one (`_after_higher_term`, way 2)
+                  (`_while_stopping`, way 1 of the proof) or by declining one (`_after_handover`, way 2)
     FENCING       an emergency promotion waits for the partner's primary to stop (`with_emergency_promotion`)
     TAKING_OVER   the term names this cluster, whose leader is not promoted yet (`_after_higher_term`, `_next_step`)
 
@@ -80,11 +80,12 @@ ANSWER_WITHIN = 2.0
 
 
 class StepProgress(NamedTuple):
-    """This is what the agent remembers about the record's current step, which it has seen `since` that time."""
+    """This is what the agent remembers about the record's current step."""
 
     step: tuple[int, Step] = (0, Step.SETTLED)
     """The number of the term, and the step in it."""
     since: Instant | None = None
+    """When this agent first saw that step."""
     ran_as_primary: bool = False
     """The server here has run as the primary during this step, and this member has held the leader lock ever since."""
 
@@ -98,7 +99,8 @@ def observe(view: View) -> StepProgress:
     if progress.step != (pair.term.number, pair.step):
         progress = StepProgress((pair.term.number, pair.step), view.now)
     keeps_lock = server_facts.may_lead(view) and view.lease.seconds_left(view.now) > 0
-    return progress._replace(ran_as_primary=keeps_lock and (progress.ran_as_primary or view.server.phase is Phase.PRIMARY))
+    has_been_primary = progress.ran_as_primary or view.server.phase is Phase.PRIMARY
+    return progress._replace(ran_as_primary=keeps_lock and has_been_primary)
 
 
 def fresh_report(view: View) -> Report | None:
@@ -164,7 +166,14 @@ def _after_higher_term(view: ReadView, pair: Pair, term: Term) -> Pair:
     if term.declined or term.forced:
         # Only a handover can be declined. Any other term, such as one that gives a handover back, is adopted at once.
         return _enter_term(pair, term, Step.TAKING_OVER)
-    # The term is a handover. The leader accepts it once it has replayed the partner's shutdown checkpoint.
+    return _after_handover(view, pair, term)
+
+
+def _after_handover(view: ReadView, pair: Pair, term: Term) -> Pair:
+    """Returns the record after the partner has handed over by this term: accepted, declined, or unchanged for now.
+
+    The leader accepts once it has replayed the partner's shutdown checkpoint.
+    """
     if view.leads and not view.settings.pause and superseded.has_handed_over_wal(view, term):
         return _enter_term(pair, term, Step.TAKING_OVER)
     # Until then the record stays. When the time is up the leader declines, or any member if there is no leader.
@@ -236,7 +245,8 @@ def awaits_fencing(view: View) -> bool:
     """
     contact = superseded.partner_contact(view)
     step_began_at = view.began(view.recall(StepProgress).since)
-    if contact.report is None or contact.heard_at is None or contact.heard_at < step_began_at:  # no answer in this step
+    has_answered_in_this_step = contact.heard_at is not None and contact.heard_at >= step_began_at
+    if contact.report is None or not has_answered_in_this_step:
         return view.now - step_began_at < ANSWER_WITHIN
     return not contact.report.is_fenced and view.now - step_began_at < 2 * view.settings.ttl
 
@@ -248,9 +258,10 @@ def _with_partner_addresses(pair: Pair, report: Report) -> Pair:
     """
     if not report.leads:
         return pair
-    members = {
-        name: address if all(address) else pair.members.get(name, address) for name, address in report.members.items()
-    }
+    members = {}
+    for name, address in report.members.items():
+        is_complete = bool(address.api_url and address.conn_url)
+        members[name] = address if is_complete else pair.members.get(name, address)
     return pair._replace(leader=report.leader, members=members, proxy=report.proxy)
 
 

@@ -35,7 +35,7 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
     server = view.server
     cleared_at = superseded.cleared_at(view)
     is_cleared = superseded.is_cleared(view) and not superseded.is_superseded(view)
-    kept_from = next((slot.restart_lsn for slot in server.slots if slot.name == pair_setting.SLOT), None)
+    wal_retained_from = next((slot.restart_lsn for slot in server.slots if slot.name == pair_setting.SLOT), None)
     return Report(
         pair_id=pair.id,
         cluster=scope,
@@ -58,7 +58,7 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
         received=server.lsn or Lsn(0),
         replayed=server.replay_lsn or server.lsn or Lsn(0),
         last_commit=server.replay_timestamp or "",
-        kept_from=kept_from or Lsn(0),
+        kept_from=wal_retained_from or Lsn(0),
         repositories=tuple(state.configuration for state in cluster.backup),
         highest_timeline=max(state.highest_timeline for state in cluster.backup),
         settings=cluster.config if view.leads and pair.is_primary else None,
@@ -77,7 +77,7 @@ def _is_fenced(view: View) -> bool:
     """Returns whether this member knows that the partner has taken over, and that its own cluster accepts no writes.
 
     Its own server must be down or a standby, and no running job may make it writable. The leader's key must not show a
-    primary either. Without the DCS that key is unknown, so only the last known leader can then say yes.
+    primary either. Without the DCS that key is unknown, so the result is then true only on the last known leader.
     """
     server = view.server
     # A server that is still starting counts as a standby if it has standby.signal, and its data was not last a primary's.
@@ -106,6 +106,11 @@ def _switch_obstacle(view: View, pair: Pair) -> str | None:
         return f"{view.me} is busy with another operation"
     if pair.is_primary:
         return None if view.server.phase is Phase.PRIMARY else f"{view.me} does not accept writes"
+    return _standby_leader_obstacle(view, cluster, pair)
+
+
+def _standby_leader_obstacle(view: View, cluster: Cluster, pair: Pair) -> str | None:
+    """Returns why this member, the standby cluster's leader, could not be promoted in a planned switch now."""
     if view.server.replication_state != "streaming":
         return f"{view.me} receives no WAL from {pair.partner}"
     if view.server.apply_delay or view.server.replay_paused:
@@ -126,15 +131,24 @@ def with_partner_report(contact: Contact, pair: Pair, report: Report, now: Insta
     """
     if contact.highest is None or report.term.rank > contact.highest.rank:
         contact = contact._replace(highest=report.term, highest_at=now)
-    if report.reads_dcs and report.term == contact.highest and pair.is_named_by(max(report.term, pair.term)):
+    has_partners_latest_term = report.reads_dcs and report.term == contact.highest
+    if has_partners_latest_term and pair.is_named_by(max(report.term, pair.term)):
         contact = contact._replace(vouched_at=now)
-    last_report = contact.report
-    # Only the leader's report has the positions that count, so another member's does not replace a recent one.
-    if last_report is not None and last_report.leads:
-        is_recent = now - (contact.heard_at or 0) < _LEADER_REPORT_PREFERRED_FOR
-        if is_recent and not report.leads and report.member != last_report.member:
-            return contact
+    if _keeps_leader_report(contact, report, now):
+        return contact
     return contact._replace(report=report, heard_at=now, asked_since=None, failure="")
+
+
+def _keeps_leader_report(contact: Contact, new_report: Report, now: Instant) -> bool:
+    """Returns whether the contact has a recent report of the partner's leader, which the new report must not replace.
+
+    Only the leader's report has the WAL positions that count, so it is preferred to that of another member.
+    """
+    last_report = contact.report
+    if last_report is None or not last_report.leads:
+        return False
+    is_recent = now - (contact.heard_at or 0) < _LEADER_REPORT_PREFERRED_FOR
+    return is_recent and not new_report.leads and new_report.member != last_report.member
 
 
 def with_member_report(contact: Contact, pair: Pair, report: Report, now: Instant) -> Contact:
