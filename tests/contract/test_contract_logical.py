@@ -320,7 +320,7 @@ def test_a_slot_far_behind_gets_there_in_steps(pair: tuple[Member, Member], monk
     alpha.sql("INSERT INTO public.t SELECT generate_series(1, 20000)")
     goal = alpha.look().lsn
     assert begin is not None and goal is not None
-    monkeypatch.setattr(logical_slots, "_ADVANCE_BY", 256 * 1024)
+    monkeypatch.setattr(logical_slots, "_ADVANCE_STEP_BYTES", 256 * 1024)
     asked = iter((False, False, False))
     alpha.server.maintain_logical_slots(LogicalPlan(advance=((FEED, goal),)), lambda: next(asked, True))
     assert begin < (slot_of(alpha).confirmed_flush_lsn or 0) < goal

@@ -52,7 +52,7 @@ def restore(instance: Instance, plan: Restore, reason: str, permission: Permissi
         staged = staging.prepare(data_dir, tablespaces=[], major=0)
         staged.mkdir(mode=0o700)
         tablespaces.put_aside(data_dir)
-        measuring_instance = script.measuring(disk_space.guarded_in_place(instance), staged, plan.backup.size)
+        measuring_instance = script.measuring(disk_space.with_full_disk_guard(instance), staged, plan.backup.size)
         both_fit = _has_room_for_both(data_dir, plan.backup)
 
         def free_space_and_poll() -> bool:

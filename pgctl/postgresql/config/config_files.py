@@ -106,6 +106,15 @@ def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str]
     values["hba_file"] = str(paths.auth_file(instance, "hba"))
     values["ident_file"] = str(paths.auth_file(instance, "ident"))
     values |= parameters.readable_log_destination(own_file.values(paths.own_file_path(instance)) | values)
+    values |= _restrictions(conf, major)
+    if recovery is None:
+        recovery = _recovery_settings(instance, conf, major)
+    return dict(sorted(values.items())) | dict(recovery)
+
+
+def _restrictions(conf: ServerConfig, major: int) -> dict[str, str]:
+    """Returns the settings with which the agent keeps a server from accepting writes, or from archiving its WAL."""
+    values = {}
     # A *closed* server admits only the agent's own roles. A *read-only* one makes libpq try its next host, and its commits
     # wait for the synchronous standbys.
     if conf.closed or conf.read_only:
@@ -117,17 +126,21 @@ def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str]
         values["archive_command"] = "true" if conf.discard_log else ""
         if major >= 15:  # since then, an archive_library would be used instead of the command
             values["archive_library"] = ""
-    if recovery is None:
-        recovery = config_text.recovery_settings(instance, conf, major)
-        command = _restore_command(instance, recovery)
-        if command and not conf.archive_tells_timelines:
-            # The archive may hold the history file of a restored copy, whose timeline the standby must not follow. So the
-            # command is made to fetch WAL only, unless the timelines are a remote primary's, which only the archive knows.
-            recovery["restore_command"] = cluster_timelines.guarded(command)
-        if conf.standby and recovery_target.target_time(instance.data_dir):
-            # These data come from a point-in-time recovery, and must stay at its target.
-            recovery |= recovery_target.WITHOUT_WAL_SOURCE
-    return dict(sorted(values.items())) | dict(recovery)
+    return values
+
+
+def _recovery_settings(instance: Instance, conf: ServerConfig, major: int) -> dict[str, str]:
+    """Returns the settings that say where the server gets its WAL from."""
+    recovery = config_text.recovery_settings(instance, conf, major)
+    command = _restore_command(instance, recovery)
+    if command and not conf.archive_tells_timelines:
+        # The archive may hold the history file of a restored copy, whose timeline the standby must not follow. So the
+        # command is made to fetch WAL only, unless the timelines are a remote primary's, which only the archive knows.
+        recovery["restore_command"] = cluster_timelines.guarded(command)
+    if conf.standby and recovery_target.target_time(instance.data_dir):
+        # These data come from a point-in-time recovery, and must stay at its target.
+        recovery |= recovery_target.WITHOUT_WAL_SOURCE
+    return recovery
 
 
 def restore_command(instance: Instance) -> str:
@@ -197,11 +210,11 @@ def restore_hba(instance: Instance) -> bool:
     Returns False if there is no saved copy, if the file is the operator's, or if it equals the copy already.
     """
     path = paths.auth_file(instance, "hba")
-    last = files.read_text(path.with_name(_LAST_ACCEPTED_HBA))
+    accepted_text = files.read_text(path.with_name(_LAST_ACCEPTED_HBA))
     text = files.read_text(path) or ""
-    if last is None or not text.startswith(config_text.HEADER):
+    if accepted_text is None or not text.startswith(config_text.HEADER):
         return False
-    return edits.write(path, last)
+    return edits.write(path, accepted_text)
 
 
 def _clean_auto_conf(instance: Instance, conf: ServerConfig) -> bool:

@@ -90,7 +90,8 @@ class LastRun(NamedTuple):
                 continue
             name, value, source, differs_from_files = (cell or "" for cell in row)
             values[name] = value
-            if name in self.failed and source == "command line" and value == self.values.get(name):
+            runs_with_former_value = name in self.failed and source == "command line" and value == self.values.get(name)
+            if runs_with_former_value:
                 written[name] = self.written.get(name)
                 has_fallen_back = True
             else:

@@ -81,10 +81,13 @@ def texts(section: Mapping[str, object], without: Collection[str]) -> dict[str, 
     return {
         name: parameters.as_text(value)
         for name, value in section.items()
-        if value is not None
-        and not (name.lower() in _NOT_WRITTEN or name.lower().startswith("recovery_target"))
-        and name not in without
+        if value is not None and _is_written(name) and name not in without
     }
+
+
+def _is_written(name: str) -> bool:
+    """Returns whether the agent copies this parameter from a section into postgresql.conf."""
+    return name.lower() not in _NOT_WRITTEN and not name.lower().startswith("recovery_target")
 
 
 def parse_messages(output: Iterable[str], values: Mapping[str, str]) -> tuple[RejectedParameter, ...]:

@@ -80,12 +80,12 @@ def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[Erro
     Lines that programs have written into the log are collected, because the output of archive_command precedes the
     archiver's complaint and becomes its detail. `secrets` are hidden in all texts.
     """
-    ended_pids = _ended_pids(entries)
+    exited_pids = _exited_pids(entries)
     program_output: list[str] = []
     for entry in filter(_may_be_from_server, entries):
         if entry.severity == OUTPUT:
             program_output.append(entry.message)
-        elif subject := _subject(entry, has_ended=entry.pid in ended_pids):
+        elif subject := _subject(entry, has_process_exited=entry.pid in exited_pids):
             # Other details are not quoted: that of a crash is the statement that ran, and the archiver's is its command.
             detail = entry.detail if subject is Subject.SERVER else ""
             if subject is Subject.ARCHIVE:
@@ -103,7 +103,7 @@ def start_failure_causes(entries: Sequence[Entry], postmaster: int = 0) -> list[
 
     The entries must be from a time in which no client had a session.
     """
-    server_pids = {0, postmaster, *_ended_pids(entries)}  # an entry has the pid 0 if the log shows none
+    server_pids = {0, postmaster, *_exited_pids(entries)}  # an entry has the pid 0 if the log shows none
 
     def is_cause(entry: Entry) -> bool:
         if entry.pid not in server_pids or re.match(_ROUTINE, entry.english):
@@ -116,7 +116,7 @@ def start_failure_causes(entries: Sequence[Entry], postmaster: int = 0) -> list[
 
 def worker_error(entries: Sequence[Entry]) -> str | None:
     """Returns the error with which a subscription's worker has last exited, without the values of rows."""
-    worker_pids = _ended_pids([entry for entry in entries if "logical replication" in entry.message])
+    worker_pids = _exited_pids([entry for entry in entries if "logical replication" in entry.message])
     # An entry has the pid 0 if the log shows none, and may then be a worker's too.
     worker_entries = [entry for entry in entries if not entry.of_session and entry.pid in (0, *worker_pids)]
     errors = [entry for entry in worker_entries if entry.severity == "ERROR"]
@@ -168,7 +168,7 @@ def _may_be_from_server(entry: Entry) -> bool:
     return entry.severity in ("LOG", "FATAL", OUTPUT) and not entry.of_session
 
 
-def _ended_pids(entries: Sequence[Entry]) -> set[int]:
+def _exited_pids(entries: Sequence[Entry]) -> set[int]:
     """Returns the pids of the processes that the postmaster has seen exit, and its own if it has ended."""
     pids = set()
     for entry in filter(_may_be_from_server, entries):
@@ -179,11 +179,11 @@ def _ended_pids(entries: Sequence[Entry]) -> set[int]:
     return pids - {0}
 
 
-def _subject(entry: Entry, *, has_ended: bool) -> Subject | None:
+def _subject(entry: Entry, *, has_process_exited: bool) -> Subject | None:
     """Returns what an entry explains, or None if it is no complaint or may be a client's.
 
-    The entry has passed `_may_be_from_server`, so if it names a process, that is one of the server's own. `has_ended` says
-    that the log also reports the exit of the entry's process.
+    The entry has passed `_may_be_from_server`, so if it names a process, that is one of the server's own.
+    `has_process_exited` says that the log also reports the exit of the entry's process.
     """
     original = entry.english[: quoting.MAX_LENGTH]
     if re.match(_ARCHIVER, original) or (entry.process == "archiver" and entry.severity in ("ERROR", "FATAL")):
@@ -192,18 +192,21 @@ def _subject(entry: Entry, *, has_ended: bool) -> Subject | None:
         return Subject.CRASH
     if re.match(_ROUTINE_MESSAGE, original):
         return None
+    return Subject.SERVER if _is_server_failure(entry, has_process_exited=has_process_exited) else None
+
+
+def _is_server_failure(entry: Entry, *, has_process_exited: bool) -> bool:
+    """Returns whether the entry reports a failure, and the log gives evidence that no client's session has written it."""
+    is_worded_as_failure = re.match(_FAILURE, entry.english[: quoting.MAX_LENGTH]) is not None
     # A client can choose quoted text, such as a name, so its words are no evidence.
     without_quoted_text = re.sub(r'(?s)".*"', "", entry.english)
     is_about_replication = re.search(_ABOUT_REPLICATION, without_quoted_text) is not None
-    if entry.severity == "FATAL":
-        is_about_wal_file = "pg_wal/" in entry.message and re.match(_FAILURE, original) is not None
-        is_known_not_to_be_session = entry.of_session is False  # None means that the log does not say
-        is_known_process = bool(entry.process) or is_known_not_to_be_session or has_ended
-        is_from_server = is_known_process or is_about_replication or is_about_wal_file
-        return Subject.SERVER if is_from_server else None
-    # A milder entry is a complaint only if it is worded as a failure.
-    is_from_server = bool(entry.process) or is_about_replication
-    return Subject.SERVER if is_from_server and re.match(_FAILURE, original) else None
+    if entry.severity != "FATAL":
+        return is_worded_as_failure and (bool(entry.process) or is_about_replication)
+    is_about_wal_file = "pg_wal/" in entry.message and is_worded_as_failure
+    is_known_not_to_be_session = entry.of_session is False  # None means that the log does not say
+    is_server_process = bool(entry.process) or is_known_not_to_be_session or has_process_exited
+    return is_server_process or is_about_replication or is_about_wal_file
 
 
 class Tally:

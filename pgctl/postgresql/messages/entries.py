@@ -34,6 +34,12 @@ _OTHER_ESCAPES = {"m": _TIME, "t": _TIME, "s": _TIME, "p": r"\d{1,9}", "b": ".*?
 """What these escapes of log_line_prefix print for any process."""
 LONGEST_PREFIX = 400
 """A label is searched for only in so many bytes at the start of a line."""
+_CSV_COLUMNS = (
+    "log_time", "user_name", "database_name", "process_id", "connection_from", "session_id", "session_line_num",
+    "command_tag", "session_start_time", "virtual_transaction_id", "transaction_id", "error_severity", "sql_state_code",
+    "message", "detail", "hint", "internal_query", "internal_query_pos", "context", "query", "query_pos", "location",
+    "application_name", "backend_type",
+)  # fmt: skip
 _CSV_FIELD = r'("(?:[^"]++|"")*+"|[^,"\n]*),'
 """Matches a quoted or an unquoted column of csvlog, and its comma."""
 _CSV_RECORD = rf'{_CSV_FIELD * 23}("[^"]+")'
@@ -77,16 +83,17 @@ class Parser:
         # The server's own processes print the prefix only up to `%q`.
         self._server_prefix = _prefix_pattern(prefix.partition("%q")[0], of_session=False)
         self._session_prefix = _prefix_pattern(prefix, of_session=True)
-        addition_label = b"|".join(re.escape(label) for label, name in self._labels.items() if name in _ADDITIONS)
-        up_to_first_label = rb"(?>.{0,%d}?(?=%b))" % (LONGEST_PREFIX, self._label_pattern.pattern)
-        # A line of stderr begins a record unless it is indented, or its first label is that of an addition.
-        # A record of csvlog begins with a timestamp, and in jsonlog each line is a record.
-        beginnings = {
-            "stderr": rb"(?!\t|%b(?:%b))" % (up_to_first_label, addition_label),
-            "csvlog": f"(?={_TIME},)".encode(),
-        }
-        self.boundary = re.compile(b"\n" + beginnings.get(kind, b""))
+        self.boundary = self._boundary_pattern()
         """Matches the newline in front of a record."""
+
+    def _boundary_pattern(self) -> re.Pattern[bytes]:
+        if self.kind == "stderr":  # a line begins a record unless it is indented, or its first label is that of an addition
+            addition_label = b"|".join(re.escape(label) for label, name in self._labels.items() if name in _ADDITIONS)
+            up_to_first_label = rb"(?>.{0,%d}?(?=%b))" % (LONGEST_PREFIX, self._label_pattern.pattern)
+            return re.compile(b"\n" + rb"(?!\t|%b(?:%b))" % (up_to_first_label, addition_label))
+        if self.kind == "csvlog":  # a record begins with a timestamp
+            return re.compile(f"\n(?={_TIME},)".encode())
+        return re.compile(b"\n")  # in jsonlog each line is a record
 
     def entries(self, records: bytes) -> list[Entry]:
         parse = {"stderr": self._parse_stderr, "csvlog": self._parse_csvlog, "jsonlog": self._parse_jsonlog}[self.kind]
@@ -142,18 +149,21 @@ class Parser:
 
     def _parse_csvlog(self, record: bytes) -> Entry | None:
         match = re.match(_CSV_RECORD, _decode(record))
-        if match is None or not match[4].isdecimal():  # the fourth column is the pid
+        if match is None:
             return None
-        row = [field[1:-1].replace('""', '"') if field.startswith('"') else field for field in match.groups()]
+        raw_row = dict(zip(_CSV_COLUMNS, match.groups(), strict=True))
+        if not raw_row["process_id"].isdecimal():
+            return None
+        row = {column: _unquote_csv(field) for column, field in raw_row.items()}
         return Entry(
-            severity=self._english_severity(row[11]),
-            message=row[13],
-            detail=row[14],
-            hint=row[15],
-            pid=int(row[3][:9]),
-            process=row[23],
-            of_session=bool(row[1] or row[4] or row[19]),  # the user, the client's address, the statement
-            is_of_function=_is_of_function(context=row[18]),
+            severity=self._english_severity(row["error_severity"]),
+            message=row["message"],
+            detail=row["detail"],
+            hint=row["hint"],
+            pid=int(row["process_id"][:9]),
+            process=row["backend_type"],
+            of_session=bool(row["user_name"] or row["connection_from"] or row["query"]),
+            is_of_function=_is_of_function(row["context"]),
         )
 
     def _parse_jsonlog(self, record: bytes) -> Entry | None:
@@ -175,6 +185,10 @@ class Parser:
 
     def _english_severity(self, word: str) -> str:
         return self._labels.get(f"{word}:  ".encode(errors="replace"), "")
+
+
+def _unquote_csv(field: str) -> str:
+    return field[1:-1].replace('""', '"') if field.startswith('"') else field
 
 
 def _is_of_function(context: str) -> bool:

@@ -13,8 +13,9 @@ import os
 import re
 import shutil
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -34,17 +35,17 @@ _MAX_SEARCHED_BYTES = 512 * 1024**2
 """If a file has grown by more than this since the last reading, the older part is skipped."""
 _MAX_BYTES_PER_KEYWORD = 1024**2
 """Bytes that are parsed for one keyword in a reading, so that a flood of one message hides no other."""
-_WITHOUT_LABEL = rb"\n(?![\t\n]|(?:[^:\n]*+:)+?  )."
+_PROGRAM_OUTPUT = rb"\n(?![\t\n]|(?:[^:\n]*+:)+?  )."
 """Matches the start of a line that is not indented and has no label such as `LOG:  `, which is a program's output."""
 _SERVER_START = r"PostgreSQL \d+.*, \d\d-bit"
 """The server's version, which it logs at each start in any language."""
 
 
 class Tail:
-    """Remembers how far each file has been read. The first reading searches their last `first_searched` bytes."""
+    """Remembers how far each file has been read. The first reading searches only their last `first_search_bytes`."""
 
-    def __init__(self, first_searched: int = LARGEST) -> None:
-        self._first_searched = first_searched
+    def __init__(self, first_search_bytes: int = LARGEST) -> None:
+        self._first_search_bytes = first_search_bytes
         self._files: dict[Path, str] = {}
         """The format of each file that was current at the last reading."""
         self._positions: dict[Path, tuple[int, int]] = {}
@@ -86,17 +87,17 @@ class Tail:
     def _read_file(self, instance: Instance, path: Path, kind: str) -> list[Entry]:
         status = os.stat(path)
         inode, offset = self._positions.get(path, (0, 0))
-        is_known = inode == status.st_ino and offset <= status.st_size  # otherwise it has been replaced, or truncated
+        is_same_file = inode == status.st_ino and offset <= status.st_size  # otherwise it has been replaced, or truncated
         is_first_reading = not self._files
-        max_searched_bytes = self._first_searched if is_first_reading else _MAX_SEARCHED_BYTES
-        begin = max(offset if is_known else 0, status.st_size - max_searched_bytes)
+        max_searched_bytes = self._first_search_bytes if is_first_reading else _MAX_SEARCHED_BYTES
+        begin = max(offset if is_same_file else 0, status.st_size - max_searched_bytes)
         self._positions[path] = status.st_ino, begin
         if begin == status.st_size:
             return []
         with path.open("rb") as file:
             entries = list(_parse_range(file, begin, status.st_size, _parser(instance, kind)))
             self._positions[path] = status.st_ino, file.tell()
-        if is_known:
+        if is_same_file:
             return entries
         starts = [index for index, entry in enumerate(entries) if re.search(_SERVER_START, entry.message[:500])]
         return entries[max(starts, default=0) :]  # in a new file, what precedes the server's last start is outdated
@@ -143,57 +144,61 @@ def _parser(instance: Instance, kind: str) -> Parser:
 def _parse_range(file: BinaryIO, offset: int, end: int, parser: Parser) -> Iterator[Entry]:
     """Yields the entries between two offsets that are worth parsing. It leaves the file after its last complete line.
 
-    The range is read block by block. In each block, `length` bytes are dealt with now, and the rest is read again later. The
-    records before `newest_start` are parsed only if they have a keyword. Those from there on, which only the last block has,
-    are all parsed.
+    The newest records, at the end of the last block, are all parsed. Older ones are parsed only if a search finds them.
     """
     parsed_bytes: Counter[bytes] = Counter()
-    is_last = False
-    while not is_last:
-        is_last = end - offset <= _BLOCK
-        file.seek(max(0, offset - 1))
-        # A block begins with the byte before `offset`, because a record is recognized by the newline in front of it.
-        block = file.read(1) if offset else b"\n"
-        block += file.read(min(_BLOCK, end - offset))
-        if is_last:
-            length = max(0, block.rfind(b"\n"))  # the server may still be writing the line after that
-            offset += length
-            first_of_newest = parser.boundary.search(block, max(0, length - _ALWAYS_PARSED_BYTES), length)
-            newest_start = first_of_newest.start() if first_of_newest else length
-        else:
-            # The last record with a whole prefix may continue in the next block. One that fills a block is skipped.
-            length = max(0, _record_start(block, len(block) - LONGEST_PREFIX, parser))
-            offset += length or _BLOCK
-            newest_start = length
-        # This is a set, because one record may have several keywords.
-        ranges = {*_records_with_keywords(block[:newest_start], parser, parsed_bytes), (newest_start, length)}
-        for start, stop in sorted(ranges):
-            yield from parser.entries(block[start:stop])
-    file.seek(offset)
+    while end - offset > _BLOCK:
+        block = _read_block(file, offset, _BLOCK)
+        # The last record with a whole prefix may continue in the next block, so the next block begins with that record.
+        last_record_start = max(0, _record_start(block, len(block) - LONGEST_PREFIX, parser))
+        yield from _search_entries(block[:last_record_start], parser, parsed_bytes)
+        offset += last_record_start or _BLOCK  # a record that fills a whole block is skipped
+
+    last_block = _read_block(file, offset, end - offset)
+    lines_end = max(0, last_block.rfind(b"\n"))  # the server may still be writing the line after that
+    first_of_newest = parser.boundary.search(last_block, max(0, lines_end - _ALWAYS_PARSED_BYTES), lines_end)
+    newest_start = first_of_newest.start() if first_of_newest else lines_end
+    yield from _search_entries(last_block[:newest_start], parser, parsed_bytes)
+    yield from parser.entries(last_block[newest_start:lines_end])
+    file.seek(offset + lines_end)
 
 
-def _records_with_keywords(block: bytes, parser: Parser, parsed_bytes: Counter[bytes]) -> Iterator[tuple[int, int]]:
-    """Yields where each record with a keyword starts and stops. A line of a program's output counts as a keyword too.
+def _read_block(file: BinaryIO, offset: int, size: int) -> bytes:
+    """Returns `size` bytes from `offset` on, after the byte before them: a record is recognized by the preceding newline."""
+    file.seek(max(0, offset - 1))
+    preceding_byte = file.read(1) if offset else b"\n"
+    return preceding_byte + file.read(size)
 
-    It adds each record's length to the keyword's count in `parsed_bytes`, and skips a keyword whose count is at the limit.
+
+def _search_entries(block: bytes, parser: Parser, parsed_bytes: Counter[bytes]) -> Iterator[Entry]:
+    """Yields the entries of the records that contain a keyword or the output of a program, in the order of the log.
+
+    `parsed_bytes` counts how much each search has found in this reading. A search ends when its count reaches the limit.
     """
+    record_ranges: set[tuple[int, int]] = set()  # a set, because several searches may find the same record
 
-    def find(keyword: bytes, start: int) -> int:
-        """Returns the index of the next occurrence, or -1. `_WITHOUT_LABEL` is a pattern, and all others are literal."""
-        if keyword != _WITHOUT_LABEL:
-            return block.find(keyword, start)
-        match = re.compile(keyword).search(block, start) if parser.kind == "stderr" else None
-        return match.start() + 1 if match else -1  # the match begins with the newline before the line
-
-    for keyword in (*language.spellings(parser.language, complaints.KEYWORDS), _WITHOUT_LABEL):
+    def collect_records(search_name: bytes, find_from: Callable[[int], int]) -> None:
         stop = 0
-        while parsed_bytes[keyword] < _MAX_BYTES_PER_KEYWORD and (position := find(keyword, stop)) >= 0:
+        while parsed_bytes[search_name] < _MAX_BYTES_PER_KEYWORD and (position := find_from(stop)) >= 0:
             start = _record_start(block, position, parser)
             next_boundary = parser.boundary.search(block, position)
             stop = next_boundary.start() if next_boundary else len(block)
-            parsed_bytes[keyword] += stop - start
+            parsed_bytes[search_name] += stop - start
             if start >= 0:  # otherwise the record began before this block
-                yield start, stop
+                record_ranges.add((start, stop))
+
+    for keyword in language.spellings(parser.language, complaints.KEYWORDS):
+        collect_records(keyword, partial(block.find, keyword))
+    if parser.kind == "stderr":  # programs write to no other kind of file
+        collect_records(b"program output", partial(_find_program_output, block))
+    for start, stop in sorted(record_ranges):
+        yield from parser.entries(block[start:stop])
+
+
+def _find_program_output(block: bytes, start: int) -> int:
+    """Returns the index of the next line that a program has written, or -1."""
+    match = re.compile(_PROGRAM_OUTPUT).search(block, start)
+    return match.start() + 1 if match else -1  # the match begins with the newline before the line
 
 
 def _record_start(block: bytes, position: int, parser: Parser) -> int:

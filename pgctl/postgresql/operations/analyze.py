@@ -20,7 +20,7 @@ from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
 
-_ANSWER_WITHIN = 60.0
+_QUERY_TIMEOUT_S = 60.0
 _TABLE_WITHIN = 6 * 3600.0
 """The sample does not grow with the table. With the highest statistics target it takes one to three hours."""
 _WATCH_EVERY = Seconds(0.25)
@@ -78,15 +78,15 @@ class Analysis:
 
     def proceed(self, instance: Instance) -> None:
         """Analyzes the remaining tables until `instance.cancelled`. Raises Postponed or ServerError if some are left."""
-        problems: dict[str, ServerError] = {}
-        with connection.local(instance, "analyze", instance.after(_ANSWER_WITHIN)) as watcher:
-            if not watcher.row(_AUTOVACUUM_RUNS, None, instance.after(_ANSWER_WITHIN))[0]:
+        error_by_location: dict[str, ServerError] = {}
+        with connection.local(instance, "analyze", instance.after(_QUERY_TIMEOUT_S)) as watcher:
+            if not watcher.row(_AUTOVACUUM_RUNS, None, instance.after(_QUERY_TIMEOUT_S))[0]:
                 return
-            databases = observations.databases(watcher, instance.after(_ANSWER_WITHIN))
+            databases = observations.databases(watcher, instance.after(_QUERY_TIMEOUT_S))
             for database in databases:
                 if database in self._finished_databases:
                     continue
-                if not watcher.row(_HAS_FREE_CONNECTIONS, None, instance.after(_ANSWER_WITHIN))[0]:
+                if not watcher.row(_HAS_FREE_CONNECTIONS, None, instance.after(_QUERY_TIMEOUT_S))[0]:
                     raise Postponed("nearly all of max_connections are in use")
                 try:
                     self._analyze_database(instance, watcher, database)
@@ -94,15 +94,15 @@ class Analysis:
                 except ServerError as error:
                     if instance.cancelled() or watcher.closed:
                         raise
-                    problems[f'in the database "{database}"'] = error
+                    error_by_location[f'in the database "{database}"'] = error
                 instance.clock.sleep(Seconds(_LONGEST_PAUSE))
-        if problems:
-            raise _most_serious(problems)
+        if error_by_location:
+            raise _most_serious(error_by_location)
 
     def _analyze_database(self, instance: Instance, watcher: Connection, database: str) -> None:
         """Analyzes the tables of one database. Raises Postponed or ServerError if some must be tried again."""
-        problems: dict[str, ServerError] = {}
-        with connection.local(instance, "analyze", instance.after(_ANSWER_WITHIN), database=database) as conn:
+        error_by_location: dict[str, ServerError] = {}
+        with connection.local(instance, "analyze", instance.after(_QUERY_TIMEOUT_S), database=database) as conn:
             session = _WatchedSession(instance, conn, watcher)
             for (table,) in session.run(_TABLES_TO_ANALYZE, [self._history_file]):
                 try:
@@ -110,19 +110,19 @@ class Analysis:
                     self.analyzed += 1
                 except QueryFailed as error:
                     if error.sqlstate.startswith(_TRANSIENT_SQLSTATES):
-                        problems[table] = error
+                        error_by_location[table] = error
                     else:  # the message may quote a row
                         log.warning('could not analyze %s in "%s"  sqlstate=%s', table, database, error.sqlstate)
-        if problems:
-            raise _most_serious(problems)
+        if error_by_location:
+            raise _most_serious(error_by_location)
 
 
-def _most_serious(problems: Mapping[str, ServerError]) -> ServerError:
+def _most_serious(error_by_location: Mapping[str, ServerError]) -> ServerError:
     """Returns the first real failure, or Postponed if the work has only given way. The keys are tables or databases."""
-    for location, error in problems.items():
+    for location, error in error_by_location.items():
         if not _has_given_way(error):
             return ServerError(f"{location}: {error}")
-    location, error = next(iter(problems.items()))
+    location, error = next(iter(error_by_location.items()))
     return Postponed(f"{location}: {error}")
 
 
@@ -140,34 +140,34 @@ class _WatchedSession:
         self._instance = instance
         self._conn = conn
         self._watcher = watcher
-        self._pid, self._database_oid = conn.row(_PREPARE_SESSION, None, instance.after(_ANSWER_WITHIN))
-        self._watch_at = instance.after(_WATCH_EVERY)
+        self._pid, self._database_oid = conn.row(_PREPARE_SESSION, None, instance.after(_QUERY_TIMEOUT_S))
+        self._next_watch_at = instance.after(_WATCH_EVERY)
 
     def run(self, sql: str, parameters: list[str] | None = None) -> list[connection.Row]:
         """Runs a statement, and then pauses, because vacuum_cost_delay does not count processor time. Raises ServerError."""
         clock = self._instance.clock
-        self._give_way()
-        begun = clock.now()
+        self._cancel_if_blocking()
+        started_at = clock.now()
         deadline = self._instance.after(_TABLE_WITHIN)
         try:
-            rows = self._conn.rows(sql, parameters, deadline, every=_WATCH_EVERY, meanwhile=self._give_way)
+            rows = self._conn.rows(sql, parameters, deadline, every=_WATCH_EVERY, meanwhile=self._cancel_if_blocking)
         except QueryFailed:
             raise
         except ServerError:
             self._cancel()  # the server would not notice that the connection is closed
             raise
-        clock.sleep(Seconds(min(clock.now() - begun, _LONGEST_PAUSE)))
+        clock.sleep(Seconds(min(clock.now() - started_at, _LONGEST_PAUSE)))
         return rows
 
-    def _give_way(self) -> None:
+    def _cancel_if_blocking(self) -> None:
         """Cancels a statement that blocks another session. Raises ServerError if this session must end."""
         instance = self._instance
         if instance.cancelled():
             raise ServerError("it was interrupted")
-        if instance.clock.now() < self._watch_at:
+        if instance.clock.now() < self._next_watch_at:
             return
-        self._watch_at = instance.after(_WATCH_EVERY)
-        deadline = instance.after(_ANSWER_WITHIN)
+        self._next_watch_at = instance.after(_WATCH_EVERY)
+        deadline = instance.after(_QUERY_TIMEOUT_S)
         blocks_table, blocks_database = self._watcher.row(_BLOCKS_OTHERS, [self._pid, self._database_oid], deadline)
         if blocks_database:
             raise Postponed("another session needs the database for itself")
@@ -176,4 +176,4 @@ class _WatchedSession:
 
     def _cancel(self) -> None:
         with suppress(ServerError):
-            self._watcher.rows("SELECT pg_cancel_backend(%s)", [self._pid], self._instance.after(_ANSWER_WITHIN))
+            self._watcher.rows("SELECT pg_cancel_backend(%s)", [self._pid], self._instance.after(_QUERY_TIMEOUT_S))

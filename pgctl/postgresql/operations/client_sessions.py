@@ -13,7 +13,8 @@ from typing import NamedTuple
 from pgctl.model.stored.drains import Closing, Sessions
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
-from pgctl.primitives.units import Seconds
+from pgctl.postgresql.sql.connection import Connection
+from pgctl.primitives.units import Instant, Seconds
 
 _ANSWER_WITHIN = 5.0
 _POLL_FOR = 1.0
@@ -47,6 +48,29 @@ class _Session(NamedTuple):
     is_ended: bool
 
 
+class _Poller:
+    """Ends the sessions that are due, and remembers what its polls have seen."""
+
+    def __init__(self, instance: Instance, conn: Connection, closing: Closing, deadline: Instant) -> None:
+        self._clock = instance.clock
+        self._conn = conn
+        self._sql = _LIST_AND_END_SESSIONS.format(is_due=_IS_DUE[closing])
+        self._deadline = deadline
+        self.ended_by_pid: dict[int, _Session] = {}
+        self.newest_start_times: list[float] = []
+        """For each poll that saw sessions, this has the time at which the newest of them began."""
+
+    def end_due_sessions(self) -> list[_Session]:
+        """Ends the sessions that are due, and returns the remaining sessions. Raises ServerError."""
+        sessions = [_Session(*row) for row in self._conn.rows(self._sql, None, self._deadline)]
+        for session in sessions:
+            if session.is_ended:
+                self.ended_by_pid.setdefault(session.pid, session)
+        if sessions:
+            self.newest_start_times.append(self._clock.now() - min(session.age for session in sessions))
+        return [session for session in sessions if session.pid not in self.ended_by_pid]
+
+
 def end(instance: Instance, closing: Closing) -> Sessions:
     """Polls the sessions for up to a second, and ends each one as soon as `closing` allows it. Raises ServerError.
 
@@ -55,36 +79,24 @@ def end(instance: Instance, closing: Closing) -> Sessions:
     """
     deadline = instance.after(_ANSWER_WITHIN)
     polls_until = instance.after(_POLL_FOR)
-    ended: dict[int, _Session] = {}
-    newest_start_times = []
     with connection.local(instance, "drain", deadline) as conn:
-
-        def poll() -> list[_Session]:
-            """Ends the sessions that are due, and returns the others."""
-            rows = conn.rows(_LIST_AND_END_SESSIONS.format(is_due=_IS_DUE[closing]), None, deadline)
-            sessions = [_Session(*row) for row in rows]
-            for session in sessions:
-                if session.is_ended:
-                    ended.setdefault(session.pid, session)
-            if sessions:
-                newest_start_times.append(instance.clock.now() - min(session.age for session in sessions))
-            return [session for session in sessions if session.pid not in ended]
-
-        remaining = poll()
+        poller = _Poller(instance, conn, closing, deadline)
+        remaining = poller.end_due_sessions()
         # A query counts as disconnected only if two readings lack its connection: a reading of /proc can skip a line.
         disconnected = _disconnected_pids(remaining)
         # With Closing.NONE the polling only watches for new sessions, so it continues even if there is none now.
         while (remaining or closing is Closing.NONE) and instance.clock.now() < polls_until:
             instance.clock.sleep(_POLL_INTERVAL)
-            remaining = poll()
+            remaining = poller.end_due_sessions()
         disconnected &= _disconnected_pids([session for session in remaining if session.pid in disconnected])
-    transaction_ages = [session.transaction_age for session in ended.values() if session.transaction_age is not None]
+    ended = poller.ended_by_pid.values()
+    transaction_ages = [session.transaction_age for session in ended if session.transaction_age is not None]
     interrupted = tuple(transaction_ages) if closing is Closing.ALL else ()
     return Sessions(
         left=len(remaining),
         interrupted=interrupted,
         cut=tuple(sorted(disconnected)),
-        newest_at=max(newest_start_times, default=None),
+        newest_at=max(poller.newest_start_times, default=None),
     )
 
 

@@ -38,7 +38,7 @@ _RESERVED_OPTIONS = frozenset({
     "no-password", "write-recovery-conf",
 })  # fmt: skip
 """The operator cannot pass these options to pg_basebackup, because the agent sets them or relies on their defaults."""
-_ANSWER_WITHIN = 5.0
+_QUERY_TIMEOUT_S = 5.0
 _FEWEST_WAL_SEGMENTS = 2
 """Even a clone of an idle server has this many WAL segments."""
 _FIRST_WITH_TARGET = 15
@@ -54,7 +54,7 @@ def check_source(instance: Instance, source: Upstream | None, system_identifier:
     """
     if source is None:
         return
-    deadline = instance.after(_ANSWER_WITHIN)
+    deadline = instance.after(_QUERY_TIMEOUT_S)
     try:
         with connection.remote_replication(instance, source, deadline) as conn:
             timeline_history.identify(conn, source, system_identifier, deadline)
@@ -70,26 +70,26 @@ def clone(
     source: Upstream | None,
     methods: tuple[str, ...] | None = None,
     *,
-    in_haste: bool = False,
-    make_way: Callable[[str], None] | None = None,
+    skip_cleanup_on_cancel: bool = False,
+    clear_data_dir: Callable[[str], None] | None = None,
 ) -> None:
     """Tries the replica methods in turn, until one has filled the data directory. Raises ServerError if all fail.
 
-    `methods` defaults to the configured ones. With `in_haste` a cancelled clone leaves its files to be removed later, so
-    that the caller need not wait. If there are data to replace, `make_way` is called with the name of each method before
-    that method is tried.
+    `methods` defaults to the configured ones. With `skip_cleanup_on_cancel` a cancelled clone leaves its files to be removed
+    later, so that the caller need not wait. A caller that has data to replace passes `clear_data_dir`, which is called with
+    the name of each method before that method is tried.
     """
     failures: list[ServerError] = []
     instance.failures.clear(Subject.METHOD)
     instance = _with_source_binaries(instance, source)
     # There are no data to replace, but former data may have left their tablespaces or an external pg_wal behind.
-    if make_way is None:
+    if clear_data_dir is None:
         outside.move_orphans_away(instance.data_dir, instance.clock.wall())
     for method in usable_methods(instance, source, methods):
-        if make_way is not None:
-            make_way(method)
+        if clear_data_dir is not None:
+            clear_data_dir(method)
         try:
-            _try_method(instance, method, source, in_haste)
+            _try_method(instance, method, source, skip_cleanup_on_cancel)
             return
         except ServerError as error:
             if instance.cancelled():
@@ -192,7 +192,7 @@ def _with_source_binaries(instance: Instance, source: Upstream | None) -> Instan
     """
     if source is None:
         return instance
-    deadline = instance.after(_ANSWER_WITHIN)
+    deadline = instance.after(_QUERY_TIMEOUT_S)
     try:
         with connection.remote_replication(instance, source, deadline) as conn:
             major = version.major_of(conn.server_version)
@@ -202,26 +202,26 @@ def _with_source_binaries(instance: Instance, source: Upstream | None) -> Instan
     return programs.with_binaries_to_clone(instance, major)
 
 
-def _try_method(instance: Instance, method: str, source: Upstream | None, in_haste: bool) -> None:
+def _try_method(instance: Instance, method: str, source: Upstream | None, skip_cleanup_on_cancel: bool) -> None:
     """Clones by one method, and removes the new files if that fails. Raises ServerError.
 
-    The files stay if the method overwrites data in place, or if the clone is cancelled and the caller is `in_haste`.
+    The files stay if the method overwrites data in place, or after a cancellation with `skip_cleanup_on_cancel`.
     """
     section = instance.options.section.get(method)
-    guarded = _guard_disk_space(instance, source, method)
+    guarded_instance = _guard_disk_space(instance, source, method)
     entries_before = frozenset(os.listdir(instance.data_dir)) if instance.data_dir.is_dir() else None
     external_wal = staging.external_wal(instance.data_dir)
 
     def should_leave_files() -> bool:
-        return in_haste and instance.cancelled()
+        return skip_cleanup_on_cancel and instance.cancelled()
 
     try:
         if method == "basebackup" and source is not None:
-            _run_base_backup(guarded, section, source, should_leave_files)
+            _clone_by_base_backup(guarded_instance, section, source, should_leave_files)
         elif section is None and method in instance.clone_methods:
-            instance.clone_methods[method](guarded, source)
+            instance.clone_methods[method](guarded_instance, source)
         else:
-            _run_custom_method(guarded, method, section if isinstance(section, Mapping) else {}, source)
+            _run_custom_method(guarded_instance, method, section if isinstance(section, Mapping) else {}, source)
         if not (instance.data_dir / files.PG_CONTROL).is_file():
             raise ServerError(
                 f"the method {method} made no data directory",
@@ -240,18 +240,18 @@ def _try_method(instance: Instance, method: str, source: Upstream | None, in_has
         raise
 
 
-def _run_base_backup(instance: Instance, section: object, source: Upstream, should_leave_files: Callable[[], bool]) -> None:
+def _clone_by_base_backup(
+    instance: Instance, section: object, source: Upstream, should_leave_files: Callable[[], bool]
+) -> None:
     """Runs pg_basebackup into a staging directory, and moves the result into place. Raises ServerError.
 
     The staging directory is removed at the end, unless `should_leave_files` returns True.
     """
-    program_version = programs.version_of(instance, instance.after(_ANSWER_WITHIN), "pg_basebackup")
+    program_version = programs.version_of(instance, instance.after(_QUERY_TIMEOUT_S), "pg_basebackup")
     major = version.parse_major(str(version.major_of(program_version)))  # it raises for an unsupported version
-    arguments, left_out = basebackup_arguments(section, major)
-    if left_out:
-        log.error("left out options of pg_basebackup that the agent sets itself: %s", ", ".join(left_out))
+    arguments = _accepted_arguments(section, major)
     if source.slot and not source.remote:  # the agent creates no slot in a remote cluster
-        physical_slots.create_on_upstream(instance, source, instance.after(_ANSWER_WITHIN))
+        physical_slots.create_on_upstream(instance, source, instance.after(_QUERY_TIMEOUT_S))
     if source.slot:
         arguments.append(f"--slot={source.slot}")
     mappings, arguments = tablespace_mappings(arguments)
@@ -266,16 +266,7 @@ def _run_base_backup(instance: Instance, section: object, source: Upstream, shou
         arguments.append(f"--tablespace-mapping={_escaped(source_location)}={_escaped(staged_location)}")
     command = [instance.program("pg_basebackup"), f"--pgdata={staged}", f"--dbname={connection_string}", "-X", "stream"]
     try:
-        with login.files_for([(source.host, source.port)], role) as environment:
-            result = instance.run(
-                [*command, "--no-password", "--progress", *arguments],
-                None,
-                variables=environment,
-                on_line=lambda line: instance.progress(line.strip()),
-                cancelled=instance.cancelled,
-            )
-        if not result.ok:
-            raise ServerError(f'pg_basebackup from "{source.name}" failed', detail=result.quote, hint=_hint(result.quote))
+        _run_pg_basebackup(instance, [*command, "--no-password", "--progress", *arguments], source, role)
         with files.writing(instance.data_dir):
             if source.foreign_configuration:
                 _set_configuration_aside(staged)
@@ -285,6 +276,28 @@ def _run_base_backup(instance: Instance, section: object, source: Upstream, shou
         if not should_leave_files():
             with suppress(OSError):
                 staging.discard(instance.data_dir, tablespaces)
+
+
+def _accepted_arguments(section: object, major: int) -> list[str]:
+    """Returns the operator's arguments for pg_basebackup, and logs the options that are left out."""
+    arguments, left_out = basebackup_arguments(section, major)
+    if left_out:
+        log.error("left out options of pg_basebackup that the agent sets itself: %s", ", ".join(left_out))
+    return arguments
+
+
+def _run_pg_basebackup(instance: Instance, command: list[str], source: Upstream, role: Credentials) -> None:
+    """Runs this command line with the role's password, and reports its output as progress. Raises ServerError."""
+    with login.files_for([(source.host, source.port)], role) as environment:
+        result = instance.run(
+            command,
+            None,
+            variables=environment,
+            on_line=lambda line: instance.progress(line.strip()),
+            cancelled=instance.cancelled,
+        )
+    if not result.ok:
+        raise ServerError(f'pg_basebackup from "{source.name}" failed', detail=result.quote, hint=_hint(result.quote))
 
 
 def _set_configuration_aside(staged: Path) -> None:
@@ -301,7 +314,7 @@ def check_source_readable(instance: Instance, source: Upstream) -> None:
     Raises ServerError if that backup fails.
     """
     instance = _with_source_binaries(instance, source)
-    major = version.major_of(programs.version_of(instance, instance.after(_ANSWER_WITHIN), "pg_basebackup"))
+    major = version.major_of(programs.version_of(instance, instance.after(_QUERY_TIMEOUT_S), "pg_basebackup"))
     role = _replication_role(instance, source)
     keywords = conninfo.upstream_keywords(source, role, instance.options.krbsrvname, major)
     if major >= _FIRST_WITH_TARGET:
@@ -323,7 +336,7 @@ def check_source_readable(instance: Instance, source: Upstream) -> None:
 
 def _replication_role(instance: Instance, source: Upstream) -> Credentials:
     """Returns the replication role, with the password that the source accepts now. Raises ServerError."""
-    deadline = instance.after(_ANSWER_WITHIN)
+    deadline = instance.after(_QUERY_TIMEOUT_S)
     return connection.with_accepted_password(instance, source, instance.section.replication, deadline)
 
 
@@ -331,7 +344,7 @@ def _tablespace_locations(instance: Instance, source: Upstream, mappings: dict[P
     """Maps each tablespace's location on the source to its local one. Returns only `mappings` if the query fails."""
     sql = "SELECT pg_tablespace_location(oid) FROM pg_tablespace"
     try:
-        rows = connection.query_remote(instance, source, sql, None, instance.after(_ANSWER_WITHIN))
+        rows = connection.query_remote(instance, source, sql, None, instance.after(_QUERY_TIMEOUT_S))
     except ServerError as error:
         log.info("the tablespaces of %s are not known: %s", source.name, error)
         return mappings
@@ -402,8 +415,10 @@ def _run_custom_method(instance: Instance, method: str, section: Mapping[str, ob
         hosts = [(source.host, source.port)]
     description = f"the command of the method {method}"
     with staging.emptied(instance.data_dir), login.files_for(hosts, role) as environment:
-        measured = script.measuring(instance, instance.data_dir)
-        script.run_command(measured, description, custom_command(instance, method, section, connection_string), environment)
+        reporting_instance = script.measuring(instance, instance.data_dir)
+        script.run_command(
+            reporting_instance, description, custom_command(instance, method, section, connection_string), environment
+        )
 
 
 def custom_command(instance: Instance, method: str, section: Mapping[str, object], connection_string: str) -> list[str]:

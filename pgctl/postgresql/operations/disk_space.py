@@ -133,7 +133,7 @@ def guarded(instance: Instance, target_volumes: Sequence[Volume]) -> Instance:
     return replace(instance, cancelled=cancelled, progress=progress)
 
 
-def guarded_in_place(instance: Instance) -> Instance:
+def with_full_disk_guard(instance: Instance) -> Instance:
     """Returns the instance with a guard of the file systems that its data are on now. Raises ServerError."""
     with files.writing(instance.data_dir):
         directories = (instance.data_dir, instance.wal_dir, *instance.data_dir.glob("pg_tblspc/*"))

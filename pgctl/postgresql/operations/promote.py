@@ -29,8 +29,8 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds, parse_bool
 
 _WAKE_EVERY = Seconds(0.02)
-_HELD_UP_AFTER = Seconds(0.2)
-"""A slow promotion calls `held_up` at this interval. Most promotions are over before the first call."""
+_SLOW_REPLAY_INTERVAL = Seconds(0.2)
+"""A slow promotion calls `on_slow_replay` at this interval. Most promotions are over before the first call."""
 _CONNECT_WITHIN = 3.0
 _SIGNAL_FILE = "promote"
 
@@ -40,18 +40,18 @@ def promote(
     timeline: int,
     lsn: Lsn | None,
     deadline: Instant,
-    point_of_no_return: Callable[[], bool],
-    held_up: Callable[[], None],
+    may_promote: Callable[[], bool],
+    on_slow_replay: Callable[[], None],
     *,
     on_signal: Callable[[], None],
     on_open: Callable[[], None],
 ) -> int:
     """Promotes the standby, and returns its new timeline, which is at least `timeline`. Raises ServerError.
 
-    `lsn` is how far the standby's WAL is known to go. `point_of_no_return` is asked once, before the promotion is
-    requested, and can refuse it. `on_signal` is called once the postmaster has been signalled, `held_up` repeatedly while
-    replay takes long, and `on_open` as soon as the server has left recovery. The deadline starts over whenever replay makes
-    progress.
+    `lsn` is how far the standby's WAL is known to go. `may_promote` is asked once, before the promotion is
+    requested, and can refuse it. `on_signal` is called once the postmaster has been signalled, `on_slow_replay` repeatedly
+    while replay takes long, and `on_open` as soon as the server has left recovery. The deadline starts over whenever replay
+    makes progress.
     """
     postmaster = postmasters.find(instance)
     control = controldata.read(instance)
@@ -66,7 +66,7 @@ def promote(
     )
     placeholders = reserved_timelines.missing_files(instance, current_timeline, free_timeline)
     to_archive = reserved_timelines.missing_in_archive(instance, placeholders, deadline)
-    if not point_of_no_return():
+    if not may_promote():
         raise ServerError("the promotion was refused at the last moment", detail="the server was not promoted")
     reserved_timelines.write_files(instance, placeholders, to_archive)
     # The former primary may not have archived all its WAL. Holding those segments keeps checkpoints from removing them. That
@@ -77,14 +77,22 @@ def promote(
     postmasters.send_signal(postmaster, signal.SIGUSR1)
     startup_pids = startup_processes(postmaster)
     on_signal()
-    _await_end_of_recovery(instance, startup_pids, deadline, held_up)
+    _await_end_of_recovery(instance, startup_pids, deadline, on_slow_replay)
     on_open()
     new_timeline = segments.newest_timeline(instance) or free_timeline
     archive_backlog.hold(instance, new_timeline)
-    if segments.short_timelines(instance, new_timeline):  # an earlier timeline began and ended in this segment, see above
-        with suppress(ServerError), connection.local(instance, "promotion", instance.after(_CONNECT_WITHIN)) as conn:
-            conn.begin("SELECT pg_switch_wal()")
+    if segments.short_timelines(instance, new_timeline):
+        _switch_wal_segment(instance)
     return new_timeline
+
+
+def _switch_wal_segment(instance: Instance) -> None:
+    """Completes the new timeline's first segment, so that it is archived. A failure is ignored.
+
+    This is needed if an earlier timeline began and ended in that segment, as the module's docstring explains.
+    """
+    with suppress(ServerError), connection.local(instance, "promotion", instance.after(_CONNECT_WITHIN)) as conn:
+        conn.begin("SELECT pg_switch_wal()")
 
 
 def _archives_only_as_primary(instance: Instance) -> bool:
@@ -102,9 +110,10 @@ def _write_signal_file(instance: Instance) -> None:
 
 
 def _await_end_of_recovery(
-    instance: Instance, startup_pids: list[int], deadline: Instant, held_up: Callable[[], None]
+    instance: Instance, startup_pids: list[int], deadline: Instant, on_slow_replay: Callable[[], None]
 ) -> None:
-    held_up_at = instance.after(_HELD_UP_AFTER)
+    """Waits until pg_control shows a primary, and keeps waking the startup process meanwhile. Raises ServerError."""
+    next_call_at = instance.after(_SLOW_REPLAY_INTERVAL)
     progress_deadline = ProgressDeadline(instance, STARTUP, deadline, "replaying the rest of the WAL")
     while not controldata.is_in_production(instance):
         if postmasters.find(instance) is None:
@@ -115,9 +124,9 @@ def _await_end_of_recovery(
                 detail="the promotion was requested: it may still be promoted",
                 hint="Read the server log: replay makes no progress, as when a restore_command hangs.",
             )
-        if instance.clock.now() >= held_up_at:
-            held_up()
-            held_up_at = instance.after(_HELD_UP_AFTER)
+        if instance.clock.now() >= next_call_at:
+            on_slow_replay()
+            next_call_at = instance.after(_SLOW_REPLAY_INTERVAL)
         instance.clock.sleep(_WAKE_EVERY)
         wake(startup_pids)
 

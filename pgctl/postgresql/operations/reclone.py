@@ -60,8 +60,8 @@ def _why_tablespace_cannot_move(instance: Instance, method: str) -> str | None:
     if clone.overwrites_in_place(instance, method):
         return None
     data_dir = instance.data_dir.resolve()
-    links = (link for link, _ in remove_data.linked_directories(data_dir) if link.name != "pg_wal")
-    for location in (link.parent / link.readlink() for link in links):
+    tablespace_links = (link for link, _ in remove_data.linked_directories(data_dir) if link.name != "pg_wal")
+    for location in (link.parent / link.readlink() for link in tablespace_links):
         for path in (location, *location.parents):
             if path.parent.resolve().is_relative_to(data_dir) and (path.is_symlink() or path.is_mount()):
                 return (
@@ -100,7 +100,8 @@ def reclone(instance: Instance, source: Upstream | None, methods: tuple[str, ...
     replacing = _free_shelters(instance, replacing)
     host_files.save(instance)
     try:
-        clone.clone(instance, source, methods, make_way=_PresentData(instance, source, replacing).make_way)
+        present_data = _PresentData(instance, source, replacing)
+        clone.clone(instance, source, methods, clear_data_dir=present_data.clear_data_dir)
     except ServerError:
         replaced_data.put_back(instance.data_dir)
         raise
@@ -118,7 +119,10 @@ def _free_shelters(instance: Instance, replacing: Replacement) -> Replacement:
     if sheltered is None:
         return replacing
     control = controldata.read_if_possible(instance)
-    if (control is not None and control.incomplete) or (instance.data_dir / "backup_label").exists():
+    is_last_clone_inconsistent = (control is not None and control.incomplete) or (
+        instance.data_dir / "backup_label"
+    ).exists()
+    if is_last_clone_inconsistent:
         replaced_data.put_back(instance.data_dir)
         replacing = replacing._replace(wal_end=sheltered.wal_end, permission=None)
     replaced_data.vacate(instance.data_dir, instance.clock.wall())
@@ -132,18 +136,18 @@ class _PresentData:
         self._instance = instance
         self._source = source
         self._replacing = replacing
-        self._is_source_trusted = replacing.loss_accepted
+        self._is_source_check_done = replacing.loss_accepted
         """Whether the source has read all its files, or an operator has waived that check."""
-        self._is_in_place = instance.data_dir.exists()
+        self._are_in_data_dir = instance.data_dir.exists()
         """Whether the data are still in the data directory, neither sheltered nor removed."""
 
-    def make_way(self, method: str) -> None:
-        """Shelters or gives up the data before this method runs. Raises ServerError; no further method is tried then."""
+    def clear_data_dir(self, method: str) -> None:
+        """Shelters or discards the data before this method runs. Raises ServerError; no further method is tried then."""
         instance = self._instance
-        if self._is_in_place and (obstacle := self._why_remove_first(method)):
+        if self._are_in_data_dir and (obstacle := self._why_remove_first(method)):
             log.warning("the data cannot be kept during the clone: %s", obstacle)
-            self._give_up_data(method)
-        elif self._is_in_place:
+            self._discard_data(method)
+        elif self._are_in_data_dir:
             with explained(f'could not move the data in "{instance.data_dir}" out of the way of the clone'):
                 replaced_data.shelter(instance.data_dir, self._replacing.wal_end, instance.clock.wall())
             self._note_data_gone()
@@ -151,7 +155,7 @@ class _PresentData:
             raise ServerError(conflict, hint="The agent's log says why the methods before it have failed.")
 
     def _why_remove_first(self, method: str) -> str | None:
-        """Returns why the data must be given up before the clone, or None if they are to be sheltered.
+        """Returns why the data must be discarded before the clone, or None if they are to be sheltered.
 
         It plans again, because the server has run since the first plan, and this may be a later method.
         """
@@ -162,7 +166,7 @@ class _PresentData:
             raise clone_plan.refusal_error(current_plan.refusal)
         return current_plan.data_go_first
 
-    def _give_up_data(self, method: str) -> None:
+    def _discard_data(self, method: str) -> None:
         """Removes the data, or leaves them for a method that overwrites them in place. Raises ServerError."""
         permissions.require(self._replacing.permission, Removal.PRESENT_DATA)
         self._require_readable_source()
@@ -172,13 +176,13 @@ class _PresentData:
 
     def _note_data_gone(self) -> None:
         """Notes that the data have left their place, and moves away any tablespace or external WAL that stayed behind."""
-        self._is_in_place = False
+        self._are_in_data_dir = False
         outside.move_orphans_away(self._instance.data_dir, self._instance.clock.wall())
 
     def _require_readable_source(self) -> None:
-        if self._is_source_trusted:
+        if self._is_source_check_done:
             return
         if self._source is None:
             raise ServerError("the data are not removed, because there is no server that is known to have a copy")
         clone.check_source_readable(self._instance, self._source)
-        self._is_source_trusted = True
+        self._is_source_check_done = True

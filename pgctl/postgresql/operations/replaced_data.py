@@ -11,10 +11,10 @@ each step, and each step may be repeated. So after a crash at any point `recover
 
 The stages follow each other in these ways:
 
-    `shelter`, `note_complete_clone`    MOVING, SHELTERED, REPLACED
-    `put_back`                          back through the same stages, and then no record
-    `remove`                            REPLACED, OBSOLETE, no record
-    `vacate`                            REPLACED, KEEPING, no record
+    a clone (`shelter`, then `note_complete_clone`)     MOVING, SHELTERED, REPLACED
+    a clone that has failed (`put_back`)                back through the same stages, and then no record
+    the old data are deleted (`remove`)                 REPLACED, OBSOLETE, no record
+    the next clone needs the shelters (`vacate`)        REPLACED, KEEPING, no record
 
 *Sheltered* files are those of the current replacement. *Kept* files are those of an earlier one, under their dated name.
 """
@@ -43,8 +43,8 @@ from pgctl.primitives.units import Wall
 
 log = logging.getLogger(__name__)
 
-_RECORD = "record.json"
-_FILES = REPLACED_FILES
+_RECORD_FILE = "record.json"
+_FILES_DIR = REPLACED_FILES
 """The subdirectory of a shelter that holds the files."""
 _KEPT_PREFIX = "kept"
 
@@ -97,10 +97,10 @@ def _kept_paths(data_dir: Path) -> Iterator[Path]:
 def check_rewind(data_dir: Path) -> None:
     """Raises NotBegun if pg_rewind would delete kept data: it removes every file that its source lacks."""
     with files.writing(data_dir):
-        exposed = [path for path in _kept_paths(data_dir) if path.parent.name == remove_data.SHELTER]
-    if exposed:
+        endangered = [path for path in _kept_paths(data_dir) if path.parent.name == remove_data.SHELTER]
+    if endangered:
         raise NotBegun(
-            f'pg_rewind would delete the data that are kept in "{exposed[0].parent}"',
+            f'pg_rewind would delete the data that are kept in "{endangered[0].parent}"',
             hint="Move that directory to another volume, or delete it; then this member is rewound.",
         )
 
@@ -110,16 +110,16 @@ def own_files(data_dir: Path) -> Iterator[tuple[Path, list[Path]]]:
     real_dir = data_dir.resolve()
     wal = real_dir / "pg_wal"
     wal_is_volume = os.path.ismount(wal)
-    yield real_dir, [entry for entry in _entries(real_dir) if not (wal_is_volume and entry == wal)]
+    yield real_dir, [entry for entry in _movable_entries(real_dir) if not (wal_is_volume and entry == wal)]
     if wal_is_volume:
-        yield wal, _entries(wal)
+        yield wal, _movable_entries(wal)
     for link, target in remove_data.linked_directories(real_dir):
         if not target.is_relative_to(real_dir):
-            entries = _entries(target) if link == wal else remove_data.own_tablespace_files(real_dir, target)
+            entries = _movable_entries(target) if link == wal else remove_data.own_tablespace_files(real_dir, target)
             yield target, entries
 
 
-def _entries(directory: Path) -> list[Path]:
+def _movable_entries(directory: Path) -> list[Path]:
     """Lists a directory, with `global` first: once pg_control has moved, no server can start on the remaining files."""
     names = (name for name in os.listdir(directory) if name not in remove_data.NEVER_REMOVED)
     return [directory / name for name in sorted(names, key=lambda name: name != "global")]
@@ -130,16 +130,17 @@ def _entries(directory: Path) -> list[Path]:
 
 def shelter(data_dir: Path, wal_end: WalEnd | None, now: Wall) -> None:
     """Moves the data into shelters. After an OSError or a ServerError the caller must call `put_back`."""
-    staging.discard(data_dir, [])
-    present = dict(own_files(data_dir))
+    staging.discard(data_dir, tablespaces=[])
+    files_by_directory = dict(own_files(data_dir))
     external_wal = remove_data.linked_wal(data_dir)
-    record = Record(Stage.MOVING, {directory: _make_shelter(directory, now) for directory in present}, wal_end)
+    shelters = {directory: _make_shelter(directory, now) for directory in files_by_directory}
+    record = Record(Stage.MOVING, shelters, wal_end)
     _write_record(record)
-    for directory, entries in present.items():
-        _move(entries, directory, record.shelters[directory] / _FILES)
+    for directory, entries in files_by_directory.items():
+        _move(entries, directory, record.shelters[directory] / _FILES_DIR)
     _write_record(record._replace(stage=Stage.SHELTERED))
     remove_data.remember_wal(data_dir, external_wal)
-    log.info('the present data are kept in "%s" until the clone has caught up', _main_shelter(record))
+    log.info('the present data are kept in "%s" until the clone has caught up', _data_dir_shelter(record))
 
 
 def _make_shelter(directory: Path, now: Wall) -> Path:
@@ -156,10 +157,10 @@ def _make_shelter(directory: Path, now: Wall) -> Path:
         with suppress(OSError):  # the rename fails for a bind mount, which nothing else reveals
             sibling.mkdir(mode=0o700, exist_ok=True)
             _make_files_directory(sibling, now)
-            (inside / _FILES).rename(sibling / _FILES)
+            (inside / _FILES_DIR).rename(sibling / _FILES_DIR)
             chosen = sibling
         unused = inside if chosen == sibling else sibling
-        for path in (unused / _FILES, unused):
+        for path in (unused / _FILES_DIR, unused):
             _remove_if_empty(path)
     files.sync_directory(chosen)
     files.sync_directory(chosen.parent)
@@ -168,10 +169,10 @@ def _make_shelter(directory: Path, now: Wall) -> Path:
 
 def _make_files_directory(shelter_dir: Path, now: Wall) -> None:
     """Makes a shelter's empty directory for the files. Files that are already there are of unknown origin, and are kept."""
-    _remove_if_empty(shelter_dir / _FILES)
-    if (shelter_dir / _FILES).exists():
-        (shelter_dir / _FILES).rename(shelter_dir / files.dated_suffix(_KEPT_PREFIX, now))
-    (shelter_dir / _FILES).mkdir(mode=0o700)
+    _remove_if_empty(shelter_dir / _FILES_DIR)
+    if (shelter_dir / _FILES_DIR).exists():
+        (shelter_dir / _FILES_DIR).rename(shelter_dir / files.dated_suffix(_KEPT_PREFIX, now))
+    (shelter_dir / _FILES_DIR).mkdir(mode=0o700)
 
 
 def _remove_if_empty(directory: Path) -> None:
@@ -210,21 +211,22 @@ def put_back(data_dir: Path) -> None:
             _remove_clone(data_dir, record)
             _write_record(record._replace(stage=Stage.MOVING))
         for directory, shelter_dir in reversed(record.shelters.items()):
-            if (shelter_dir / _FILES).is_dir():
-                pg_control_last = _entries(shelter_dir / _FILES)[::-1]
-                _move(pg_control_last, shelter_dir / _FILES, directory)
+            if (shelter_dir / _FILES_DIR).is_dir():
+                pg_control_last = _movable_entries(shelter_dir / _FILES_DIR)[::-1]
+                _move(pg_control_last, shelter_dir / _FILES_DIR, directory)
         _remove_shelters(record)
     log.warning('the data in "%s" are as they were before the clone', data_dir)
 
 
 def _remove_clone(data_dir: Path, record: Record) -> None:
+    """Deletes the files of the clone, so that the sheltered files can take their place again."""
     data_dir.mkdir(mode=0o700, exist_ok=True)
     staging.discard(data_dir, list(record.shelters))
     remove_data.remove_linked_files(data_dir)
     remove_data.empty(data_dir.resolve())
     for directory, shelter_dir in record.shelters.items():
         # An interrupted clone may have files there that its data directory does not link to yet.
-        for path in (directory / entry.name for entry in _entries(shelter_dir / _FILES)):
+        for path in (directory / entry.name for entry in _movable_entries(shelter_dir / _FILES_DIR)):
             if path.is_dir():
                 shutil.rmtree(path)
             else:
@@ -236,9 +238,12 @@ def recover(data_dir: Path) -> None:
 
     If the agent has ended while it renamed them to keep them permanently, that renaming is finished instead.
     """
-    if (record := _read_record(data_dir)) is not None and record.stage in (Stage.MOVING, Stage.SHELTERED):
+    record = _read_record(data_dir)
+    if record is None:
+        return
+    if record.stage in (Stage.MOVING, Stage.SHELTERED):
         put_back(data_dir)
-    elif record is not None and record.stage is Stage.KEEPING:
+    elif record.stage is Stage.KEEPING:
         _keep_permanently(record)
 
 
@@ -253,7 +258,7 @@ def read(data_dir: Path) -> ReplacedData | None:
         return None
     if record is None or record.stage not in (Stage.REPLACED, Stage.OBSOLETE):
         return None
-    return ReplacedData(str(_main_shelter(record)), record.wal_end)
+    return ReplacedData(str(_data_dir_shelter(record)), record.wal_end)
 
 
 def kept_copies(data_dir: Path) -> Iterator[tuple[Path, ...]]:
@@ -266,8 +271,8 @@ def kept_copies(data_dir: Path) -> Iterator[tuple[Path, ...]]:
             yield kept_dir, *wal_and_tablespaces
     # The data that the last clone has replaced are a copy too, until they are removed.
     if (record := _read_record(data_dir)) is not None and record.stage is Stage.REPLACED:
-        sheltered = [shelter_dir / _FILES for shelter_dir in record.shelters.values()]
-        yield *sheltered, _main_shelter(record) / _RECORD
+        sheltered = [shelter_dir / _FILES_DIR for shelter_dir in record.shelters.values()]
+        yield *sheltered, _data_dir_shelter(record) / _RECORD_FILE
 
 
 def vacate(data_dir: Path, now: Wall) -> None:
@@ -283,15 +288,15 @@ def vacate(data_dir: Path, now: Wall) -> None:
 
 def _keep_permanently(record: Record) -> None:
     """Renames the files, and links them to their own WAL and tablespaces, so that a server can be started on them."""
-    kept_dir = _main_shelter(record) / record.kept_as
+    kept_dir = _data_dir_shelter(record) / record.kept_as
     with files.writing(kept_dir):
         for shelter_dir in record.shelters.values():
-            if (shelter_dir / _FILES).exists():
-                (shelter_dir / _FILES).rename(shelter_dir / record.kept_as)
+            if (shelter_dir / _FILES_DIR).exists():
+                (shelter_dir / _FILES_DIR).rename(shelter_dir / record.kept_as)
                 files.sync_directory(shelter_dir)
         if kept_dir.is_dir():
             _relink_kept_data(record, kept_dir)
-        (_main_shelter(record) / _RECORD).unlink()
+        (_data_dir_shelter(record) / _RECORD_FILE).unlink()
     log.warning('the data from before the last clone are kept in "%s" until you delete them', kept_dir)
 
 
@@ -325,35 +330,35 @@ def remove(data_dir: Path, permission: Permission | None) -> None:
 
 
 def _remove_obsolete(data_dir: Path, record: Record) -> None:
-    # The mark of an interrupted rewind names the inode of a pg_control. Unless it is about the present data, it must go,
-    # because this removal frees inodes, and a later pg_control may get the same one.
+    # The marker file of an interrupted rewind names the inode of a pg_control. A marker about the obsolete data is removed,
+    # because deleting those data frees that inode, and a later pg_control with the same inode would seem half rewound.
     if not rewinding.was_interrupted(data_dir):
         rewinding.unmark(data_dir)
     try:
         _remove_shelters(record)
     except OSError as error:
-        files.remove_if_there(_main_shelter(record) / _RECORD)  # another attempt would fail alike
+        files.remove_if_there(_data_dir_shelter(record) / _RECORD_FILE)  # another attempt would fail alike
         raise ServerError(
-            f'could not remove the replaced data in "{_main_shelter(record) / _FILES}"',
+            f'could not remove the replaced data in "{_data_dir_shelter(record) / _FILES_DIR}"',
             detail=f"{error.filename}: {error.strerror}",
             hint="They are no longer needed: delete them by hand.",
         ) from error
-    log.info('removed the replaced data in "%s"', _main_shelter(record))
+    log.info('removed the replaced data in "%s"', _data_dir_shelter(record))
 
 
 def _remove_shelters(record: Record) -> None:
     """Deletes the shelters with their files. The record goes last, so that an interrupted removal is continued."""
     for shelter_dir in reversed(record.shelters.values()):
-        if (shelter_dir / _FILES).exists():
-            shutil.rmtree(shelter_dir / _FILES)
-        (shelter_dir / _RECORD).unlink(missing_ok=True)
+        if (shelter_dir / _FILES_DIR).exists():
+            shutil.rmtree(shelter_dir / _FILES_DIR)
+        (shelter_dir / _RECORD_FILE).unlink(missing_ok=True)
         _remove_if_empty(shelter_dir)
 
 
 # --- the record -------------------------------------------------------------------------------------------------------
 
 
-def _main_shelter(record: Record) -> Path:
+def _data_dir_shelter(record: Record) -> Path:
     """Returns the shelter of the data directory, which holds the record."""
     return next(iter(record.shelters.values()))
 
@@ -364,7 +369,7 @@ def _locked_record(data_dir: Path) -> Iterator[Record | None]:
     with ExitStack() as stack:
         if (record := _read_record(data_dir)) is not None:
             with files.writing(data_dir), suppress(FileNotFoundError):
-                descriptor = os.open(_main_shelter(record), os.O_RDONLY)
+                descriptor = os.open(_data_dir_shelter(record), os.O_RDONLY)
                 stack.callback(os.close, descriptor)
                 fcntl.flock(descriptor, fcntl.LOCK_EX)
         yield _read_record(data_dir)  # read again, as another thread may have changed it before the lock was granted
@@ -374,18 +379,18 @@ def _write_record(record: Record) -> None:
     shelters = {str(directory): str(shelter_dir) for directory, shelter_dir in record.shelters.items()}
     wal_end = record.wal_end._asdict() if record.wal_end else None
     document = {"stage": str(record.stage), "shelters": shelters, "wal_end": wal_end, "kept_as": record.kept_as}
-    files.write(_main_shelter(record) / _RECORD, file_versions.dumps(document), 0o600)
+    files.write(_data_dir_shelter(record) / _RECORD_FILE, file_versions.dumps(document), 0o600)
 
 
 def _read_record(data_dir: Path) -> Record | None:
     for shelter_dir in _possible_shelters(data_dir.resolve()):
-        if os.path.exists(shelter_dir / _RECORD):
-            document = json_values.fields(json_values.load(files.read_versioned(shelter_dir / _RECORD) or ""))
+        if os.path.exists(shelter_dir / _RECORD_FILE):
+            document = json_values.fields(json_values.load(files.read_versioned(shelter_dir / _RECORD_FILE) or ""))
             stored_shelters = json_values.fields(document.get("shelters"))
             shelters = {Path(directory): Path(str(path)) for directory, path in stored_shelters.items()}
             # A base backup of another member may have brought that member's record along.
-            is_own = next(iter(shelters.values()), None) == shelter_dir
-            if document.get("stage") in tuple(Stage) and is_own:
+            is_about_this_data_dir = next(iter(shelters.values()), None) == shelter_dir
+            if document.get("stage") in tuple(Stage) and is_about_this_data_dir:
                 kept_as = str(document.get("kept_as") or "")
                 return Record(Stage(str(document["stage"])), shelters, _parse_wal_end(document.get("wal_end")), kept_as)
     return None

@@ -20,6 +20,7 @@ from pgctl.postgresql.config import config_files, config_text, paths, settings_c
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, login, rewind_source, rewind_undo
 from pgctl.postgresql.process import fallback, leftovers, permissions, rewinding
+from pgctl.postgresql.run import Finished
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import archive, waldump
 from pgctl.primitives import linux
@@ -31,7 +32,7 @@ _RESERVED_OPTIONS = frozenset({
     "target-pgdata", "source-server", "source-pgdata", "dry-run", "version", "config-file", "restore-target-wal",
     "no-ensure-shutdown", "write-recovery-conf",
 })  # fmt: skip
-_ANSWER_WITHIN = 15.0
+_TIMEOUT_S = 15.0
 _KEEP_ALL_WAL = "--wal_keep_size=2097151MB"
 """The highest value that every platform accepts."""
 _MISSING_SEGMENT = r'could not (?:open|restore) file "[^"]*?([0-9A-F]{24})"'
@@ -69,13 +70,13 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
     permissions.restrict(instance)
     rewind_undo.complete_version_files(instance.data_dir)
     # After an interrupted pg_rewind, pg_wal has parts of another server's files. They must be neither archived nor replayed.
-    is_untouched = not rewinding.was_interrupted(instance.data_dir)
-    if is_untouched:
+    is_wal_intact = not rewinding.was_interrupted(instance.data_dir)
+    if is_wal_intact:
         archive.archive_ready_segments(instance)
     config_files.write_signal_files(instance, standby=False)
     try:
-        with _own_log_kept(instance):
-            if is_untouched:
+        with _preserving_server_log(instance):
+            if is_wal_intact:
                 if control is not None and (not control.cleanly_stopped or _has_wal_to_replay(instance, control)):
                     _finish_recovery(instance)
                 rewind_undo.prepare(instance, source)
@@ -83,7 +84,7 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
             # (`ha.sync.first_checkpoint`), so none is requested from it.
             is_source_synchronous_leader = not source.remote and conf.sync_names is not None
             rewind_source.await_checkpoint(instance, source, may_request=not is_source_synchronous_leader)
-            _run_pg_rewind(disk_space.guarded_in_place(instance), source, timeline, conf)
+            _run_pg_rewind(disk_space.with_full_disk_guard(instance), source, timeline, conf)
     finally:
         config_files.write_signal_files(instance, standby=True)
         settings_copy.remove(instance.data_dir)
@@ -99,7 +100,7 @@ def _write_wal_on_source(instance: Instance, source: Upstream) -> None:
     standby. Source: PostgreSQL 15, perform_rewind, RecordTransactionCommit.
     """
     try:
-        connection.query_remote(instance, source, "SELECT pg_current_xact_id()", None, instance.after(_ANSWER_WITHIN))
+        connection.query_remote(instance, source, "SELECT pg_current_xact_id()", None, instance.after(_TIMEOUT_S))
     except ServerError as error:
         log.warning("the rewound server may accept connections only after the next write on %s: %s", source.name, error)
 
@@ -113,7 +114,7 @@ def _has_wal_to_replay(instance: Instance, control: ControlData) -> bool:
         return True
     if control.state != "shut down in recovery":
         return False
-    end = waldump.read_end(instance, instance.after(_ANSWER_WITHIN))
+    end = waldump.read_end(instance, instance.after(_TIMEOUT_S))
     return end is not None and end.lsn > (control.minimum_recovery_lsn or 0)
 
 
@@ -127,13 +128,13 @@ def _finish_recovery(instance: Instance) -> None:
     # The server gets the former values of changed parameters, because a new value may keep it from starting.
     arguments = [*fallback.former_values(instance), _KEEP_ALL_WAL]
     single_user = ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={paths.main(instance)}"]
-    variables = leftovers.stale_lock_environment(instance, ())
+    variables = leftovers.stale_lock_environment(instance, socket_directories=())
     result = instance.run([*single_user, *arguments, "template1"], None, variables=variables, cancelled=instance.cancelled)
     result.require("could not finish the recovery before the rewind")
 
 
 @contextmanager
-def _own_log_kept(instance: Instance) -> Iterator[None]:
+def _preserving_server_log(instance: Instance) -> Iterator[None]:
     """Protects the server log, which explains what happened, from being replaced by the source's."""
     saved_log = instance.pgpass.parent / f".{instance.name}.server.log"
     with suppress(OSError):
@@ -162,33 +163,51 @@ def _run_pg_rewind(instance: Instance, source: Upstream, timeline: int, conf: Se
             has_changed_data = True
         instance.progress(line.strip())
 
-    deadline = instance.after(_ANSWER_WITHIN)
+    with _login_environment(instance, source) as environment:
+        command_line = command(instance, source, conf)
+        while True:
+            result = instance.run(command_line, None, variables=environment, on_line=on_line, cancelled=instance.cancelled)
+            if result.ok or has_changed_data:
+                break
+            missing_segment = re.search(_MISSING_SEGMENT, _last_lines(result))
+            if missing_segment is None or not rewind_source.fetch_wal(instance, source, missing_segment[1]):
+                break
+    is_repeatable = not has_changed_data or rewind_undo.is_possible(instance.data_dir)
+    if not result.ok:
+        raise _rewind_error(result, source, is_repeatable=is_repeatable)
+    if _uses_syncfs(instance):
+        _sync_file_systems(instance)
+    if has_changed_data:
+        rewinding.unmark(instance.data_dir)
+
+
+@contextmanager
+def _login_environment(instance: Instance, source: Upstream) -> Iterator[dict[str, str]]:
+    """Yields the environment variables with which pg_rewind logs in to the source. Raises ServerError."""
+    deadline = instance.after(_TIMEOUT_S)
     role = connection.with_accepted_password(instance, source, connection.rewind_role(instance), deadline)
     is_superuser = role.username == instance.section.superuser.username
     options = own_sessions.options(files.known_major(instance.data_dir), superuser=is_superuser)
     with login.files_for([(source.host, source.port)], role) as environment:
         # The source would take longer to compile pg_rewind's query for its files than to run it.
         environment |= {"PGOPTIONS": f"-c jit=off {options}"}
-        environment |= leftovers.stale_lock_environment(instance, ())
-        command_line = command(instance, source, conf)
-        while True:
-            result = instance.run(command_line, None, variables=environment, on_line=on_line, cancelled=instance.cancelled)
-            last_lines = "\n".join(result.lines[-5:])
-            missing_segment = None if result.ok or has_changed_data else re.search(_MISSING_SEGMENT, last_lines)
-            if missing_segment is None or not rewind_source.fetch_wal(instance, source, missing_segment[1]):
-                break
-    is_repeatable = not has_changed_data or rewind_undo.is_possible(instance.data_dir)
+        environment |= leftovers.stale_lock_environment(instance, socket_directories=())
+        yield environment
+
+
+def _last_lines(result: Finished) -> str:
+    return "\n".join(result.lines[-5:])
+
+
+def _rewind_error(result: Finished, source: Upstream, *, is_repeatable: bool) -> ServerError:
+    """Returns the error for a failed pg_rewind. It is NotBegun if the connection failed and another try is possible."""
+    last_lines = _last_lines(result)
     # A file that is missing on the source also fails a query, but is no failure of the connection.
-    is_source_at_fault = re.search(_SOURCE_CONNECTION_ERROR, last_lines) is not None and "No such file" not in last_lines
-    if not result.ok and is_repeatable and is_source_at_fault:
+    has_connection_failed = re.search(_SOURCE_CONNECTION_ERROR, last_lines) is not None and "No such file" not in last_lines
+    if is_repeatable and has_connection_failed:
         # A clone would not help: the local data are not the problem, and it needs the same source.
-        raise NotBegun(f'pg_rewind could not read from "{source.name}"', detail=result.quote, hint=hint_for(last_lines))
-    if not result.ok:
-        raise ServerError(f'pg_rewind from "{source.name}" failed', detail=result.quote, hint=hint_for(last_lines))
-    if _uses_syncfs(instance):
-        _sync_file_systems(instance)
-    if has_changed_data:
-        rewinding.unmark(instance.data_dir)
+        return NotBegun(f'pg_rewind could not read from "{source.name}"', detail=result.quote, hint=hint_for(last_lines))
+    return ServerError(f'pg_rewind from "{source.name}" failed', detail=result.quote, hint=hint_for(last_lines))
 
 
 def _uses_syncfs(instance: Instance) -> bool:

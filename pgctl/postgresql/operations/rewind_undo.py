@@ -39,19 +39,19 @@ from pgctl.primitives.units import show_bytes
 
 log = logging.getLogger(__name__)
 
-_MOST_WAL_BYTES = 1024**3
-_ANSWER_WITHIN = 15.0
+_MAX_SAVED_WAL_BYTES = 1024**3
+_QUERY_TIMEOUT_S = 15.0
 _CHECKPOINT_RECORD_BYTES = 1024
 """Bytes that a checkpoint record takes at most. It may continue in the next segment."""
-_MAIN_FORK = r"\d+(\.\d+)?"
-"""Matches the file names of a relation's main fork, such as `16384` and `16384.1`."""
-_ORIGIN_FILE = "origin.json"
+_RELATION_FILE_NAME = r"\d+(\.\d+)?"
+"""Matches the data files of a relation, such as `16384` and `16384.1`, but not `16384_fsm` or `16384_vm`."""
+_STATE_FILE = "origin.json"
 _SIZES_FILE = "sizes"
 _CONTROL_FILE = "pg_control"
 _VERSION_FILE = "PG_VERSION"
 
 
-class _Origin(NamedTuple):
+class _StateBeforeRewind(NamedTuple):
     """Describes the data before the first rewind. Its file is written last, and so shows that the others are complete."""
 
     timeline: int = 0
@@ -69,7 +69,7 @@ class _Origin(NamedTuple):
 
 def is_possible(data_dir: Path) -> bool:
     """Returns whether `prepare` has saved all that `undo` needs."""
-    return _read_origin(data_dir) is not None
+    return _read_saved_state(data_dir) is not None
 
 
 def parting(data_dir: Path, source: TimelineHistory) -> Parting:
@@ -78,11 +78,11 @@ def parting(data_dir: Path, source: TimelineHistory) -> Parting:
     The result is SEEN_BY_REWIND if it would: the fork with that server is no later than the fork of the interrupted rewind.
     Otherwise it is HALF_REWOUND, and the member needs a clone.
     """
-    origin = _read_origin(data_dir)
-    if origin is None:  # `prepare` has saved nothing, so only the timeline in the mark of the rewind can decide
+    saved_state = _read_saved_state(data_dir)
+    if saved_state is None:  # `prepare` has saved nothing, so only the timeline in the mark of the rewind can decide
         return rewinding.parting(data_dir, source.timeline)
-    fork = origin.fork_with(source)
-    return Parting.SEEN_BY_REWIND if fork is not None and fork <= origin.fork else Parting.HALF_REWOUND
+    fork = saved_state.fork_with(source)
+    return Parting.SEEN_BY_REWIND if fork is not None and fork <= saved_state.fork else Parting.HALF_REWOUND
 
 
 def prepare(instance: Instance, source: Upstream) -> None:
@@ -98,21 +98,21 @@ def prepare(instance: Instance, source: Upstream) -> None:
 def undo(instance: Instance, source: Upstream) -> None:
     """Makes half-rewound data fit for a rewind from `source`, but not for a start. Raises NotBegun, ServerError."""
     data_dir = instance.data_dir
-    origin = _read_origin(data_dir) if rewinding.was_interrupted(data_dir) else None
-    if origin is None:
+    saved_state = _read_saved_state(data_dir) if rewinding.was_interrupted(data_dir) else None
+    if saved_state is None:
         return
-    fork = origin.fork_with(_source_history(instance, source))
-    if fork is None or fork > origin.fork:
+    fork = saved_state.fork_with(_source_history(instance, source))
+    if fork is None or fork > saved_state.fork:
         raise NotBegun(f'"{source.name}" cannot finish the rewind that was begun with another server')
     instance.progress("undoing the interrupted rewind")
     undo_dir = rewinding.undo_directory(data_dir)
     with files.writing(data_dir):
         _remove_added_blocks(data_dir)
-        _put_back_wal(instance, origin)
-        with open(data_dir / files.PG_CONTROL, "r+b") as control:  # in place: the mark of the rewind names this inode
+        _put_back_wal(instance, saved_state)
+        with open(data_dir / files.PG_CONTROL, "r+b") as control:  # in place: the rewind's marker file names this inode
             control.write((undo_dir / _CONTROL_FILE).read_bytes())
         files.remove_if_there(data_dir / "backup_label")
-        _write_sizes_and_origin(data_dir, origin._replace(fork=fork))
+        _write_sizes_and_state(data_dir, saved_state._replace(fork=fork))
 
 
 def complete_version_files(data_dir: Path) -> None:
@@ -130,7 +130,7 @@ def complete_version_files(data_dir: Path) -> None:
 
 def _source_history(instance: Instance, source: Upstream) -> TimelineHistory:
     try:
-        return timeline_history.remote(instance, source, controldata.identifier(instance), instance.after(_ANSWER_WITHIN))
+        return timeline_history.remote(instance, source, controldata.identifier(instance), instance.after(_QUERY_TIMEOUT_S))
     except ServerError as error:
         raise NotBegun(f'could not read the timeline history of "{source.name}"', detail=str(error)) from error
 
@@ -142,8 +142,8 @@ def _save_undo_files(instance: Instance, source: TimelineHistory) -> None:
     segment_size = segments.size(instance)
     if control is None or local_history is None or not segment_size:
         raise ServerError("pg_control or pg_wal is incomplete")
-    origin = _Origin(local_history.timeline, timelines.show(local_history), segment_size=segment_size)
-    fork = origin.fork_with(source)
+    saved_state = _StateBeforeRewind(local_history.timeline, timelines.show(local_history), segment_size=segment_size)
+    fork = saved_state.fork_with(source)
     if fork is None:
         return  # pg_rewind will change nothing
     wal_end = max(control.checkpoint_lsn + _CHECKPOINT_RECORD_BYTES, control.minimum_recovery_lsn or 0)
@@ -154,7 +154,7 @@ def _save_undo_files(instance: Instance, source: TimelineHistory) -> None:
     disk = files.disk_space(instance.data_dir)
     needed_bytes = len(names) * segment_size
     # The copy is optional, so it may take only about a quarter of the free space.
-    if needed_bytes > _MOST_WAL_BYTES or disk is None or disk.free < 4 * (needed_bytes + LITTLE_WAL):
+    if needed_bytes > _MAX_SAVED_WAL_BYTES or disk is None or disk.free < 4 * (needed_bytes + LITTLE_WAL):
         raise ServerError(f"its {show_bytes(needed_bytes)} of WAL since the fork are too much to keep a copy")
     undo_dir = rewinding.undo_directory(instance.data_dir)
     with files.writing(undo_dir):
@@ -162,7 +162,7 @@ def _save_undo_files(instance: Instance, source: TimelineHistory) -> None:
         for name in names:
             _copy_durably(instance.wal_dir / name, undo_dir / name)
         _copy_durably(instance.data_dir / files.PG_CONTROL, undo_dir / _CONTROL_FILE)
-        _write_sizes_and_origin(instance.data_dir, origin._replace(fork=fork))
+        _write_sizes_and_state(instance.data_dir, saved_state._replace(fork=fork))
 
 
 def _copy_durably(source: Path, target: Path) -> None:
@@ -171,16 +171,16 @@ def _copy_durably(source: Path, target: Path) -> None:
         os.fsync(copy.fileno())
 
 
-def _write_sizes_and_origin(data_dir: Path, origin: _Origin) -> None:
+def _write_sizes_and_state(data_dir: Path, saved_state: _StateBeforeRewind) -> None:
     undo_dir = rewinding.undo_directory(data_dir)
     files.write(undo_dir / _SIZES_FILE, "".join(f"{name} {size}\n" for name, size in _relation_files(data_dir)), 0o600)
-    files.write(undo_dir / _ORIGIN_FILE, json.dumps(origin._asdict()), 0o600)
+    files.write(undo_dir / _STATE_FILE, json.dumps(saved_state._asdict()), 0o600)
 
 
-def _read_origin(data_dir: Path) -> _Origin | None:
-    text = files.read_versioned(rewinding.undo_directory(data_dir) / _ORIGIN_FILE)
-    origin = json_codec.read_stored(_Origin, json_values.fields(json_values.load(text or "")))
-    return origin if origin.timeline and origin.segment_size else None
+def _read_saved_state(data_dir: Path) -> _StateBeforeRewind | None:
+    text = files.read_versioned(rewinding.undo_directory(data_dir) / _STATE_FILE)
+    saved_state = json_codec.read_stored(_StateBeforeRewind, json_values.fields(json_values.load(text or "")))
+    return saved_state if saved_state.timeline and saved_state.segment_size else None
 
 
 def _relation_directories(data_dir: Path) -> Iterator[Path]:
@@ -191,16 +191,17 @@ def _relation_directories(data_dir: Path) -> Iterator[Path]:
 
 def _relation_files(data_dir: Path) -> Iterator[tuple[str, int]]:
     """Yields the name and size of each file that pg_rewind copies by blocks. Raises OSError."""
-    is_main_fork = re.compile(_MAIN_FORK).fullmatch
+    is_relation_file = re.compile(_RELATION_FILE_NAME).fullmatch
     for directory in _relation_directories(data_dir):
         relative = directory.relative_to(data_dir)
         with os.scandir(directory) as entries:
             for entry in entries:
-                if is_main_fork(entry.name):
+                if is_relation_file(entry.name):
                     yield f"{relative}/{entry.name}", entry.stat().st_size
 
 
 def _remove_added_blocks(data_dir: Path) -> None:
+    """Deletes the relation files that pg_rewind has created, and truncates those that it has extended."""
     lines = (rewinding.undo_directory(data_dir) / _SIZES_FILE).read_text(encoding="utf-8").splitlines()
     former_sizes = {name: int(size) for name, _, size in (line.rpartition(" ") for line in lines)}
     for name, size in _relation_files(data_dir):
@@ -210,13 +211,13 @@ def _remove_added_blocks(data_dir: Path) -> None:
             os.truncate(data_dir / name, former_sizes[name])
 
 
-def _put_back_wal(instance: Instance, origin: _Origin) -> None:
+def _put_back_wal(instance: Instance, saved_state: _StateBeforeRewind) -> None:
     """Puts the saved WAL back. It removes partly copied segments, so that the next rewind fetches them if it needs them."""
     undo_dir = rewinding.undo_directory(instance.data_dir)
     for name in segments.names(instance):
-        if (instance.wal_dir / name).stat().st_size != origin.segment_size:
+        if (instance.wal_dir / name).stat().st_size != saved_state.segment_size:
             (instance.wal_dir / name).unlink()
     for name in segments.names_in(undo_dir):
         shutil.copy(undo_dir / name, instance.wal_dir / name)
-    if origin.history:
-        files.write(instance.wal_dir / f"{origin.timeline:08X}.history", origin.history)
+    if saved_state.history:
+        files.write(instance.wal_dir / f"{saved_state.timeline:08X}.history", saved_state.history)

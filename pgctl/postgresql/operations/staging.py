@@ -49,17 +49,17 @@ def prepare(data_dir: Path, tablespaces: list[Path], major: int) -> Path:
 
 def staged_tablespace(staged: Path, tablespace: Path) -> Path:
     """Returns the directory to copy a tablespace to. One inside the data directory is staged beside the other data."""
-    inner_path = _inner_path(staged.parent, tablespace)
+    inner_path = _path_inside_data_dir(staged.parent, tablespace)
     if inner_path is None:
         return tablespace / staged.name
-    return _inner_tablespaces(staged) / inner_path / staged.name
+    return _inner_tablespaces_dir(staged) / inner_path / staged.name
 
 
 def move_in_inner_tablespaces(staged: Path, tablespaces: list[Path]) -> None:
     """Moves the inner tablespaces into the staged copy, and points their links at the final locations. Raises OSError."""
     link_by_target = {target: link for link, target in remove_data.linked_directories(staged)}
     for tablespace in tablespaces:
-        inner_path = _inner_path(staged.parent, tablespace)
+        inner_path = _path_inside_data_dir(staged.parent, tablespace)
         staged_location = staged_tablespace(staged, tablespace).resolve()
         if inner_path is None or staged_location not in link_by_target:  # it is outside, or the backup has no link to it
             continue
@@ -74,15 +74,15 @@ def move_in_inner_tablespaces(staged: Path, tablespaces: list[Path]) -> None:
         link = link_by_target[staged_location]  # in pg_tblspc
         link.unlink()
         link.symlink_to(tablespace)
-    shutil.rmtree(_inner_tablespaces(staged), ignore_errors=True)
+    shutil.rmtree(_inner_tablespaces_dir(staged), ignore_errors=True)
 
 
-def _inner_tablespaces(staged: Path) -> Path:
+def _inner_tablespaces_dir(staged: Path) -> Path:
     """Returns the directory that receives the inner tablespaces, as pg_basebackup needs `staged` itself empty."""
     return staged.with_name(f"{staged.name}.tablespaces")
 
 
-def _inner_path(data_dir: Path, tablespace: Path) -> Path | None:
+def _path_inside_data_dir(data_dir: Path, tablespace: Path) -> Path | None:
     """Returns the path of a tablespace relative to the data directory, or None if it lies outside."""
     real_dir = data_dir.resolve()
     return tablespace.resolve().relative_to(real_dir) if tablespace.resolve().is_relative_to(real_dir) else None
@@ -116,11 +116,11 @@ def finish(staged: Path) -> None:
 
 def _unstage_tablespace(link: Path) -> None:
     """Moves a staged tablespace's files up into the tablespace's own directory, and points the link there."""
-    staged = Path(os.readlink(link))
-    tablespace = staged.parent
-    for entry in staged.iterdir():
+    staged_location = Path(os.readlink(link))
+    tablespace = staged_location.parent
+    for entry in staged_location.iterdir():
         entry.rename(tablespace / entry.name)
-    staged.rmdir()
+    staged_location.rmdir()
     files.sync_directory(tablespace)
     link.unlink()
     link.symlink_to(tablespace)
@@ -159,7 +159,7 @@ def emptied(data_dir: Path) -> Iterator[None]:
     """
     wal_directory = external_wal(data_dir)
     with files.writing(data_dir):
-        discard(data_dir, [])
+        discard(data_dir, tablespaces=[])
         (data_dir / remove_data.WAL_LINK).unlink(missing_ok=True)
         yield
         # The program has written straight into the data directory, so that is the clone.

@@ -77,7 +77,7 @@ class Callbacks:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._running: dict[str, _Callback] = {}
-        """This has the running on_reload under the key "reload", and any other callback under "other"."""
+        """The running callback of each *lane*: on_reload runs in the lane "reload", and all the others share "other"."""
         self._role = ""
         """The role that the last callback was given. It is empty before the first one."""
         self._failed_scripts: dict[str, object] = {}
@@ -114,7 +114,7 @@ class Callbacks:
         return callback is None or run.ends_within(callback.program, longest)
 
     def wait(self, options: Options, longest: Seconds) -> None:
-        """Waits for the end of the callback that runs."""
+        """Waits up to `longest` for the running callback, and logs if it has not ended. on_reload does not count."""
         callback = self._running.get("other")
         if callback is not None and not self.ended(longest):
             log.warning("callback %s still runs after %.1f s: no longer waiting for it", callback.action, longest)
@@ -142,8 +142,8 @@ class Callbacks:
         command = _command(options, action)
         if not command:
             return None
-        latest = self._instance.after(_TIMEOUT_S)
-        until = latest if deadline is None else Instant(min(deadline, latest))
+        script_deadline = self._instance.after(_TIMEOUT_S)
+        until = script_deadline if deadline is None else Instant(min(deadline, script_deadline))
         try:
             result = self._instance.run_script(run.split(command), until, on_line=partial(log.info, "%s: %s", action))
         except ServerError as error:
@@ -151,6 +151,7 @@ class Callbacks:
         return self._note_end(options, action, result)
 
     def _note_end(self, options: Options, action: str, result: Finished) -> ServerError | None:
+        """Records how a script has ended, and returns its failure, or None after a success."""
         if not result.ok:
             return self._note_failure(options, action, f"failed with status {result.status}", result.quote)
         self._forget_failure(action)

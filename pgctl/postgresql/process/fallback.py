@@ -23,41 +23,39 @@ def start_or_fall_back(instance: Instance, conf: ServerConfig, deadline: Instant
 
     A change that has failed is tried again only with `insist`.
     """
-    last = last_run.read(instance)
-    current = last_run.configured(instance)
-    if last.still_fails(current) and not insist:
-        log.warning("the server starts with the values that it last ran with for %s", ", ".join(last.failed))
-        return _start(instance, conf, deadline, _former_value_arguments(instance, last, last.failed, standby=conf.standby))
+    record = last_run.read(instance)
+    configured_values = last_run.configured(instance)
+    if record.still_fails(configured_values) and not insist:
+        log.warning("the server starts with the values that it last ran with for %s", ", ".join(record.failed))
+        return _start(
+            instance, conf, deadline, _former_value_arguments(instance, record, record.failed, standby=conf.standby)
+        )
     try:
-        _start(instance, conf, deadline, [])
+        _start(instance, conf, deadline, extra=[])
     except ServerError as error:
-        changes = last.changes(current)
+        changes = record.changes(configured_values)
         # The former values can help only if a parameter has changed, and may have caused the failure.
         if not changes or _is_inconclusive(instance, error) or isinstance(error, start_errors.HbaError):
             raise
         log.error("%s; it is tried with the values that it last ran with for %s", error, ", ".join(changes))
         reason = error.detail or error.message
-        _start_with_former_values(instance, conf, deadline, last._replace(failed=changes, reason=reason), last)
+        _start_with_former_values(instance, conf, deadline, record._replace(failed=changes, reason=reason), record)
     else:
-        if last.failed:
-            last_run.write(instance, last._replace(failed={}, reason=""))
+        if record.failed:
+            last_run.write(instance, record._replace(failed={}, reason=""))
 
 
 def _start_with_former_values(
-    instance: Instance, conf: ServerConfig, deadline: Instant, with_failure: LastRun, previous_record: LastRun
+    instance: Instance, conf: ServerConfig, deadline: Instant, record_with_failure: LastRun, previous_record: LastRun
 ) -> None:
     """Records the failure and starts with the former values. If that fails too, it restores the record. Raises ServerError.
 
     The failure is recorded first, so that nobody sees a running server with a change that seems untried.
     """
-    last_run.write(instance, with_failure)
+    last_run.write(instance, record_with_failure)
     try:
-        _start(
-            instance,
-            conf,
-            deadline,
-            _former_value_arguments(instance, with_failure, with_failure.failed, standby=conf.standby),
-        )
+        arguments = _former_value_arguments(instance, record_with_failure, record_with_failure.failed, standby=conf.standby)
+        _start(instance, conf, deadline, extra=arguments)
     except ServerError as error:
         if not isinstance(error, StillStarting):
             last_run.write(instance, previous_record)  # the change is not what keeps it down
@@ -71,16 +69,16 @@ def _is_inconclusive(instance: Instance, error: ServerError) -> bool:
 
 def former_values(instance: Instance) -> list[str]:
     """Returns the arguments that undo all changes since the last run, for a single-user server."""
-    last = last_run.read(instance)
-    return _former_value_arguments(instance, last, last.changes(last_run.configured(instance)), standby=False)
+    record = last_run.read(instance)
+    return _former_value_arguments(instance, record, record.changes(last_run.configured(instance)), standby=False)
 
 
-def _former_value_arguments(instance: Instance, last: LastRun, names: Iterable[str], *, standby: bool) -> list[str]:
+def _former_value_arguments(instance: Instance, record: LastRun, names: Iterable[str], *, standby: bool) -> list[str]:
     """Returns the arguments that give these parameters their last values.
 
     A standby's limits stay as high as its primary's.
     """
-    values = {name: last.values[name] for name in names}
+    values = {name: record.values[name] for name in names}
     if standby:
         values = parameters.raised_to_control_data(values, controldata.read(instance))
     return [f"--{name}={value}" for name, value in values.items()]

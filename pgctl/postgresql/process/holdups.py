@@ -33,7 +33,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from pgctl.model.failover.holdups import CANDIDATE_WITHIN, CONFIRM_WITHIN, SESSIONS_END_WITHIN
-from pgctl.model.server.server_state import ServerState
+from pgctl.model.server.server_state import Postmaster, ServerState
 from pgctl.model.stored import sync
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, os_processes, postmasters
@@ -207,13 +207,13 @@ class ShutdownWatch:
         postmaster = postmasters.find(instance)
         control = controldata.read_if_possible(instance)
         checkpoint_waits = control is not None and control.state in _STATES_BEFORE_CHECKPOINT
-        living_pids = os_processes.children(postmaster.pid) if postmaster is not None and checkpoint_waits else []
+        blocking_pids = os_processes.children(postmaster.pid) if postmaster is not None and checkpoint_waits else []
         # A walsender is forgotten once it has ended, or once the checkpoint no longer waits.
-        self._receivers = {pid: receiver for pid, receiver in self._receivers.items() if pid in living_pids}
+        self._receivers = {pid: receiver for pid, receiver in self._receivers.items() if pid in blocking_pids}
         for pid in self._receivers.keys() & overdue:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
-        return tuple(description for pid, description in overdue.items() if pid in living_pids)
+        return tuple(description for pid, description in overdue.items() if pid in blocking_pids)
 
 
 class LastWalWatch:
@@ -250,16 +250,29 @@ class LastWalWatch:
         self._checkpoint_seen_at = self._checkpoint_seen_at or now
         postmaster = postmasters.find(instance)
         # Right after the checkpoint no process is looked at, so that all may finish by themselves.
-        titles = postmasters.titles(postmaster) if now >= self._checkpoint_seen_at + _STOP_ARCHIVER_AFTER_S else {}
-        archivers = [pid for pid, title in titles.items() if ": archiver" in title]
-        for pid in archivers:
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGTERM)
-        ended = ["the archiver"] if archivers else []
-        clients = [match[1] for match in map(_WALSENDER_TITLE.search, titles.values()) if match]
-        archiver_has_time = bool(archivers) and now < self._checkpoint_seen_at + _END_ARCHIVE_COMMAND_AFTER_S
-        walsenders_have_time = bool(clients) and now < self._first_call_at + self._patience
-        if (archivers or clients) and not archiver_has_time and not walsenders_have_time:
-            postmasters.send_signal(postmaster, signal.SIGQUIT)  # it passes this on to the archiver's command
-            ended += [f"a receiver of WAL ({client})" for client in clients]
-        return tuple(ended)
+        if now < self._checkpoint_seen_at + _STOP_ARCHIVER_AFTER_S:
+            return ()
+        return _end_archiver_and_walsenders(
+            postmaster,
+            is_archiver_overdue=now >= self._checkpoint_seen_at + _END_ARCHIVE_COMMAND_AFTER_S,
+            are_walsenders_overdue=now >= self._first_call_at + self._patience,
+        )
+
+
+def _end_archiver_and_walsenders(
+    postmaster: Postmaster | None, *, is_archiver_overdue: bool, are_walsenders_overdue: bool
+) -> tuple[str, ...]:
+    """Takes the two steps that `LastWalWatch` describes, and returns a description of each process that is told to end."""
+    titles = postmasters.titles(postmaster)
+    archiver_pids = [pid for pid, title in titles.items() if ": archiver" in title]
+    for pid in archiver_pids:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGTERM)
+    descriptions = ["the archiver"] if archiver_pids else []
+    wal_clients = [match[1] for match in map(_WALSENDER_TITLE.search, titles.values()) if match]
+    archiver_has_time = bool(archiver_pids) and not is_archiver_overdue
+    walsenders_have_time = bool(wal_clients) and not are_walsenders_overdue
+    if (archiver_pids or wal_clients) and not archiver_has_time and not walsenders_have_time:
+        postmasters.send_signal(postmaster, signal.SIGQUIT)  # the postmaster passes this on to the archiver's command
+        descriptions += [f"a receiver of WAL ({client})" for client in wal_clients]
+    return tuple(descriptions)

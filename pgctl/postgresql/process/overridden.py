@@ -1,4 +1,4 @@
-"""Finds the values of a change of the cluster's settings that would not take effect on this member as they are written.
+"""Finds the settings of a `pgctl edit-config` patch that would not take effect on this member as they are written.
 
 ALTER SYSTEM overrides the agent's local file, and that overrides the cluster's settings. The agent overrides all three for
 the parameters that it manages. Changes nothing.
@@ -34,10 +34,10 @@ def find(
 
     `section` is the cluster's `postgresql` section after the patch. `definitions` has the type and unit of each parameter.
     """
-    local_keys = [key for key in pg_options.overrides(instance.section.local, section) if key in patch]
-    for key in local_keys:
+    locally_overridden_keys = [key for key in pg_options.overrides(instance.section.local, section) if key in patch]
+    for key in locally_overridden_keys:
         yield OverriddenSetting(f"postgresql.{key}", "the member's own file replaces it")
-    remaining_patch = {key: value for key, value in patch.items() if key not in local_keys}
+    remaining_patch = {key: value for key, value in patch.items() if key not in locally_overridden_keys}
     patched_instance = replace(instance, options=pg_options.merge(instance.section.local, section))
     yield from _overridden_auth_files(patched_instance, conf, remaining_patch)
     yield from _overridden_parameters(instance, conf, section, remaining_patch, definitions)
@@ -46,6 +46,7 @@ def find(
 def _overridden_auth_files(
     patched_instance: Instance, conf: ServerConfig, patch: Mapping[str, object]
 ) -> Iterator[OverriddenSetting]:
+    """Yields the patched `pg_hba` or `pg_ident`, if the server would use other lines instead."""
     for kind in ("hba", "ident"):
         key = f"pg_{kind}"
         role_key = f"{key}_{parameters.role_of(conf)}"
@@ -73,20 +74,24 @@ def _overridden_parameters(
     alter_system_values = effective_alter_system(instance, conf)
     for key in ("parameters", f"parameters_{parameters.role_of(conf)}", "recovery_conf"):
         for name, requested in _patched_parameters(key, json_values.fields(patch.get(key))):
-            parameter = definitions.get(name, Definition(name))
+            definition = definitions.get(name, Definition(name))
             effective = alter_system_values.get(name, member_values.get(name))
             if effective is None:
                 continue
-            sets_it = f'sets it to "{quoting.shown_value(name, effective)}"'
-            if requested is not None and spellings.is_same(parameter, requested, effective):
-                if reason := _why_adjusted(instance, conf, parameter, effective):
+            sets_it_to_value = f'sets it to "{quoting.shown_value(name, effective)}"'
+            if requested is not None and spellings.is_same(definition, requested, effective):
+                if reason := _why_adjusted(instance, conf, definition, effective):
                     yield OverriddenSetting(name, reason)
             elif name in alter_system_values:
-                yield OverriddenSetting(name, f"ALTER SYSTEM {sets_it}, until you run ALTER SYSTEM RESET {name} there")
+                yield OverriddenSetting(
+                    name, f"ALTER SYSTEM {sets_it_to_value}, until you run ALTER SYSTEM RESET {name} there"
+                )
             elif effective != cluster_values.get(name):
-                yield OverriddenSetting(name, f"the member's own file {sets_it}")
+                yield OverriddenSetting(name, f"the member's own file {sets_it_to_value}")
             elif requested is not None:
-                yield OverriddenSetting(name, f"{_overriding_key(conf, section, key, name) or 'the agent'} {sets_it}")
+                yield OverriddenSetting(
+                    name, f"{_overriding_key(conf, section, key, name) or 'the agent'} {sets_it_to_value}"
+                )
 
 
 def effective_alter_system(instance: Instance, conf: ServerConfig) -> dict[str, str]:
@@ -138,15 +143,15 @@ def _patched_parameters(key: str, values: Mapping[str, object]) -> Iterator[tupl
             yield name, text
 
 
-def _why_adjusted(instance: Instance, conf: ServerConfig, parameter: Definition, value: str) -> str | None:
+def _why_adjusted(instance: Instance, conf: ServerConfig, definition: Definition, value: str) -> str | None:
     """Returns why the server would use another value than the one in its files, or None."""
-    if rounded := spellings.rounded(parameter, value):
+    if rounded := spellings.rounded(definition, value):
         return f"PostgreSQL rounds it to {rounded}"
     # A standby cluster follows a remote primary, whose limits these settings cannot lower.
     is_standby_cluster = conf.archive_tells_timelines or parameters.role_of(conf) == "standby_leader"
-    if not is_standby_cluster or parameter.name not in managed_parameters.NOT_BELOW_PRIMARY:
+    if not is_standby_cluster or definition.name not in managed_parameters.NOT_BELOW_PRIMARY:
         return None
-    minimum = parameters.raised_to_control_data({parameter.name: value}, controldata.read(instance))[parameter.name]
+    minimum = parameters.raised_to_control_data({definition.name: value}, controldata.read(instance))[definition.name]
     return None if minimum == value else f"the remote primary has {minimum}, and a standby cannot have less"
 
 

@@ -29,87 +29,90 @@ from pgctl.primitives.units import Instant, Seconds
 log = logging.getLogger(__name__)
 
 _TIMEOUT = Seconds(30.0)
-_LEFT_OUT = "# left out by pgctl-agent: "
+_LEFT_OUT_PREFIX = "# left out by pgctl-agent: "
 """This prefix turns a rejected line of postgresql.auto.conf into a comment, from which it can be restored."""
-_PLAIN_MESSAGES = (
+_PLAIN_LOG_OPTIONS = (
     "--lc_messages=C", "--log_destination=stderr", "--log_min_messages=info", "--log_line_prefix=",
     "--log_error_verbosity=default",
 )  # fmt: skip
-"""Keeps the parameters in question from changing how errors are reported."""
+"""These options keep the checked parameters from changing how errors are reported."""
 _accepted_hashes: deque[int] = deque(maxlen=8)
 """Hashes of the accepted texts. A text is checked again after the program was replaced, or a start has failed."""
 
 
 def check_options(instance: Instance) -> tuple[Options, tuple[RejectedParameter, ...]]:
     """Returns the options without the rejected parameters, and those parameters. Raises ServerError if the check fails."""
-    until = instance.after(_TIMEOUT)
+    deadline = instance.after(_TIMEOUT)
     rejected_by_section = {
-        name: check_section(instance, section, until, managed=name == "parameters")
+        name: check_section(instance, section, deadline, managed=name == "parameters")
         for name, section in rejections.sections(instance.options).items()
     }
     options = rejections.apply(instance.options, rejected_by_section)
-    unmet = (
+    unmet_requirements = (
         *requirements.unmet_by_slots(instance.data_dir, options),
-        *missing_libraries(replace(instance, options=options), until),
+        *missing_libraries(replace(instance, options=options), deadline),
     )
-    options = replace(options, parameters=rejections.corrected(options.parameters, unmet))
-    all_rejected = chain(*rejected_by_section.values(), unmet)
+    options = replace(options, parameters=rejections.corrected(options.parameters, unmet_requirements))
+    all_rejected = chain(*rejected_by_section.values(), unmet_requirements)
     return options, tuple(dict.fromkeys(all_rejected))
 
 
-def missing_libraries(instance: Instance, until: Instant) -> tuple[RejectedParameter, ...]:
+def missing_libraries(instance: Instance, deadline: Instant) -> tuple[RejectedParameter, ...]:
     """Returns the preload parameters that name a library which is not installed. It returns none if that is unknown.
 
     The likely directories are searched first. Only if a library seems missing is PostgreSQL asked for its real search path.
     """
     if not any(instance.options.parameters.get(name) for name in requirements.PRELOADED):
         return ()
-    library_dir = _last_output_line(instance, until, "pg_config", "--pkglibdir")
-    configured = str(instance.options.parameters.get("dynamic_library_path") or "$libdir")
+    library_dir = _last_output_line(instance, deadline, "pg_config", "--pkglibdir")
+    configured_path = str(instance.options.parameters.get("dynamic_library_path") or "$libdir")
     # A relocated server finds libraries beside its binaries, while an old pg_config reports the former directory.
-    beside_binaries = {str(Path(instance.bin_dir).parent / "lib")} if instance.bin_dir else set()
-    likely_dirs = {*configured.split(":"), *beside_binaries}
+    relocated_library_dirs = {str(Path(instance.bin_dir).parent / "lib")} if instance.bin_dir else set()
+    likely_dirs = {*configured_path.split(":"), *relocated_library_dirs}
     if not library_dir or not requirements.missing_libraries(instance.options, likely_dirs, library_dir):
         return ()
     config_argument = f"--config-file={paths.main(instance)}"  # the operator's own file may name other places
     effective_path = _last_output_line(
-        instance, until, "postgres", "-C", "dynamic_library_path", "-D", str(instance.data_dir), config_argument
+        instance, deadline, "postgres", "-C", "dynamic_library_path", "-D", str(instance.data_dir), config_argument
     )
     search_path = {*likely_dirs, *(effective_path or "").split(":")} - {""}
     return requirements.missing_libraries(instance.options, search_path, library_dir)
 
 
-def _last_output_line(instance: Instance, until: Instant, program: str, *arguments: str) -> str:
+def _last_output_line(instance: Instance, deadline: Instant, program: str, *arguments: str) -> str:
     """Returns the last line that a program prints. It is empty if the program fails or is missing."""
     try:
-        result = instance.run([program, *arguments], until)
+        result = instance.run([program, *arguments], deadline)
     except ServerError:
         return ""
     return result.lines[-1] if result.ok and result.lines else ""
 
 
-def effective_value(instance: Instance, name: str, until: Instant) -> str | None:
+def effective_value(instance: Instance, name: str, deadline: Instant) -> str | None:
     """Returns the value that these binaries would use for a parameter on the data here; None if they do not know it."""
     if (configured := instance.options.parameters.get(name)) is not None:
-        return str(configured) if name in _known_parameter_names(instance, until) else None
+        return str(configured) if name in _known_parameter_names(instance, deadline) else None
     config_argument = f"--config-file={paths.main(instance)}"
-    return _last_output_line(instance, until, "postgres", "-C", name, "-D", str(instance.data_dir), config_argument) or None
+    return (
+        _last_output_line(instance, deadline, "postgres", "-C", name, "-D", str(instance.data_dir), config_argument) or None
+    )
 
 
 def check_section(
-    instance: Instance, section: Mapping[str, object], until: Instant, *, managed: bool = False
+    instance: Instance, section: Mapping[str, object], deadline: Instant, *, managed: bool = False
 ) -> tuple[RejectedParameter, ...]:
     """Returns the parameters of the section that the server rejects.
 
     With `managed`, the limits that pgctl sets for the managed parameters apply too. Raises ServerError.
     """
-    found_without_server = rejections.find_without_server(section, managed=managed)
-    texts = rejections.texts(section, {parameter.name for parameter in found_without_server})
+    rejected_by_pgctl = rejections.find_without_server(section, managed=managed)
+    texts = rejections.texts(section, {parameter.name for parameter in rejected_by_pgctl})
     lines = [Line(config_text.assignments({name: value}).strip(), name=name, value=value) for name, value in texts.items()]
-    return add_suggestions(instance, (*found_without_server, *find_rejected_lines(instance, lines, until).values()), until)
+    rejected_by_server = find_rejected_lines(instance, lines, deadline).values()
+    return add_suggestions(instance, (*rejected_by_pgctl, *rejected_by_server), deadline)
 
 
-def find_rejected_lines(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[int, RejectedParameter]:
+def find_rejected_lines(instance: Instance, lines: Sequence[Line], deadline: Instant) -> dict[int, RejectedParameter]:
     """Returns the lines that the server rejects, by index. Raises ServerError.
 
     One error can hide others, so the rejected lines are replaced or left out, and the server is asked again until it accepts
@@ -118,34 +121,36 @@ def find_rejected_lines(instance: Instance, lines: Sequence[Line], until: Instan
     rejected_lines = {index: line.rejected(line.fault) for index, line in enumerate(lines) if line.fault}
     # This has the text to write instead of each rejected line. An empty text leaves the line out.
     replacements = dict.fromkeys(rejected_lines, "")
-    while output := check_text(instance, own_file.text(lines, replacements), until):
+    while output := check_text(instance, own_file.text(lines, replacements), deadline):
         remaining_indexes = [index for index in range(len(lines)) if replacements.get(index) != ""]
         newly_rejected = own_file.rejected_lines(output, lines, remaining_indexes)
         if not newly_rejected:
-            newly_rejected = _check_lines_singly(instance, lines, remaining_indexes, until)
+            newly_rejected = _check_lines_singly(instance, lines, remaining_indexes, deadline)
         if not newly_rejected:
             break  # the error cannot be traced to any one line
         for index, parameter in newly_rejected.items():
-            was_rejected_before = index in rejected_lines  # the replacement was rejected too
-            rejected_lines[index] = rejected_lines[index]._replace(used="") if was_rejected_before else parameter
+            if index in rejected_lines:  # the replacement was rejected too, so no value is used for this line
+                rejected_lines[index] = rejected_lines[index]._replace(used="")
+            else:
+                rejected_lines[index] = parameter
             replacements[index] = own_file.replacement(rejected_lines[index])
     return rejected_lines
 
 
 def _check_lines_singly(
-    instance: Instance, lines: Sequence[Line], indexes: Sequence[int], until: Instant
+    instance: Instance, lines: Sequence[Line], indexes: Sequence[int], deadline: Instant
 ) -> dict[int, RejectedParameter]:
     """Checks each line alone, for an error message that names no parameter."""
     rejected_lines = {}
     for index in indexes:
         line = lines[index]
-        if line.name and (output := check_text(instance, line.text, until)):
+        if line.name and (output := check_text(instance, line.text, deadline)):
             message = output[0].partition(":")[2].strip()
             rejected_lines[index] = line.rejected("not a valid value; " + message)
     return rejected_lines
 
 
-def check_text(instance: Instance, text: str, until: Instant) -> tuple[str, ...]:
+def check_text(instance: Instance, text: str, deadline: Instant) -> tuple[str, ...]:
     """Returns PostgreSQL's messages about a configuration file with this text, or none if it is valid.
 
     Raises ServerError.
@@ -157,7 +162,7 @@ def check_text(instance: Instance, text: str, until: Instant) -> tuple[str, ...]
     with files.memory_file(text) as path:
         # Any parameter would do for -C, and any directory for the data: only the errors matter.
         arguments = ("-C", "data_directory", "-D", "/", "--data_directory=/", f"--config-file={path}")
-        result = instance.run([program, *arguments, *_PLAIN_MESSAGES], until)
+        result = instance.run([program, *arguments, *_PLAIN_LOG_OPTIONS], deadline)
     if result.ok:
         _accepted_hashes.append(text_hash)
         return ()
@@ -172,19 +177,19 @@ def clear_cache() -> None:
 
 
 def add_suggestions(
-    instance: Instance, rejected_parameters: Iterable[RejectedParameter], until: Instant
+    instance: Instance, rejected_parameters: Iterable[RejectedParameter], deadline: Instant
 ) -> tuple[RejectedParameter, ...]:
     """Returns the rejected parameters, with the nearest name of this version for each unknown one."""
     parameters = tuple(rejected_parameters)
     if not any(parameter.unknown for parameter in parameters):
         return parameters
-    return rejections.with_suggestions(parameters, _known_parameter_names(instance, until))
+    return rejections.with_suggestions(parameters, _known_parameter_names(instance, deadline))
 
 
-def _known_parameter_names(instance: Instance, until: Instant) -> tuple[str, ...]:
+def _known_parameter_names(instance: Instance, deadline: Instant) -> tuple[str, ...]:
     """Returns the parameters that this version of PostgreSQL describes."""
     names: list[str] = []
-    instance.run(["postgres", "--describe-config"], until, on_line=lambda line: names.append(line.partition("\t")[0]))
+    instance.run(["postgres", "--describe-config"], deadline, on_line=lambda line: names.append(line.partition("\t")[0]))
     return tuple(names)
 
 
@@ -200,10 +205,10 @@ def write_files(
     """
     config_files.move_own_file_to_base(instance)
     settings = config_files.settings(instance, conf, recovery)
-    until = instance.after(_TIMEOUT)
+    deadline = instance.after(_TIMEOUT)
     try:
-        own_text, rejected_in_own_file = _check_own_file(instance, settings, until)
-        auto_conf_changed, rejected_in_auto_conf = _check_auto_conf(instance, until)
+        own_text, rejected_in_own_file = _check_own_file(instance, settings, deadline)
+        auto_conf_changed, rejected_in_auto_conf = _check_auto_conf(instance, deadline)
     except ServerError as error:
         log.warning("could not ask PostgreSQL whether it can take the operator's own configuration: %s", error)
         return config_files.write(instance, conf, recovery), ()
@@ -211,7 +216,7 @@ def write_files(
     return changed or auto_conf_changed, (*rejected_in_own_file, *rejected_in_auto_conf)
 
 
-def _check_auto_conf(instance: Instance, until: Instant) -> tuple[bool, tuple[RejectedParameter, ...]]:
+def _check_auto_conf(instance: Instance, deadline: Instant) -> tuple[bool, tuple[RejectedParameter, ...]]:
     """Comments out the lines of postgresql.auto.conf that the server rejects, and restores those that it accepts again.
 
     ALTER SYSTEM does not check whether a library exists, and a server always reads this file. Returns whether the file
@@ -220,18 +225,19 @@ def _check_auto_conf(instance: Instance, until: Instant) -> tuple[bool, tuple[Re
     path = instance.data_dir / "postgresql.auto.conf"
     old_text = files.read_text(path) or ""
     lines = [
-        own_file.read_line(line.removeprefix(_LEFT_OUT), path, number) for number, line in enumerate(old_text.split("\n"), 1)
+        own_file.read_line(line.removeprefix(_LEFT_OUT_PREFIX), path, number)
+        for number, line in enumerate(old_text.split("\n"), 1)
     ]
-    rejected_lines = _rejected_lines_and_libraries(instance, lines, until) if any(line.name for line in lines) else {}
+    rejected_lines = _rejected_lines_and_libraries(instance, lines, deadline) if any(line.name for line in lines) else {}
     new_text = "\n".join(
-        f"{_LEFT_OUT}{line.text}" if index in rejected_lines else line.text for index, line in enumerate(lines)
+        f"{_LEFT_OUT_PREFIX}{line.text}" if index in rejected_lines else line.text for index, line in enumerate(lines)
     )
     changed = files.write_if_changed(path, new_text) if old_text else False
     return changed, tuple(rejected_lines[index]._replace(used="") for index in sorted(rejected_lines))
 
 
 def _check_own_file(
-    instance: Instance, overridden: Collection[str], until: Instant
+    instance: Instance, overridden: Collection[str], deadline: Instant
 ) -> tuple[str | None, tuple[RejectedParameter, ...]]:
     """Returns the text to write in place of the operator's own file, and the lines that the server rejects.
 
@@ -242,20 +248,22 @@ def _check_own_file(
         lines = [line for line in own_file.lines(path) if line.name not in overridden]
     except ServerError as error:
         return "", (RejectedParameter("custom_conf", str(path), str(error)),)
-    rejected_lines = _rejected_lines_and_libraries(instance, lines, until)
+    rejected_lines = _rejected_lines_and_libraries(instance, lines, deadline)
     if not rejected_lines:
         return None, ()
-    with_suggestions = add_suggestions(instance, (rejected_lines[index] for index in sorted(rejected_lines)), until)
+    with_suggestions = add_suggestions(instance, (rejected_lines[index] for index in sorted(rejected_lines)), deadline)
     replacements = {index: own_file.replacement(parameter) for index, parameter in rejected_lines.items()}
     return own_file.text(lines, replacements), with_suggestions
 
 
-def _rejected_lines_and_libraries(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[int, RejectedParameter]:
+def _rejected_lines_and_libraries(
+    instance: Instance, lines: Sequence[Line], deadline: Instant
+) -> dict[int, RejectedParameter]:
     """Returns the lines that the server rejects, and those that name a missing library, by index. Raises ServerError."""
-    rejected_lines = find_rejected_lines(instance, lines, until)
+    rejected_lines = find_rejected_lines(instance, lines, deadline)
     effective_index = {line.name: index for index, line in enumerate(lines) if line.name and index not in rejected_lines}
     options = Options(parameters={name: lines[index].value for name, index in effective_index.items()})
-    for parameter in missing_libraries(replace(instance, options=options), until):
+    for parameter in missing_libraries(replace(instance, options=options), deadline):
         index = effective_index[parameter.name]
         rejected_lines[index] = lines[index].rejected(parameter.reason, parameter.used)
     return rejected_lines

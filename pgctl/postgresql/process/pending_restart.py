@@ -33,21 +33,29 @@ def parameters(
     if not rows and not limits:
         return ()
     control = controldata.read(instance)
-    # The two differ where a standby's value is raised to that in pg_control. A primary's is the configured value.
     next_command_line = start.managed_parameters(instance, ServerConfig(standby=standby))
+    pending = _changed_in_files(instance, rows, next_command_line, standby=standby)
+    primary_limits = control.settings if control else ()
+    for name, primary_value in primary_limits:
+        if name in limits and int(primary_value) > int(limits[name]):
+            pending[name] = PendingParameter(name, limits[name], next_command_line[name])
+    return tuple(parameter.without_secrets() for parameter in pending.values())
+
+
+def _changed_in_files(
+    instance: Instance, rows: Sequence[Row], next_command_line: Mapping[str, str], *, standby: bool
+) -> dict[str, PendingParameter]:
+    """Returns, by name, those parameters of `rows` that would have another value after a restart."""
+    # A primary starts with the configured values. A standby's command line differs where pg_control has a higher limit.
     configured = start.managed_parameters(instance, ServerConfig(standby=False))
     pending = {}
-    for name_cell, running_with_unit, in_files, running in rows:
+    for name_cell, running_with_unit, file_value, running_value in rows:
         name = str(name_cell)
-        is_only_respelt = in_files is not None and spellings.is_same(Definition(name), in_files, str(running))
-        command_line_keeps_value = configured.get(name) == running
+        is_only_respelt = file_value is not None and spellings.is_same(Definition(name), file_value, str(running_value))
+        command_line_keeps_value = configured.get(name) == running_value
         if command_line_keeps_value or (is_only_respelt and name not in configured):
             continue
         if standby or not name.startswith("recovery_target"):  # a primary has finished recovery
-            waits = next_command_line.get(name) != configured.get(name)
-            pending[name] = PendingParameter(name, str(running_with_unit), in_files or "?", waits)
-    primary_limits = control.settings if control else ()
-    for name, needed in primary_limits:
-        if name in limits and int(needed) > int(limits[name]):
-            pending[name] = PendingParameter(name, limits[name], next_command_line[name])
-    return tuple(parameter.without_secrets() for parameter in pending.values())
+            waits_for_primary = next_command_line.get(name) != configured.get(name)
+            pending[name] = PendingParameter(name, str(running_with_unit), file_value or "?", waits_for_primary)
+    return pending

@@ -54,7 +54,7 @@ class PidFile:
 
 
 def read_pid_file(path: Path, sign: int = 1) -> PidFile | None:
-    """Returns None if the file is absent or half written, or if its pid has the other sign.
+    """Parses postmaster.pid or a lock file. Returns None if it is absent or half written, or its pid has the other sign.
 
     A single-user server writes a negative pid; pass `sign=-1` to read that. Source: PostgreSQL, pidfile.h.
     """
@@ -136,9 +136,9 @@ def has_died(postmaster: Postmaster) -> bool:
 
     Its children notice its death while the kernel still lists it. It has no memory then, and so no title.
     """
-    if not os_processes.title(postmaster.pid) and (fd := open_pidfd(postmaster)) is not None:
-        os_processes.exited(fd, _EXITS_WITHIN_MS)
-        os.close(fd)
+    if not os_processes.title(postmaster.pid) and (pidfd := open_pidfd(postmaster)) is not None:
+        os_processes.exited(pidfd, _EXITS_WITHIN_MS)
+        os.close(pidfd)
     return not is_alive(postmaster)
 
 
@@ -158,17 +158,18 @@ class CachedReadiness:
     def __init__(self, pid_file: Path, clock: Clock) -> None:
         self._pid_file = pid_file
         self._clock = clock
-        self._last: tuple[Postmaster | None, bool] = (None, False)
+        self._last_answer: tuple[Postmaster | None, bool] = (None, False)
+        """The postmaster that was last asked about, and whether it accepted connections."""
         self._valid_until = Instant(0)
         self._reading: Call[bool] | None = None
 
     def __call__(self, postmaster: Postmaster) -> bool:
-        last_postmaster, is_serving = self._last
+        last_postmaster, is_serving = self._last_answer
         now = self._clock.now()
         if last_postmaster is not postmaster or now >= self._valid_until:
             self._valid_until = Instant(now + _CACHE_SERVES_FOR_S)  # other threads take the last answer meanwhile
             is_serving = self._read(postmaster)
-            self._last = postmaster, is_serving
+            self._last_answer = postmaster, is_serving
         return is_serving
 
     def _read(self, postmaster: Postmaster) -> bool:
@@ -186,10 +187,10 @@ def open_pidfd(postmaster: Postmaster | None) -> int | None:
     """Returns a pidfd of this very process, readable when it exits; None when it is gone. The caller closes it."""
     if postmaster is None:
         return None
-    for fd in os_processes.open_pidfds([postmaster.pid]):
+    for pidfd in os_processes.open_pidfds([postmaster.pid]):
         if is_alive(postmaster):  # checked after the opening, so the pidfd cannot be that of a reused pid
-            return fd
-        os.close(fd)
+            return pidfd
+        os.close(pidfd)
     return None
 
 
@@ -227,9 +228,9 @@ class ExitWatch:
 
 def send_signal(postmaster: Postmaster | None, number: signal.Signals) -> None:
     """Signals the postmaster, if there is one."""
-    if (fd := open_pidfd(postmaster)) is not None:
-        os_processes.signal_pidfd(fd, number)
-        os.close(fd)
+    if (pidfd := open_pidfd(postmaster)) is not None:
+        os_processes.signal_pidfd(pidfd, number)
+        os.close(pidfd)
 
 
 def stop(
@@ -251,15 +252,15 @@ def stop(
     At the deadline, or once `has_stalled` holds, an immediate stop follows, and then SIGKILL.
     """
     postmaster = postmaster or find(instance)
-    if postmaster is None or (fd := open_pidfd(postmaster)) is None:
+    if postmaster is None or (pidfd := open_pidfd(postmaster)) is None:
         on_closed()
         return
-    is_closed = False
+    has_called_on_closed = False
 
-    def watch() -> None:
-        nonlocal is_closed
-        if not is_closed and not accepts_connections(instance.pid_file, postmaster):
-            is_closed = True
+    def while_waiting() -> None:
+        nonlocal has_called_on_closed
+        if not has_called_on_closed and not accepts_connections(instance.pid_file, postmaster):
+            has_called_on_closed = True
             on_closed()
         meanwhile()
 
@@ -270,19 +271,23 @@ def stop(
         log.info("the server recovers from a crash, and has nothing to finish: an immediate stop")
         mode = StopMode.IMMEDIATE
     try:
-        os_processes.signal_pidfd(fd, SIGNALS[mode])
-        if _wait_for_exit(instance, fd, is_overdue, on_safe, watch):
-            return
-        log.warning("the server did not stop before the deadline: an immediate stop follows")
-        os_processes.signal_pidfd(fd, signal.SIGQUIT)
-        if os_processes.exited(fd, _IMMEDIATE_STOP_TIMEOUT_S * 1000):
-            return
-        log.error("the server did not end %s after the immediate stop: killing it", show_duration(_IMMEDIATE_STOP_TIMEOUT_S))
-        kill_tree(instance, postmaster)
+        os_processes.signal_pidfd(pidfd, SIGNALS[mode])
+        if not _wait_for_exit(instance, pidfd, is_overdue, on_safe, while_waiting):
+            _force_stop(instance, postmaster, pidfd)
     finally:
-        os.close(fd)
-        if not is_closed:
+        os.close(pidfd)
+        if not has_called_on_closed:
             on_closed()
+
+
+def _force_stop(instance: Instance, postmaster: Postmaster, pidfd: int) -> None:
+    """Ends an overdue stop by an immediate stop, and by SIGKILL if that takes too long as well. Raises ServerError."""
+    log.warning("the server did not stop before the deadline: an immediate stop follows")
+    os_processes.signal_pidfd(pidfd, signal.SIGQUIT)
+    if os_processes.exited(pidfd, _IMMEDIATE_STOP_TIMEOUT_S * 1000):
+        return
+    log.error("the server did not end %s after the immediate stop: killing it", show_duration(_IMMEDIATE_STOP_TIMEOUT_S))
+    kill_tree(instance, postmaster)
 
 
 def drain(instance: Instance) -> None:
@@ -291,18 +296,18 @@ def drain(instance: Instance) -> None:
     libpq tries the next host of its list if a server refuses it, but fails if the server ends the connection in the middle
     of the login. So the stop of a standby would be an error for a client that only looks for the primary.
     """
-    if (postmaster := find(instance)) is None or (fd := open_pidfd(postmaster)) is None:
+    if (postmaster := find(instance)) is None or (pidfd := open_pidfd(postmaster)) is None:
         return
     began_at = instance.clock.now()
     until = instance.after(_LOGIN_WITHIN)
     try:
-        os_processes.signal_pidfd(fd, SIGNALS[StopMode.SMART])
-        while instance.clock.now() < until and not os_processes.exited(fd, _POLL_INTERVAL_MS):
+        os_processes.signal_pidfd(pidfd, SIGNALS[StopMode.SMART])
+        while instance.clock.now() < until and not os_processes.exited(pidfd, _POLL_INTERVAL_MS):
             refuses_logins = not accepts_connections(instance.pid_file, postmaster)
             if refuses_logins and not started_since(postmaster, Instant(began_at - _LOGIN_WITHIN)):
                 return  # no new login can begin, and no session is young enough to be in one
     finally:
-        os.close(fd)
+        os.close(pidfd)
 
 
 def _recovers_from_crash(instance: Instance, postmaster: Postmaster | None) -> bool:
@@ -319,7 +324,7 @@ def _recovers_from_crash(instance: Instance, postmaster: Postmaster | None) -> b
 
 def _wait_for_exit(
     instance: Instance,
-    fd: int,
+    pidfd: int,
     is_overdue: Callable[[], bool],
     on_safe: Callable[[ControlData], None] | None,
     meanwhile: Callable[[], None],
@@ -329,7 +334,7 @@ def _wait_for_exit(
     Calls `on_safe` at most once. Raises ServerError if cancelled.
     """
     last_content = controldata.content(instance)
-    while not os_processes.exited(fd, _POLL_INTERVAL_MS):
+    while not os_processes.exited(pidfd, _POLL_INTERVAL_MS):
         if instance.cancelled():
             raise ServerError("the stop was cancelled", detail="the server is still stopping")
         if is_overdue():
@@ -349,9 +354,9 @@ def kill_tree(instance: Instance, postmaster: Postmaster | None) -> None:
 
     SIGSTOP comes first, so that the postmaster starts no more children.
     """
-    if postmaster is not None and (fd := open_pidfd(postmaster)) is not None:
-        os_processes.signal_pidfd(fd, signal.SIGSTOP)
-        kill_all(instance, [fd, *os_processes.open_pidfds(os_processes.children(postmaster.pid))])
+    if postmaster is not None and (pidfd := open_pidfd(postmaster)) is not None:
+        os_processes.signal_pidfd(pidfd, signal.SIGSTOP)
+        kill_all(instance, [pidfd, *os_processes.open_pidfds(os_processes.children(postmaster.pid))])
 
 
 def kill_at_once(postmaster: Postmaster) -> None:
@@ -371,18 +376,18 @@ def kill_at_once(postmaster: Postmaster) -> None:
             os.kill(postmaster.pid, signal.SIGKILL)
 
 
-def kill_all(instance: Instance, fds: list[int]) -> None:
+def kill_all(instance: Instance, pidfds: list[int]) -> None:
     """Kills the processes behind these pidfds, waits for them, and closes the pidfds. Raises ServerError if one survives."""
     try:
-        for fd in fds:
-            os_processes.signal_pidfd(fd, signal.SIGKILL)
+        for pidfd in pidfds:
+            os_processes.signal_pidfd(pidfd, signal.SIGKILL)
         until = instance.clock.now() + _KILL_TIMEOUT_S
-        if not all(os_processes.exited(fd, (until - instance.clock.now()) * 1000) for fd in fds):
+        if not all(os_processes.exited(pidfd, (until - instance.clock.now()) * 1000) for pidfd in pidfds):
             raise ServerError(
                 "the server cannot be killed",
                 detail="one of its processes did not end after SIGKILL",
                 hint="It hangs in the kernel, mostly on a disk: read the kernel log, and restart this host.",
             )
     finally:
-        for fd in fds:
-            os.close(fd)
+        for pidfd in pidfds:
+            os.close(pidfd)

@@ -7,8 +7,8 @@ A reading takes one of three ways:
 
 - The files say that the server is down, starting or stopping. The state comes from the files (`_state_from_files`).
 - The server is up, and answers the query (`_state_by_query`). The state comes from the result (`_state_from_row`).
-- The server is up, but the query fails. If the failure shows that it hangs or is starting again, the state comes from the
-  files. Otherwise it is taken to serve its clients, and its last state is brought up to date (`_state_without_answer`).
+- The server is up, but the query fails (`_state_after_failed_query`). If the failure shows that the server hangs or is
+  starting again, the state comes from the files. Otherwise it is taken to serve its clients, and its last state is updated.
 """
 
 import shutil
@@ -43,7 +43,7 @@ _REPORT_WAL_WAIT_AFTER_S = 15.0
 _QUERY_CANCELED = "57014"
 """The SQLSTATE query_canceled, as after statement_timeout."""
 
-_NO_DATA = (Phase.EMPTY, Phase.UNREADABLE)
+_PHASES_WITHOUT_DATA = (Phase.EMPTY, Phase.UNREADABLE)
 _NOT_UP = (Phase.DOWN, Phase.STARTING, Phase.STOPPING)
 
 
@@ -52,7 +52,8 @@ def phase_from_files(instance: Instance) -> Phase:
 
     A new cluster counts as starting until it has its roles, as it could refuse the agent's login before.
     """
-    return _phase_and_postmaster(instance)[0]
+    phase, _ = _phase_and_postmaster(instance)
+    return phase
 
 
 def _phase_and_postmaster(instance: Instance) -> tuple[Phase, Postmaster | None]:
@@ -123,17 +124,17 @@ class Probe:
         except ServerError as error:
             return ServerState(Phase.UNREADABLE, problem=str(error))
 
-    def with_replication(self, instance: Instance, last: ServerState, deadline: Instant) -> ServerState | None:
+    def refresh_replication(self, instance: Instance, last: ServerState, deadline: Instant) -> ServerState | None:
         """Returns the last state of a primary with its present positions and walsenders. Raises ServerError.
 
-        Returns None if more than that may have changed, so that the whole state must be read.
+        Returns None if anything else may have changed, such as the role or a setting. The whole state must be read then.
         """
         session = self.session
-        is_sound_primary = last.phase is Phase.PRIMARY and not last.problem
-        if session is None or self._last_row is None or last.postmaster is None or not is_sound_primary:
+        is_healthy_primary = last.phase is Phase.PRIMARY and not last.problem
+        if session is None or self._last_row is None or last.postmaster is None or not is_healthy_primary:
             return None
         row = queries.read_replication(session, deadline)
-        has_changed = queries.epoch(row) != queries.epoch(self._last_row)
+        has_changed = queries.server_fingerprint(row) != queries.server_fingerprint(self._last_row)
         if has_changed or not postmasters.accepts_connections(instance.pid_file, last.postmaster):
             return None
         return replace(
@@ -157,7 +158,7 @@ class Probe:
             and last_postmaster is not None
             and postmasters.works_elsewhere(instance, last_postmaster.pid)
         )
-        if phase not in _NO_DATA and not is_replaced:
+        if phase not in _PHASES_WITHOUT_DATA and not is_replaced:
             return None
         postmaster = last_postmaster if is_replaced else (postmasters.find(instance) or last_postmaster)
         return postmaster if postmaster is not None and postmasters.is_alive(postmaster) else None
@@ -231,14 +232,7 @@ class Probe:
         attempt_began = self._instance.clock.wall()
         for _ in range(2):
             try:
-                conn = self.connection(self._instance, deadline)
-                row = queries.read_state(conn, self._last_row, deadline)
-                ages = wraparound.read(conn, row["ages"], int(row["version"]), deadline)
-                subscriptions = observations.async_subscriptions(conn, deadline) if row["may_subscribe"] else ()
-                state = replace(self._state_from_row(postmaster, row), wraparound=ages, async_subscriptions=subscriptions)
-                self._last_state = holdups.with_replay_wait(state, row, conn, deadline)
-                self._last_row = row
-                return self._last_state
+                return self._query_state(postmaster, deadline)
             except (NoAnswer, SessionRefused) as error:
                 failure = error
                 break
@@ -246,6 +240,23 @@ class Probe:
                 failure = error
                 if isinstance(error, QueryFailed) and error.sqlstate == _QUERY_CANCELED:
                     break  # another try would outlast the deadline, and that closes the session
+        return self._state_after_failed_query(postmaster, failure, attempt_began, deadline)
+
+    def _query_state(self, postmaster: Postmaster, deadline: Instant) -> ServerState:
+        """Queries the server once, and remembers the result for the next reading. Raises ServerError."""
+        conn = self.connection(self._instance, deadline)
+        row = queries.read_state(conn, self._last_row, deadline)
+        ages = wraparound.read(conn, row["ages"], int(row["version"]), deadline)
+        subscriptions = observations.async_subscriptions(conn, deadline) if row["may_subscribe"] else ()
+        state = replace(self._state_from_row(postmaster, row), wraparound=ages, async_subscriptions=subscriptions)
+        self._last_state = holdups.with_replay_wait(state, row, conn, deadline)
+        self._last_row = row
+        return self._last_state
+
+    def _state_after_failed_query(
+        self, postmaster: Postmaster, failure: ServerError, attempt_began: float, deadline: Instant
+    ) -> ServerState:
+        """Returns the state after a failed query: the server has stopped meanwhile, hangs, restarts, or still serves."""
         phase_by_files = phase_from_files(self._instance)
         if phase_by_files in _NOT_UP:
             return self._state_when_not_up(phase_by_files, postmaster)
@@ -254,10 +265,10 @@ class Probe:
         is_hung_or_starting = phase is not phase_by_files  # `phase_by_answer` returns no other new phase
         if is_hung_or_starting:
             return self._state_from_files(phase, postmaster, failure.with_hint)
-        return self._state_without_answer(phase_by_files, postmaster, failure.with_hint)
+        return self._updated_last_state(phase_by_files, postmaster, failure.with_hint)
 
-    def _state_without_answer(self, phase_by_files: Phase, postmaster: Postmaster, problem: str) -> ServerState:
-        """Returns the state of a server that is up but did not answer the query."""
+    def _updated_last_state(self, phase_by_files: Phase, postmaster: Postmaster, problem: str) -> ServerState:
+        """Returns the last state, updated from files and processes, for a server that serves but did not answer."""
         control = controldata.read_if_possible(self._instance)
         last = self._last_state
         phase = without_session.role(control, phase_by_files)
@@ -339,6 +350,7 @@ class Probe:
         return by_files or int(row["control_timeline"] or row["checkpoint_timeline"])
 
     def _can_rewind(self, logs_hint_bits: bool) -> bool:
+        """Returns whether pg_rewind is enabled and installed, and the WAL has the changes of hint bits that it needs."""
         program = self._instance.program("pg_rewind")
         path = self._instance.environment.get("PATH")
         return self._instance.options.use_pg_rewind and logs_hint_bits and shutil.which(program, path=path) is not None
@@ -348,21 +360,24 @@ class Probe:
             self._conn.close()
             self._conn = None
 
-    def postmaster_fd(self) -> int | None:
+    def exit_watch_fd(self) -> int | None:
         """Returns a descriptor that becomes readable when the server or its WAL receiver exits or crashes; or None.
 
         After the WAL receiver's exit, the descriptor stays readable until a call of `state` has found that the stream has
         ended. While no WAL receiver is watched, a descriptor that has become readable is replaced at the next call.
         """
         watch = self._exit_watch
-        # Beside the postmaster one child is watched, because the crash of any backend ends all its children.
-        watched = self._last_postmaster, self._wal_receiver_pid or self._backend_pid
-        # A new watch is needed if there is none, if other processes are to be watched, or if the old one has fired. A fired
-        # watch of a WAL receiver stays, so that the caller keeps waking up until a reading has seen the stream's end.
-        if watch is None or watch.watched != watched or (watch.has_fired() and self._wal_receiver_pid is None):
+        # Besides the postmaster one child is watched, because the postmaster ends all its children when any one crashes.
+        child_pid = self._wal_receiver_pid or self._backend_pid
+        processes = self._last_postmaster, child_pid
+        # A fired watch of a WAL receiver stays, so that the caller keeps waking up until a reading sees the stream's end.
+        needs_new_watch = (
+            watch is None or watch.watched != processes or (watch.has_fired() and self._wal_receiver_pid is None)
+        )
+        if needs_new_watch:
             self._close_exit_watch()
             with suppress(OSError):  # without a free descriptor, the next cycle notices the exit
-                self._exit_watch = postmasters.ExitWatch(*watched)
+                self._exit_watch = postmasters.ExitWatch(*processes)
         return self._exit_watch.fileno() if self._exit_watch else None
 
     def _close_exit_watch(self) -> None:

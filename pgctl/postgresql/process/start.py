@@ -46,8 +46,8 @@ def managed_parameters(instance: Instance, conf: ServerConfig) -> dict[str, str]
 
 def command(instance: Instance, conf: ServerConfig) -> list[str]:
     """Returns the postmaster's command line."""
-    fixed = [instance.program("postgres"), "-D", str(instance.data_dir), f"--config-file={paths.main(instance)}"]
-    return fixed + [f"--{name}={value}" for name, value in managed_parameters(instance, conf).items()]
+    base_command = [instance.program("postgres"), "-D", str(instance.data_dir), f"--config-file={paths.main(instance)}"]
+    return base_command + [f"--{name}={value}" for name, value in managed_parameters(instance, conf).items()]
 
 
 def start(
@@ -73,7 +73,7 @@ def start(
     try:
         _start_and_wait(instance, command_line, environment, deadline, recovering)
     except start_errors.Unexplained as error:
-        if instance.cancelled() or _speaks_english(instance, command_line, environment):
+        if instance.cancelled() or _logs_in_english(instance, command_line, environment):
             raise
         log.info("%s; it is tried once more with lc_messages = C, to learn why", error)
         _start_and_wait(instance, [*command_line, "--lc_messages=C"], run.with_c_locale(environment), deadline, recovering)
@@ -90,7 +90,7 @@ def server_environment(instance: Instance) -> dict[str, str]:
     return environment
 
 
-def _speaks_english(instance: Instance, command_line: Sequence[str], environment: Mapping[str, str]) -> bool:
+def _logs_in_english(instance: Instance, command_line: Sequence[str], environment: Mapping[str, str]) -> bool:
     """Returns whether the server logs in English, by lc_messages or else by the locale of its environment."""
     result = instance.run([*command_line, "-C", "lc_messages"], instance.after(_FORK_TIMEOUT))
     configured = result.lines[-1] if result.ok and result.lines else ""
@@ -106,12 +106,13 @@ def _start_and_wait(
     deadline: Instant,
     recovering: Recovering,
 ) -> None:
+    """Clears away what a dead server has left, forks the postmaster, and waits until it is ready. Raises ServerError."""
     if postmasters.has_single_user_server(instance):
         raise ServerError("a single-user server uses the data directory", hint="End that server first.")
     leftovers.end_orphans(instance)
     leftovers.remove_empty_locks(instance)
     _make_directories(instance)
-    tail = Tail(first_searched=0)
+    tail = Tail(first_search_bytes=0)
     tail.read(instance)  # skips the log of earlier starts
     extra_variables = leftovers.stale_lock_environment(instance, instance.socket_directories)
     if instance.options.krbsrvname:
@@ -147,16 +148,16 @@ def wait_until_ready(
     pid.
     """
     try:
-        fd = linux.pidfd_open(pid)
+        pidfd = linux.pidfd_open(pid)
     except OSError:
         return False
     # `standby` is the status of a server that recovers without hot standby, and so accepts no connection yet.
     ready_statuses = ("ready", "standby") if recovering is None else ("ready",)
     next_call_at = instance.clock.now() + _RECOVERING_INTERVAL
     try:
-        while not os_processes.exited(fd, _POLL_INTERVAL_MS):
+        while not os_processes.exited(pidfd, _POLL_INTERVAL_MS):
             pid_file = postmasters.read_pid_file(instance.pid_file)
-            if pid_file not in (None, stale) and pid_file.pid == pid and pid_file.status in ready_statuses:
+            if pid_file is not None and pid_file != stale and pid_file.pid == pid and pid_file.status in ready_statuses:
                 return True
             if recovering is not None and instance.clock.now() >= next_call_at:
                 recovering()
@@ -171,7 +172,7 @@ def wait_until_ready(
                 )
         return False
     finally:
-        os.close(fd)
+        os.close(pidfd)
 
 
 def explain_failure(instance: Instance, tail: Tail, pid: int) -> ServerError:

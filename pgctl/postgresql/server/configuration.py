@@ -32,7 +32,7 @@ class Configuration:
     """This is the configuration of one data directory. Any thread may read the options; only one at a time may write."""
 
     def __init__(self, instance: Instance) -> None:
-        self.bare = instance
+        self.bare_instance = instance
         """The instance without options. The method `instance` returns it with the options in effect."""
         self.dynamic: Mapping[str, object] = empty_mapping()
         """The cluster's `postgresql` section that is now in effect."""
@@ -45,11 +45,12 @@ class Configuration:
         """This caches a bare instance and the one with options that was made of it, which has already computed its paths."""
         self._checked_and_accepted = (Options(), Options())
         """These are the options that PostgreSQL checked last, and the same options without what it rejected."""
-        self._rejected: tuple[RejectedParameter, ...] = ()
+        self._rejected_in_settings: tuple[RejectedParameter, ...] = ()
         """PostgreSQL rejects these parameters of the settings."""
         self._rejected_in_file: tuple[RejectedParameter, ...] = ()
         """PostgreSQL rejects these lines of the operator's own file and of postgresql.auto.conf."""
         self._ineffective_alter_system: Mapping[str, str] = {}
+        """These values of ALTER SYSTEM have no effect, and have been logged."""
         self._start_error: str | None = None
         """Why the running server could not start again, according to the last dry run."""
         self._fallback_reason: str | None = None
@@ -58,9 +59,9 @@ class Configuration:
         """A start reads these files, as the server reported at the last dry run."""
         self._watched_stamp: object = None
         """This is the `files.stamp` of those files before the last dry run."""
-        self._retry_at = 0.0
+        self._next_dry_run_at = 0.0
         """The time of the next dry run, if the server did not answer in the last one, so that no files are watched."""
-        self._last_tried_text = ""
+        self._text_at_last_dry_run = ""
         """The content of the files at the last dry run, without the upstream."""
 
     def options(self, conf: ServerConfig | None = None) -> Options:
@@ -68,7 +69,7 @@ class Configuration:
 
         Rejected parameters are left out, if these options have been checked.
         """
-        local = self.bare.section.local
+        local = self.bare_instance.section.local
         dynamic = self.dynamic if conf is None else conf.postgresql
         last_local, last_dynamic, configured = self._merge_cache
         if local is not last_local or dynamic is not last_dynamic:
@@ -79,7 +80,7 @@ class Configuration:
 
     def instance(self, conf: ServerConfig | None = None) -> Instance:
         """Returns the instance with the result of `options(conf)`."""
-        bare = self.bare
+        bare = self.bare_instance
         options = self.options(conf)
         last_bare, instance = self._instance_cache
         if bare is not last_bare or options is not instance.options:
@@ -92,7 +93,7 @@ class Configuration:
     @property
     def rejected(self) -> tuple[RejectedParameter, ...]:
         """Returns the parameters and the lines of the operator's own file that the server rejects."""
-        return self._rejected + self._rejected_in_file
+        return self._rejected_in_settings + self._rejected_in_file
 
     @property
     def start_error(self) -> str:
@@ -105,7 +106,7 @@ class Configuration:
     @property
     def overrides(self) -> tuple[str, ...]:
         """Returns the cluster-wide keys for which the local section has another value."""
-        local = self.bare.section.local
+        local = self.bare_instance.section.local
         dynamic = self.dynamic
         last_local, last_dynamic, overrides = self._overrides_cache
         if local is not last_local or dynamic is not last_dynamic:
@@ -121,52 +122,54 @@ class Configuration:
         `with_own` includes the local section. Changes nothing; any thread may call it. Raises ServerError if the check
         fails.
         """
-        local = self.bare.section.local if with_own else empty_mapping()
+        local = self.bare_instance.section.local if with_own else empty_mapping()
         options = pg_options.merge(local, document)
         configured_names = {name for section in rejections.sections(options).values() for name in section}
         # Include directives name files of one host. They are rejected here, and removed before PostgreSQL sees them.
         includes = rejections.includes(pg_options.merge(empty_mapping(), document))
         options = rejections.apply(options, dict.fromkeys(rejections.sections(options), includes))
-        _, rejected_by_server = parameter_check.check_options(replace(self.bare, options=options))
+        _, rejected_by_server = parameter_check.check_options(replace(self.bare_instance, options=options))
         rejected = [parameter for parameter in rejected_by_server if parameter.name in configured_names]
         harmful = () if with_own else self._harmful_settings(options)
         return (*includes, *rejected, *harmful)
 
-    def _harmful_settings(self, new: Options) -> tuple[RejectedParameter, ...]:
+    def _harmful_settings(self, new_options: Options) -> tuple[RejectedParameter, ...]:
         """Returns the settings that PostgreSQL would accept, but that exceed this host's memory or lock this member out.
 
         Those that the local section overrides do not count.
         """
-        section = self.bare.section
-        local_options = pg_options.merge(self.bare.section.local, empty_mapping())
-        cluster_parameters = {name: value for name, value in new.parameters.items() if name not in local_options.parameters}
-        parameter_sets = (cluster_parameters, *new.role_parameters.values())
-        locked_out = () if local_options.pg_hba else lockout.locked_out(section, self.options(), new)
+        section = self.bare_instance.section
+        local_options = pg_options.merge(self.bare_instance.section.local, empty_mapping())
+        cluster_parameters = {
+            name: value for name, value in new_options.parameters.items() if name not in local_options.parameters
+        }
+        parameter_sets = (cluster_parameters, *new_options.role_parameters.values())
+        locked_out = () if local_options.pg_hba else lockout.locked_out(section, self.options(), new_options)
         too_large: list[RejectedParameter] = []
         for parameters in parameter_sets:
             too_large += memory_limits.too_large(parameters, machine.memory())
         return (*too_large, *locked_out)
 
-    def check_parameters(self, conf: ServerConfig, *, again: bool) -> None:
+    def check_parameters(self, conf: ServerConfig, *, force: bool) -> None:
         """Asks PostgreSQL which parameters of `conf` it rejects, and logs each once.
 
-        Accepted parameters are checked again only with `again`, which a start needs: binaries, libraries and slots may have
+        Accepted parameters are checked again only with `force`, which a start needs: binaries, libraries and slots may have
         changed.
         """
-        configured = pg_options.merge(self.bare.section.local, conf.postgresql)
+        configured = pg_options.merge(self.bare_instance.section.local, conf.postgresql)
         was_fully_accepted = self._checked_and_accepted == (configured, configured)
-        if was_fully_accepted and not again:
+        if was_fully_accepted and not force:
             return
         try:
-            accepted, rejected = parameter_check.check_options(replace(self.bare, options=configured))
+            accepted, rejected = parameter_check.check_options(replace(self.bare_instance, options=configured))
         except ServerError as error:
             log.warning("could not ask PostgreSQL whether it can take its parameters: %s", error)
             self._checked_and_accepted = (Options(), Options())
-            self._rejected = ()
+            self._rejected_in_settings = ()
             return
-        _log_rejected(rejected, self._rejected)
+        _log_rejected(rejected, self._rejected_in_settings)
         self._checked_and_accepted = (configured, accepted)
-        self._rejected = rejected
+        self._rejected_in_settings = rejected
 
     # --- its files ----------------------------------------------------------------------------------------------------
 
@@ -176,7 +179,7 @@ class Configuration:
         `reload` says that the files are for a reload and not for a start, so accepted parameters need no new check.
         """
         self.last_written = conf
-        self.check_parameters(conf, again=not reload)
+        self.check_parameters(conf, force=not reload)
         return self._write_files(conf)
 
     def check_start_after_reload(self, conf: ServerConfig) -> None:
@@ -186,10 +189,10 @@ class Configuration:
         """
         instance = self.instance(conf)
         text = config_files.text_without_upstream(instance)
-        if text != self._last_tried_text or self.start_error:
-            self._last_tried_text = text
+        if text != self._text_at_last_dry_run or self.start_error:
+            self._text_at_last_dry_run = text
             self._fallback_reason = None
-            if self._check_start(conf):
+            if self._run_dry_run(conf):
                 config_files.save_accepted_hba(instance)
 
     def watch_files(self, conf: ServerConfig, *, force: bool) -> bool:
@@ -198,24 +201,24 @@ class Configuration:
         It writes no configuration file, so it may run beside a cycle.
         """
         previous_error = self._start_error
-        is_retry_due = not self._watched_files and self.bare.clock.now() >= self._retry_at
+        is_retry_due = not self._watched_files and self.bare_instance.clock.now() >= self._next_dry_run_at
         if force or is_retry_due or files.stamp(self._watched_files) != self._watched_stamp:
-            self._check_start(conf)
+            self._run_dry_run(conf)
         return self._start_error != previous_error
 
-    def _check_start(self, conf: ServerConfig) -> bool:
-        """Notes whether the server could start again, and returns whether it is known that it could."""
+    def _run_dry_run(self, conf: ServerConfig) -> bool:
+        """Runs the dry run and records its result. Returns True only if the server is known to be able to start again."""
         instance = self.instance(conf)
         deadline = instance.after(_DRY_RUN_TIMEOUT)
         inputs = dry_run.read_inputs(instance, deadline)
         self._watched_files = inputs.files
-        self._retry_at = deadline
+        self._next_dry_run_at = deadline
         stamp = files.stamp(inputs.files)
         try:
             self._note_ineffective_alter_system(instance)
             error = dry_run.start_error(instance, conf, inputs, deadline)
-        except ServerError as unchecked:
-            log.warning("could not check whether the server could start again: %s", unchecked)
+        except ServerError as check_failure:
+            log.warning("could not check whether the server could start again: %s", check_failure)
             return False
         finally:
             self._watched_stamp = stamp
@@ -229,17 +232,18 @@ class Configuration:
         """Reports the values of ALTER SYSTEM that have no effect, and logs each once. Raises ServerError."""
         values = overridden.ineffective_alter_system(instance)
         for name in self._ineffective_alter_system.keys() - values.keys():
-            self.bare.failures.clear(Subject.PARAMETER, name)
+            self.bare_instance.failures.clear(Subject.PARAMETER, name)
         for name, value in values.items() - self._ineffective_alter_system.items():
             reason = postgresql_section.why_ignored("parameters", name, value) or "only `pgctl edit-config` sets it"
             hint = f"Run ALTER SYSTEM RESET {name} on that server: {reason}."
             error = ServerError(f"a restart would not change {name} to {value}, so none is pending for it", hint=hint)
             log.warning("%s", error.with_hint)
-            self.bare.failures.note(Subject.PARAMETER, name, error)
+            self.bare_instance.failures.note(Subject.PARAMETER, name, error)
         self._ineffective_alter_system = values
 
     def _note_start_error(self, error: ServerError | None) -> None:
-        failures = self.bare.failures
+        """Records why the server could not start again, and logs a new reason. None clears the reason."""
+        failures = self.bare_instance.failures
         message = None if error is None else failures.clean(str(error))
         if error is None:
             failures.clear(Subject.FILES, "server")
@@ -251,7 +255,7 @@ class Configuration:
     def note_started(self, conf: ServerConfig, fallback_reason: str | None = None) -> None:
         """Notes that the server has started. `fallback_reason` says why it had to use other files than the current ones."""
         instance = self.instance(conf)
-        self._last_tried_text = config_files.text_without_upstream(instance)
+        self._text_at_last_dry_run = config_files.text_without_upstream(instance)
         self._fallback_reason = fallback_reason
         self._note_start_error(None)
         if fallback_reason is None:
@@ -277,7 +281,7 @@ class Configuration:
         return changed
 
     def _require_startable(self, conf: ServerConfig) -> None:
-        dry_run.check(self.instance(conf), conf, self.bare.after(_DRY_RUN_TIMEOUT))
+        dry_run.check(self.instance(conf), conf, self.bare_instance.after(_DRY_RUN_TIMEOUT))
 
 
 def _log_rejected(rejected: tuple[RejectedParameter, ...], already_logged: tuple[RejectedParameter, ...]) -> None:

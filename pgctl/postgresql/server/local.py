@@ -117,11 +117,11 @@ class Server:
             failures=self.failures,
         )
         self._configuration = Configuration(self._instance)
-        self._state = StateReader(self._configuration, probes)
+        self._state_reader = StateReader(self._configuration, probes)
         self._callbacks = Callbacks(self._instance)
-        self._consoles = poolers.Consoles()
+        self._pooler_consoles = poolers.Consoles()
         self._retries_failed_change = False
-        """`insist` sets this, on the copy that `for_job` has made for one job."""
+        """Whether a start tries parameters that an earlier start has failed with. `insist` sets it for one job."""
 
     def for_job(self, progress: Progress, cancelled: Cancelled) -> Self:
         """Returns a copy of this object for one job, which reports to `progress` and can be ended by `cancelled`."""
@@ -134,7 +134,7 @@ class Server:
     def probe(self, budget: Seconds) -> ServerState:
         """Returns the state of the server, within `budget`. Never raises for a sick server: `problem` says what is wrong."""
         self._callbacks.reap(self._configuration.options())
-        return self._state.read(self.configured(), budget)
+        return self._state_reader.read(self.configured(), budget)
 
     def probe_replication(self, last: ServerState, budget: Seconds) -> ServerState:
         """Returns the state as `probe` does. For an otherwise unchanged primary, it reads only positions and walsenders.
@@ -143,8 +143,8 @@ class Server:
         """
         instance = self.configured()
         deadline = instance.after(budget)
-        renewed = self._state.probe.with_replication(instance, last, deadline)
-        return renewed or self.probe(Seconds(deadline - instance.clock.now()))
+        refreshed = self._state_reader.probe.refresh_replication(instance, last, deadline)
+        return refreshed or self.probe(Seconds(deadline - instance.clock.now()))
 
     def postmaster_fd(self) -> int | None:
         """Returns a descriptor that becomes readable when the server that `probe` found last exits or crashes; or None.
@@ -152,7 +152,7 @@ class Server:
         It also becomes readable when a standby's stream ends. The caller must not close it. This reads no file, as the disk
         may hang. Source: pidfd_open(2).
         """
-        return self._state.probe.postmaster_fd()
+        return self._state_reader.probe.exit_watch_fd()
 
     def timeline_history(self, timeline: int) -> TimelineHistory | None:
         """Returns the local history file of `timeline`; None when there is none (timeline 1 never has one)."""
@@ -230,9 +230,9 @@ class Server:
 
         Changes nothing; any thread may call it. Raises ServerError if the server runs and does not answer.
         """
-        conf = self._configuration.last_written or ServerConfig(
-            standby=(self._instance.data_dir / "standby.signal").exists()
-        )
+        conf = self._configuration.last_written
+        if conf is None:
+            conf = ServerConfig(standby=(self._instance.data_dir / "standby.signal").exists())
         return restart_forecast.of_patch(self.configured(), conf, self._configuration.dynamic, patch)
 
     def write_conf(self, conf: ServerConfig, *, reload: bool) -> bool:
@@ -246,7 +246,8 @@ class Server:
         changed = self._configuration.write(conf, reload=reload)
         # A streaming standby gets the history files from its upstream. One that is about to start, or that follows only an
         # archive, needs them from the DCS.
-        if conf.standby and conf.timelines is not None and (conf.archive_timeline or not reload):
+        needs_history_from_dcs = conf.standby and (conf.archive_timeline or not reload)
+        if needs_history_from_dcs and conf.timelines is not None:
             cluster_timelines.write_history_files(self._instance, controldata.read(self._instance), conf.timelines)
         if changed and reload:
             if conf.standby:
@@ -266,7 +267,7 @@ class Server:
         """Drops, creates and advances slots. A failure does not stop the others. Raises ServerError naming each failure."""
         deadline = self._instance.after(Seconds(5.0))
         instance = self.configured()
-        physical_slots.apply(instance, partial(self._state.probe.connection, instance, deadline), plan, deadline)
+        physical_slots.apply(instance, partial(self._state_reader.probe.connection, instance, deadline), plan, deadline)
 
     def maintain_logical_slots(self, plan: LogicalPlan, stopped: Cancelled) -> tuple[LogicalResult, tuple[str, ...]]:
         """Carries out the plan. Returns the state of the logical slots, and a line for each failed step.
@@ -281,7 +282,7 @@ class Server:
         An unresponsive server may take longer than `budget`, so that a short budget does not close the cycle's session.
         Raises ServerError.
         """
-        session = self._state.probe.session
+        session = self._state_reader.probe.session
         if session is not None:
             positions = queries.read_positions(session, self._instance.after(Seconds(max(budget, _SESSION_QUERY_TIMEOUT_S))))
         else:
@@ -352,7 +353,7 @@ class Server:
 
     def _session(self, purpose: str, deadline: Instant) -> AbstractContextManager[Connection]:
         """Returns the cycle's session, as the server may allow no other; else a temporary one. Raises ServerError."""
-        session = self._state.probe.session
+        session = self._state_reader.probe.session
         return nullcontext(session) if session is not None else connection.local(self.configured(), purpose, deadline)
 
     def run_callback(self, action: str, role: str) -> None:
@@ -376,12 +377,12 @@ class Server:
         if section == self._instance.section:
             return
         self._instance = replace(self._instance, section=section)
-        self._configuration.bare = self._instance
-        self._state.probe.close()
+        self._configuration.bare_instance = self._instance
+        self._state_reader.probe.close()
 
     def close(self) -> None:
         """Closes the handles, and leaves the server as it is."""
-        self._state.probe.close()
+        self._state_reader.probe.close()
         self._callbacks.reap(self._configuration.options())
 
     # --- long operations: a job thread runs one at a time; `transitions` says which is possible when ----------------------
@@ -395,12 +396,12 @@ class Server:
         deadline passes or the job is cancelled, the postmaster is left starting.
         """
         self.require(Operation.START)
-        self._state.problem = ""
+        self._state_reader.problem = ""
         full_disk.free_wal(self._instance, conf.member_slots)
         try:
             host_files.restore(self._instance)
             if conf.standby:
-                restored.remove_unfinished_mark(self._instance)  # another member has made the cluster
+                restored.remove_unfinished_mark(self._instance)  # a standby has no bootstrap to finish
             else:  # the mark of `keep_data` ends when the server is the primary again
                 files.remove_if_there(set_aside.mark_path(self._instance.data_dir))
             self.write_conf(conf, reload=False)
@@ -411,7 +412,7 @@ class Server:
             self._start_with_usable_hba(conf, deadline)
         except ServerError as error:
             parameter_check.clear_cache()
-            self._state.problem = str(error)
+            self._state_reader.problem = str(error)
             raise
 
     def insist(self) -> None:
@@ -427,13 +428,13 @@ class Server:
 
     def await_start(self, *, deadline: Instant) -> None:
         """Waits until a server that `start` has left starting accepts connections. Raises ServerError."""
-        self._state.problem = ""
+        self._state_reader.problem = ""
         instance = self._instance
         postmaster = postmasters.find(self._instance)
-        if postmaster is None or not start.wait_until_ready(
-            instance, postmaster.pid, stale=None, deadline=deadline, recovering=None
-        ):
-            raise start.explain_failure(instance, Tail(), postmaster.pid if postmaster else 0)
+        if postmaster is None:
+            raise start.explain_failure(instance, Tail(), 0)
+        if not start.wait_until_ready(instance, postmaster.pid, stale=None, deadline=deadline, recovering=None):
+            raise start.explain_failure(instance, Tail(), postmaster.pid)
 
     def _start_with_usable_hba(self, conf: ServerConfig, deadline: Instant) -> None:
         """Starts the server. If it rejects pg_hba.conf, tries again with the last accepted one. Raises ServerError."""
@@ -484,7 +485,7 @@ class Server:
         if mode is not StopMode.IMMEDIATE and self.is_running():
             self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
         before_signal()
-        if postmaster := self._state.probe.postmaster_without_data(self._instance):
+        if postmaster := self._state_reader.probe.postmaster_without_data(self._instance):
             postmasters.stop(self._instance, StopMode.IMMEDIATE, deadline, postmaster=postmaster, on_closed=on_closed)
             return None
         if not self.is_running():
@@ -503,7 +504,7 @@ class Server:
         postmasters.stop(
             self._instance, mode, deadline, on_safe, meanwhile=meanwhile, on_closed=on_closed, has_stalled=has_stalled
         )
-        self._state.problem = ""
+        self._state_reader.problem = ""
         return controldata.read(self._instance)
 
     @property
@@ -517,7 +518,7 @@ class Server:
 
     def resume_pooler(self, pooler: Pooler) -> str | None:
         """Resumes the pooler. Returns why that failed, or None. Any thread may call it."""
-        return self._consoles.resume(self._instance, pooler)
+        return self._pooler_consoles.resume(self._instance, pooler)
 
     def check_restart(self, conf: ServerConfig, *, copying: bool = False) -> None:
         """Writes `conf` before a stop. Raises ServerError if the running server could not start again with it.
@@ -576,14 +577,14 @@ class Server:
                 archive.archive_own_timeline(self._instance, controldata.read(self._instance))
             return True
 
-        log_in_to_poolers = partial(self._consoles.log_in, self._instance, self.poolers)
+        log_in_to_poolers = partial(self._pooler_consoles.log_in, self._instance, self.poolers)
         return promotion.promote(
             self.configured(),
             timeline,
             lsn,
             deadline,
-            commit_to_promotion,
-            held_up,
+            may_promote=commit_to_promotion,
+            on_slow_replay=held_up,
             on_signal=log_in_to_poolers,
             on_open=on_open,
         )
@@ -602,7 +603,7 @@ class Server:
         has_custom_method = bootstrap.custom_method(section) is not None
         if not is_resumed:
             self.require(Operation.BOOTSTRAP)
-        self._configuration.check_parameters(conf, again=True)
+        self._configuration.check_parameters(conf, force=True)
         instance = self.configured(conf)
         try:
             if is_resumed:
@@ -631,7 +632,7 @@ class Server:
         else:
             leftovers.end_orphans(self._instance)
             reclone.reclone(self.configured(conf), source, conf.create_replica_methods, replacing)
-        self._state.problem = ""
+        self._state_reader.problem = ""
 
     def recover_interrupted_clone(self) -> None:
         """Ends the clone of an earlier agent, and puts back the data that it was to replace. A failure is only logged."""
@@ -653,7 +654,7 @@ class Server:
         """Removes a clone whose server does not start, if the data that it has replaced are kept. Raises ServerError."""
         self.require(Operation.REMOVE)
         replaced_data.put_back(self._instance.data_dir)
-        self._state.problem = ""
+        self._state_reader.problem = ""
 
     def remove_replaced_data(self, permission: Permission | None) -> None:
         """Removes the data that a clone has replaced. That may take long; a failure is only logged."""
@@ -725,7 +726,7 @@ class Server:
                 raise
             log.warning("%s", error)
             return ""
-        self._state.problem = ""
+        self._state_reader.problem = ""
         return str(new_path)
 
     def recover_backup(self, conf: ServerConfig, timeline: int) -> None:
@@ -756,8 +757,8 @@ class Server:
 
     def forget_problem(self) -> None:
         """Forgets why the last start failed, once the data have been replaced."""
-        self._state.problem = ""
+        self._state_reader.problem = ""
 
     def note_last_backup(self, last: LastBackup | None) -> None:
         """Sets what `probe` reports as the last base backup. Any thread may call it."""
-        self._state.last_backup = last
+        self._state_reader.last_backup = last

@@ -45,7 +45,7 @@ class StateReader:
         self._archive_failing_since: float | None = None
         self._recorded_postmaster: Postmaster | None = None
         """The last postmaster whose parameters were recorded."""
-        self._checked_for_reset: Postmaster | None = None
+        self._postmaster_checked_for_reset: Postmaster | None = None
         """The last postmaster whose WAL was checked for a run of pg_resetwal, which is recorded once for each start."""
 
     def read(self, instance: Instance, budget: Seconds) -> ServerState:
@@ -58,16 +58,23 @@ class StateReader:
     def _read(self, instance: Instance, budget: Seconds) -> ServerState:
         deadline = instance.after(budget)
         probed = self.probe.state(instance, budget)
-        configuration = self._configuration
         data_dir = instance.data_dir
         if probed.phase in (Phase.UNREADABLE, Phase.HUNG) and not os.access(data_dir, os.X_OK):
             return probed  # no file in the directory can be read, so there is nothing to add
         if probed.phase in (Phase.STANDBY, Phase.PRIMARY):
             self._record_parameters(instance, probed, deadline)
-            if probed.postmaster != self._checked_for_reset:
+            if probed.postmaster != self._postmaster_checked_for_reset:
                 resets.record_position(instance)
-                self._checked_for_reset = probed.postmaster
-        probed = self._with_archive_failure(instance, probed)
+                self._postmaster_checked_for_reset = probed.postmaster
+        state = self._with_files_and_notes(instance, self._with_archive_failure(instance, probed))
+        for complete in self._completions:
+            state = complete(state, data_dir)
+        return state
+
+    def _with_files_and_notes(self, instance: Instance, probed: ServerState) -> ServerState:
+        """Returns the probe's state, completed from the data directory, the notes, and what the agent remembers."""
+        configuration = self._configuration
+        data_dir = instance.data_dir
         timeline = probed.control.last_timeline if probed.control else (probed.timeline or 0)
         has_data = probed.phase not in (Phase.EMPTY, Phase.UNREADABLE)
         notes = self._notes.read(instance, probed)
@@ -98,10 +105,7 @@ class StateReader:
             disk=files.disk_space(data_dir),
             problem=probed.problem or (self.problem if probed.phase is Phase.DOWN else ""),
         )
-        state = _with_failed_start(instance, state, notes.last_run) if has_data else state
-        for complete in self._completions:
-            state = complete(state, data_dir)
-        return state
+        return _with_failed_start(instance, state, notes.last_run) if has_data else state
 
     def _with_archive_failure(self, instance: Instance, state: ServerState) -> ServerState:
         """Returns the state without an archive failure that is over, and notes since when archiving has been failing."""

@@ -42,10 +42,10 @@ SELECT slot_name, restart_lsn FROM pg_replication_slots
 WHERE slot_type = 'logical' AND restart_lsn IS NOT NULL AND slot_name = ANY(%s)
 """
 _LOG_RUNNING_TRANSACTIONS = "SELECT pg_log_standby_snapshot()"
-_CREATE_WITHIN = 60.0
-_ADVANCE_WITHIN = 20.0
-_ASK_WITHIN = 3.0
-_ADVANCE_BY = 64 * 1024**2
+_CREATE_TIMEOUT_S = 60.0
+_ADVANCE_TIMEOUT_S = 20.0
+_QUERY_TIMEOUT_S = 3.0
+_ADVANCE_STEP_BYTES = 64 * 1024**2
 """Bytes that are decoded in one step."""
 _REQUEST_EVERY = Seconds(0.5)
 _SLOT_UNUSABLE = ("58P01", "55000")
@@ -84,14 +84,14 @@ def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[L
     if plan.check_copyable and plan.leader is not None and not stopped():
         copyable = _find_copyable(instance, plan.leader, plan.check_copyable, failures)
 
-    checked = [slot for slot in leader_slots if slot.name in plan.check_failover and slot.type == "logical"]
+    checked_for_failover = [slot for slot in leader_slots if slot.name in plan.check_failover and slot.type == "logical"]
     xmins = [(slot.name, slot.catalog_xmin) for slot in leader_slots if slot.catalog_xmin and slot.name in plan.read_xmins]
     result = LogicalResult(
         xmins=tuple(xmins),
         broken=tuple(broken),
         copyable=copyable,
-        failover=tuple(slot.name for slot in checked if slot.failover),
-        not_failover=tuple(slot.name for slot in checked if not slot.failover),
+        failover=tuple(slot.name for slot in checked_for_failover if slot.failover),
+        not_failover=tuple(slot.name for slot in checked_for_failover if not slot.failover),
     )
     return result, tuple(failures)
 
@@ -122,7 +122,9 @@ def _fetch_leader_slots_and_snapshots(
     its snapshot, the leader's slot is left out of the result. Each failure is added to `failures`.
     """
     try:
-        rows = connection.query_remote(instance, leader, queries.SLOTS_BY_NAME, [list(names)], instance.after(_ASK_WITHIN))
+        rows = connection.query_remote(
+            instance, leader, queries.SLOTS_BY_NAME, [list(names)], instance.after(_QUERY_TIMEOUT_S)
+        )
         without_snapshot = _copy_missing_snapshots(instance, leader, read_xmins)
         slots = tuple(slot for slot in queries.slots([row for (row,) in rows]) if slot.name not in without_snapshot)
     except ServerError as error:
@@ -154,7 +156,7 @@ def _copy_missing_snapshots(instance: Instance, leader: Upstream, names: tuple[s
     """
     if not names:
         return []
-    conn, deadline = _connect_local(instance, None, _ASK_WITHIN)
+    conn, deadline = _connect_local(instance, database=None, timeout_s=_QUERY_TIMEOUT_S)
     with conn:
         rows = conn.rows(_RESTART_LSNS, [list(names)], deadline)
     return [
@@ -162,11 +164,10 @@ def _copy_missing_snapshots(instance: Instance, leader: Upstream, names: tuple[s
     ]
 
 
-def _connect_local(instance: Instance, database: str | None, within: float) -> tuple[Connection, Instant]:
+def _connect_local(instance: Instance, database: str | None, timeout_s: float) -> tuple[Connection, Instant]:
     """Returns a connection to a slot's database, which all work on a logical slot needs, and the deadline for that work."""
-    deadline = instance.after(within)
-    limit = Seconds(within)
-    return connection.local(instance, "slots", deadline, database=database or "", timeout=limit), deadline
+    deadline = instance.after(timeout_s)
+    return connection.local(instance, "slots", deadline, database=database or "", timeout=Seconds(timeout_s)), deadline
 
 
 def _advance(
@@ -176,14 +177,13 @@ def _advance(
 
     Adds to `broken` a slot that can never be advanced again: its WAL is gone, or the server has invalidated it.
     """
-    conn, deadline = _connect_local(instance, slot.database, _ADVANCE_WITHIN)
+    conn, deadline = _connect_local(instance, slot.database, _ADVANCE_TIMEOUT_S)
     with conn:
         while (confirmed := _confirmed_lsn(conn, slot.name, deadline)) < target_lsn and not stopped():
-            deadline = instance.after(_ADVANCE_WITHIN)
+            deadline = instance.after(_ADVANCE_TIMEOUT_S)
+            step_lsn = Lsn(min(target_lsn, confirmed + _ADVANCE_STEP_BYTES))
             try:
-                conn.rows(
-                    physical_slots.ADVANCE, [slot.name, lsns.show(Lsn(min(target_lsn, confirmed + _ADVANCE_BY)))], deadline
-                )
+                conn.rows(physical_slots.ADVANCE, [slot.name, lsns.show(step_lsn)], deadline)
             except QueryFailed as error:
                 if error.sqlstate in _SLOT_UNUSABLE:
                     broken.append((slot.name, confirmed or None))  # 0 means that it has no position
@@ -200,20 +200,20 @@ def _confirmed_lsn(conn: Connection, name: str, deadline: Instant) -> Lsn:
 
 def _enable_failover(instance: Instance, name: str) -> None:
     """Makes the slot a failover slot. Only a replication connection can do that."""
-    deadline = instance.after(_ASK_WITHIN)
+    deadline = instance.after(_QUERY_TIMEOUT_S)
     with connection.local_replication(instance, deadline) as conn:
         conn.rows(f"ALTER_REPLICATION_SLOT {quoted(name)} (FAILOVER true)", None, deadline)
 
 
 def _create(instance: Instance, slot: WantedSlot, leader: Upstream | None) -> None:
     """Creates a logical slot, unless it exists. `leader` is None on a primary. Raises ServerError."""
-    conn, deadline = _connect_local(instance, slot.database, _CREATE_WITHIN)
+    conn, deadline = _connect_local(instance, slot.database, _CREATE_TIMEOUT_S)
     sql = _CREATE_FAILOVER if slot.failover else _CREATE
     request = partial(_request_running_transactions, instance, leader)
     with conn, connection.ignoring_sqlstates(DUPLICATE):
         conn.rows(sql, [slot.name, slot.plugin], deadline, every=_REQUEST_EVERY, meanwhile=request)
         if leader is not None:
-            conn.rows(_DROP_IF_PROMOTED, [slot.name], instance.after(_ASK_WITHIN))
+            conn.rows(_DROP_IF_PROMOTED, [slot.name], instance.after(_QUERY_TIMEOUT_S))
 
 
 def _request_running_transactions(instance: Instance, leader: Upstream | None) -> None:
@@ -221,7 +221,7 @@ def _request_running_transactions(instance: Instance, leader: Upstream | None) -
     if leader is None:
         return
     for role in (connection.rewind_role(instance), instance.section.superuser):
-        deadline = instance.after(_ASK_WITHIN)
+        deadline = instance.after(_QUERY_TIMEOUT_S)
         try:
             with connection.remote(instance, leader, role, deadline) as conn:
                 conn.rows(_LOG_RUNNING_TRANSACTIONS, None, deadline)

@@ -38,7 +38,7 @@ Row = tuple[Any, ...]
 _SESSION_SETTINGS = (
     f"-c search_path=pg_catalog -c datestyle=iso -c intervalstyle=postgres -c client_encoding=UTF8 {own_sessions.options()}"
 )
-"""They override the settings of a database or role."""
+"""Every ordinary session gets these options, which override the settings of its database and its role."""
 _POLLING_PURPOSES = ("heartbeat", "probe", "inspection", "metrics", "activity", "wal")
 """The purposes of the sessions that change nothing and recur. Their statements are kept out of the server's log."""
 _OPTION_REFUSED = ("42501", "42704")
@@ -52,7 +52,7 @@ _PASSWORD_HINT = (
 )
 _WRONG_PASSWORD = "28P01"
 _LOGIN_REFUSED = ("28", "08")
-"""Classes of SQLSTATEs: to PgBouncer a wrong password is a violation of the protocol."""
+"""A refused login has an SQLSTATE of one of these classes. PgBouncer reports a wrong password as 08, a protocol error."""
 _HINTS = {
     _WRONG_PASSWORD: _PASSWORD_HINT,
     "28000": "Add a line for the agent's role to postgresql.pg_hba, and check postgresql.authentication.",
@@ -115,8 +115,8 @@ def ignoring_sqlstates(*sqlstates: str) -> Iterator[None]:
 
 
 def local_host(instance: Instance, *, socket: bool) -> str:
-    """Returns the local server's socket directory, or without `socket` localhost or its first listen address."""
-    hosts, _, directory = listening.read(instance)
+    """Returns libpq's `host` for the local server: with `socket` a directory, otherwise localhost or a listen address."""
+    hosts, _port, directory = listening.read(instance)
     if socket:
         return directory or next(map(str, instance.socket_directories), "")
     return addresses.local_host_name(hosts)
@@ -233,23 +233,24 @@ def _open(
     options: str = "",
 ) -> "Connection":
     """Logs in with pgctl's session settings and the additional `options`. If those are refused, it retries without them."""
+    is_replication = "replication" in keywords
     settings = f"{_SESSION_SETTINGS} {options} -c statement_timeout={int((timeout or 0) * 1000)}"
-    keywords_with_role = {
+    all_keywords = {
         **role.options,
         **keywords,
         "krbsrvname": instance.options.krbsrvname,
         "application_name": f"pgctl {purpose}",
-        "options": "-c datestyle=iso -c client_encoding=UTF8" if "replication" in keywords else settings,
+        "options": "-c datestyle=iso -c client_encoding=UTF8" if is_replication else settings,
     }
     with ExitStack() as stack:
         try:
-            conn = stack.enter_context(_log_in_to_first_host(instance, role, keywords_with_role, deadline))
+            conn = stack.enter_context(_log_in_to_first_host(instance, role, all_keywords, deadline))
         except SessionRefused as error:
             option_names = re.findall(r"(\S+)=", options)
             if error.sqlstate in _OPTION_REFUSED and any(name in error.detail for name in option_names):
-                return _open(instance, role, keywords, purpose, deadline, timeout)
+                return _open(instance, role, keywords, purpose, deadline, timeout, options="")
             raise
-        if "replication" not in keywords:
+        if not is_replication:
             statements = own_sessions.statements_after_login(conn.server_version // 10000)
             if statements:
                 conn.rows(statements, None, deadline)
@@ -266,9 +267,9 @@ def _log_in_to_first_host(
     """
     hosts = keywords["host"].split(",")
     failures: list[ServerError] = []
-    for tried, host in enumerate(hosts):
+    for hosts_tried, host in enumerate(hosts):
         now = instance.clock.now()
-        share_s = (deadline - now) / (len(hosts) - tried)
+        share_s = (deadline - now) / (len(hosts) - hosts_tried)
         until = Instant(now + min(_MAX_CONNECT_S, share_s))
         try:
             return _log_in(instance, role, {**keywords, "host": host}, until)
@@ -302,7 +303,7 @@ class Connection:
         self._statement_lock = threading.Lock()
         self._cursor: Any = None
         """The running statement's cursor is kept here, because psycopg2 holds only a weak reference to it."""
-        self._raw: Any = None
+        self._driver_conn: Any = None
         """This is psycopg2's connection."""
         self._prepared: set[str] = set()
         self.cancelled: run.Cancelled | None = None
@@ -320,7 +321,7 @@ class Connection:
     def _start(self, keywords: Mapping[str, str], resolved: Sequence[str], deadline: Instant) -> None:
         """Begins to connect. libpq skips an address that refuses; one that does not answer gets its share of the time."""
         hosts = resolver.libpq_keywords(keywords.get("host", ""), resolved)
-        self._raw = psycopg2.connect(conninfo.text({**keywords, **hosts}), async_=True)
+        self._driver_conn = psycopg2.connect(conninfo.text({**keywords, **hosts}), async_=True)
         self._set_verbosity(_FULL_VERBOSITY)
         if len(resolved) > 1 and not self._wait_for_socket(select.POLLOUT, (deadline - self._clock.now()) / len(resolved)):
             self.close()
@@ -329,10 +330,10 @@ class Connection:
     def _complete_login(self, deadline: Instant) -> None:
         """Takes libpq through the login without the interpreter's lock. psycopg2's next poll only finds the outcome."""
         try:
-            advance_login = partial(_libpq().PQconnectPoll, ctypes.c_void_p(self._raw.pgconn_ptr))
+            advance_login = partial(_libpq().PQconnectPoll, ctypes.c_void_p(self._driver_conn.pgconn_ptr))
         except (OSError, AttributeError):  # this build of psycopg2 hides its libpq, and logs in by itself
             return
-        events = _EVENTS_BY_POLL_STATE[self._raw.poll()]  # the first poll does not call libpq
+        events = _EVENTS_BY_POLL_STATE[self._driver_conn.poll()]  # the first poll does not call libpq
         while events:
             remaining_s = deadline - self._clock.now()
             if remaining_s <= 0 or not self._wait_for_socket(events, remaining_s):
@@ -343,7 +344,7 @@ class Connection:
     def _wait_for_socket(self, events: int, within: float) -> bool:
         """Waits up to `within` seconds for one of these poll events, and returns whether it came."""
         poller = select.poll()
-        poller.register(self._raw.fileno(), events)
+        poller.register(self._driver_conn.fileno(), events)
         return bool(poller.poll(max(0.0, within) * 1000 + 1))
 
     def __enter__(self) -> "Connection":
@@ -354,20 +355,20 @@ class Connection:
 
     @property
     def closed(self) -> bool:
-        return bool(self._raw.closed)
+        return bool(self._driver_conn.closed)
 
     @property
     def server_version(self) -> int:
         """Returns the version like server_version_num, such as 170005."""
-        return int(self._raw.server_version)
+        return int(self._driver_conn.server_version)
 
     @property
     def backend_pid(self) -> int:
-        return int(self._raw.get_backend_pid())
+        return int(self._driver_conn.get_backend_pid())
 
     def close(self) -> None:
-        if self._raw is not None and not self._raw.closed:
-            self._raw.close()
+        if self._driver_conn is not None and not self._driver_conn.closed:
+            self._driver_conn.close()
 
     def rows(
         self,
@@ -441,7 +442,7 @@ class Connection:
         self.rows(command, None, deadline)
         try:
             libpq = _libpq()
-            raw = ctypes.c_void_p(self._raw.pgconn_ptr)
+            raw = ctypes.c_void_p(self._driver_conn.pgconn_ptr)
             sent = libpq.PQputCopyData(raw, message, len(message)) == 1 and libpq.PQflush(raw) == 0
         except (OSError, AttributeError) as error:
             raise ServerError("libpq cannot be called", detail=str(error)) from error
@@ -457,11 +458,11 @@ class Connection:
 
     def verifier(self, password: str, user: str, algorithm: str) -> str:
         """Returns the hash that the server stores for a password, so that the password itself is not sent."""
-        return ext.encrypt_password(password, user, scope=self._raw, algorithm=algorithm)
+        return ext.encrypt_password(password, user, scope=self._driver_conn, algorithm=algorithm)
 
     def _execute(self, sql: str, parameters: Sequence[object] | None = None) -> None:
         """Begins a statement; each %s in it stands for a parameter, and then %% for a percent sign."""
-        self._cursor = self._raw.cursor()
+        self._cursor = self._driver_conn.cursor()
         self._cursor.execute(sql, parameters)
 
     def _set_verbosity(self, verbosity: int) -> None:
@@ -470,7 +471,7 @@ class Connection:
         psycopg2 gives no SQLSTATE for a failed connection attempt. A verbose message contains it, in every language.
         """
         with suppress(OSError, AttributeError):
-            _libpq().PQsetErrorVerbosity(ctypes.c_void_p(self._raw.pgconn_ptr), verbosity)
+            _libpq().PQsetErrorVerbosity(ctypes.c_void_p(self._driver_conn.pgconn_ptr), verbosity)
 
     def _wait_for_answer(
         self, deadline: Instant, action: str, every: Seconds | None = None, meanwhile: Callable[[], object] = run.ignore
@@ -481,7 +482,7 @@ class Connection:
         """
         if not every:
             every = _CANCEL_POLL_INTERVAL if self.cancelled is not None else None
-        while events := _EVENTS_BY_POLL_STATE[self._raw.poll()]:
+        while events := _EVENTS_BY_POLL_STATE[self._driver_conn.poll()]:
             remaining_s = deadline - self._clock.now()
             if remaining_s <= 0:
                 self.close()

@@ -199,7 +199,7 @@ def read_replication(conn: connection.Connection, deadline: Instant) -> Mapping[
     return state
 
 
-def epoch(state: Mapping[str, Any]) -> object:
+def server_fingerprint(state: Mapping[str, Any]) -> object:
     """Returns a value that changes with the server's start, role, timeline and settings.
 
     `state` is a result of `read_state` or of `read_replication`.

@@ -63,34 +63,44 @@ def find_divergence(
     if control is None:
         return None
     timeline = max(control.last_timeline, segments.newest_timeline(instance) or 0)
-    own_history = timeline_history.local(instance, timeline) or TimelineHistory(timeline)
-    if replayed is not None and _passed_switch_point(instance, own_history, replayed, deadline):
+    local_history = timeline_history.local(instance, timeline) or TimelineHistory(timeline)
+    if replayed is not None and _passed_switch_point(instance, local_history, replayed, deadline):
         return Parting.SEEN_BY_REWIND
-    if not timelines.agree(own_history, upstream_history):
-        return Parting.UNSEEN if timeline == upstream_history.timeline else Parting.SEEN_BY_REWIND
-    timeline_start = own_history.switches[-1].lsn if own_history.switches else Lsn(0)
-    checkpoint_record = control.checkpoint_lsn if control.checkpoint_timeline == timeline else None
+    is_same_timeline = timeline == upstream_history.timeline
+    if not timelines.agree(local_history, upstream_history):
+        return Parting.UNSEEN if is_same_timeline else Parting.SEEN_BY_REWIND
     with suppress(ServerError):  # the rewind role may lack privileges; a rewind reports that
-        is_same_timeline = timeline == upstream_history.timeline
         if (
             replayed is not None
             and is_same_timeline
             and _is_ahead_of_primary(instance, upstream, timeline, replayed, deadline)
         ):
             return Parting.UNSEEN
-        # Any record of the last local timeline will do. The position of a checkpoint is known without pg_waldump.
-        record = checkpoint_record or _first_record(instance, timeline, timeline_start, deadline)
-        if record is None:
+        record = _record_to_compare(instance, control, timeline, local_history, deadline)
+        if record is None or not _should_have_record(upstream_history, timeline, record):
             return None
-        # If the upstream has left this timeline, it shares only the records before the point at which it left.
-        fork_point = timelines.fork_point(upstream_history, timeline)
-        should_be_shared = is_same_timeline or (fork_point is not None and record < fork_point)
-        if should_be_shared and _record_differs(instance, upstream, timeline, record, deadline):
+        if _record_differs(instance, upstream, timeline, record, deadline):
             return Parting.UNSEEN
     return None
 
 
-def _passed_switch_point(instance: Instance, own_history: TimelineHistory, replayed: Lsn, deadline: Instant) -> bool:
+def _record_to_compare(
+    instance: Instance, control: ControlData, timeline: int, local_history: TimelineHistory, deadline: Instant
+) -> Lsn | None:
+    """Returns the position of any local record on this timeline, or None if there is none. Raises ServerError."""
+    if control.checkpoint_timeline == timeline and control.checkpoint_lsn:
+        return control.checkpoint_lsn  # this position is known without pg_waldump
+    timeline_start = local_history.switches[-1].lsn if local_history.switches else Lsn(0)
+    return _first_record(instance, timeline, timeline_start, deadline)
+
+
+def _should_have_record(upstream_history: TimelineHistory, timeline: int, record: Lsn) -> bool:
+    """Returns whether the upstream is still on this timeline, or has left it only after the record."""
+    fork_point = timelines.fork_point(upstream_history, timeline)
+    return timeline == upstream_history.timeline or (fork_point is not None and record < fork_point)
+
+
+def _passed_switch_point(instance: Instance, local_history: TimelineHistory, replayed: Lsn, deadline: Instant) -> bool:
     """Returns whether a standby has replayed an earlier timeline beyond its switch point, and so cannot continue.
 
     `replayed` is then the end of a record of the earlier timeline. In the WAL of the latest timeline, that position usually
@@ -98,7 +108,7 @@ def _passed_switch_point(instance: Instance, own_history: TimelineHistory, repla
     happen to end there too. So the second test is whether the local WAL of an earlier timeline ends exactly at `replayed`.
     """
     with suppress(ServerError):
-        next_record = _first_record(instance, own_history.timeline, replayed, deadline)
+        next_record = _first_record(instance, local_history.timeline, replayed, deadline)
         # At what may be the start of a page, the next record rightly begins a page header later.
         header_bytes = _PAGE_HEADER if replayed % _SMALLEST_PAGE == 0 else 0
         if next_record is not None and next_record > replayed + header_bytes:
@@ -108,7 +118,7 @@ def _passed_switch_point(instance: Instance, own_history: TimelineHistory, repla
     timelines_of_segment = segments.timelines_with(instance, segments.suffix(Lsn(replayed - 1), size)) if size else []
     return any(
         waldump.read_end(instance, deadline, switch.timeline) == WalEnd(switch.timeline, replayed)
-        for switch in own_history.switches
+        for switch in local_history.switches
         if switch.lsn < replayed and switch.timeline in timelines_of_segment
     )
 

@@ -118,11 +118,16 @@ def end_of_record(begin: Lsn, length: int, segment_size: int, page_size: int) ->
     """Returns the position after a record, counting the page headers that interrupt it. All sizes are in bytes."""
     position = begin
     remaining = _round_up(length, _ALIGNMENT)
-    while remaining > (room := page_size - position % page_size):
-        position = Lsn(position + room)
-        remaining = remaining - room
-        position = Lsn(position + (_SEGMENT_HEADER.size if position % segment_size == 0 else _PAGE_HEADER))
+    while remaining > (bytes_left_in_page := page_size - position % page_size):
+        remaining -= bytes_left_in_page
+        next_page = position + bytes_left_in_page
+        position = Lsn(next_page + _header_size(next_page, segment_size))
     return Lsn(position + remaining)
+
+
+def _header_size(page_address: int, segment_size: int) -> int:
+    """Returns the size of a page's header, which is longer for the first page of a segment."""
+    return _SEGMENT_HEADER.size if page_address % segment_size == 0 else _PAGE_HEADER
 
 
 def next_record_end(instance: Instance, end: WalEnd) -> Lsn | None:
@@ -141,18 +146,25 @@ def next_record_end(instance: Instance, end: WalEnd) -> Lsn | None:
         page_size = first_page.page_size
         begin: int = end.lsn
         if begin % page_size == 0:  # the record begins after the page's header
-            begin += _PAGE_HEADER if begin % segment_size else _SEGMENT_HEADER.size
-        room_in_page = page_size - begin % page_size
+            begin += _header_size(begin, segment_size)
+        bytes_left_in_page = page_size - begin % page_size
         with open(instance.wal_dir / name, "rb", buffering=0) as file:
-            header = os.pread(file.fileno(), min(_RECORD_HEADER.size, room_in_page), begin % segment_size)
+            header = os.pread(file.fileno(), min(_RECORD_HEADER.size, bytes_left_in_page), begin % segment_size)
     except OSError:
         return None
-    length, previous = _RECORD_HEADER.unpack(header) if len(header) == _RECORD_HEADER.size else (0, 0)
-    points_back_into_wal = end.lsn - segment_size < previous < end.lsn
-    record_length = max(length, _SHORTEST_RECORD) if points_back_into_wal else _SHORTEST_RECORD
+    record_length = _plausible_record_length(header, end.lsn, segment_size)
     record_end = end_of_record(Lsn(begin), record_length, segment_size, page_size)
     next_page = begin - begin % page_size + page_size
     return record_end if record_end > next_page else None
+
+
+def _plausible_record_length(header: bytes, wal_end: Lsn, segment_size: int) -> int:
+    """Returns the length that a record's header states, or the shortest length if the header is incomplete or stale."""
+    if len(header) != _RECORD_HEADER.size:
+        return _SHORTEST_RECORD
+    length, previous_record_lsn = _RECORD_HEADER.unpack(header)
+    points_back_into_wal = wal_end - segment_size < previous_record_lsn < wal_end
+    return max(int(length), _SHORTEST_RECORD) if points_back_into_wal else _SHORTEST_RECORD
 
 
 class _FirstPage(NamedTuple):
@@ -188,19 +200,11 @@ def read_end(instance: Instance, deadline: Instant, timeline: int | None = None)
         segment = _last_segment(instance, timeline)
         if segment is None:
             return None
-        name, (begin, segment_size, page_size) = segment
-        with open(instance.wal_dir / name, "rb", buffering=0) as file:
-
-            def is_old(page_number: int) -> bool:
-                """Whether the page has the address of another position, as all pages after the end do."""
-                address = os.pread(file.fileno(), 8, page_number * page_size + _PAGE_ADDRESS_OFFSET)
-                return int.from_bytes(address, sys.byteorder) != begin + page_number * page_size
-
-            pages_in_use = bisect_left(range(segment_size // page_size), True, key=is_old)  # finds the first old page
-            last_page = os.pread(file.fileno(), page_size, (pages_in_use - 1) * page_size)
+        name, first_page = segment
+        pages_in_use, last_page = _read_last_page(instance, name, first_page)
     except OSError:
         return None
-    since = Lsn(begin + max(0, pages_in_use - _PAGES_BEFORE) * page_size)
+    since = Lsn(first_page.address + max(0, pages_in_use - _PAGES_BEFORE) * first_page.page_size)
     timeline = int(name[:8], 16)
     for cached_page, end in _cached_end:
         if cached_page == last_page and end.timeline == timeline:
@@ -210,6 +214,21 @@ def read_end(instance: Instance, deadline: Instant, timeline: int | None = None)
         return UNKNOWN_END
     _cached_end[:] = [(last_page, end)]
     return end
+
+
+def _read_last_page(instance: Instance, name: str, first_page: _FirstPage) -> tuple[int, bytes]:
+    """Returns how many pages of a segment are in use, and the content of the last of them. Raises OSError."""
+    page_size = first_page.page_size
+    with open(instance.wal_dir / name, "rb", buffering=0) as file:
+
+        def is_stale(page_number: int) -> bool:
+            """Returns whether the page has the address of another position, as all pages after the end do."""
+            address = os.pread(file.fileno(), 8, page_number * page_size + _PAGE_ADDRESS_OFFSET)
+            return int.from_bytes(address, sys.byteorder) != first_page.address + page_number * page_size
+
+        page_numbers = range(first_page.segment_size // page_size)
+        pages_in_use = bisect_left(page_numbers, True, key=is_stale)  # finds the first stale page
+        return pages_in_use, os.pread(file.fileno(), page_size, (pages_in_use - 1) * page_size)
 
 
 def _last_segment(instance: Instance, timeline: int | None) -> tuple[str, _FirstPage] | None:

@@ -181,7 +181,7 @@ class LiveUpgrade:
         try:
             with files.writing(data_dir):
                 directories.begin_copy(data_dir)
-                clone.clone(new, source, ("basebackup",), in_haste=True)
+                clone.clone(new, source, ("basebackup",), skip_cleanup_on_cancel=True)
                 identifier = controldata.identifier(new)
                 directories.sync_new_data(instance)
                 directories.write_mark(data_dir, directories.COPY_MARK, identifier)
