@@ -27,25 +27,21 @@ def section(url: str, document: Mapping[str, object]) -> StoreSection:
     TLS files and credentials come from the document's section for that kind of DCS. The namespace is the URL's, or else the
     document's.
     """
-    scheme, separator, after_scheme = url.partition("://")
-    kind = scheme.lower() if separator else ""
+    scheme, after_scheme = _split_scheme(url)
     scope = str(document.get("scope") or "")
     namespace = str(document.get("namespace") or "service")
-    if kind == "sqlite":
+    if scheme == "sqlite":
         return StoreSection("sqlite", {"path": _sqlite_path(after_scheme, url)}, namespace, scope)
     try:
-        parts = urlsplit(f"//{after_scheme if separator else url}")
+        parts = urlsplit(f"//{after_scheme}")
         user = parts.username
         password = parts.password
     except ValueError as error:
         raise _invalid_url_error(url) from error
-    if kind == "kubernetes":
-        return StoreSection(kind, _kubernetes_options(parts.netloc, parts.query, document), namespace, scope)
+    if scheme == "kubernetes":
+        return StoreSection(scheme, _kubernetes_options(parts.netloc, parts.query, document), namespace, scope)
     hosts = _parse_hosts(parts.netloc.rpartition("@")[2], url)
-    kind = kind or next((_KIND_BY_PORT[port] for _, port in hosts if port in _KIND_BY_PORT), "etcd3")
-    if kind not in PORTS:
-        known = ", ".join((*PORTS, "sqlite", "kubernetes"))
-        raise ConfigError(f'"{kind}" is not a kind of DCS', hint=f"Use one of {known}.")
+    kind = _choose_kind(scheme, hosts)
     hosts_with_ports = [(host, port or PORTS[kind]) for host, port in hosts]
     options = _inherited_options(kind, document) | _address_option(kind, hosts_with_ports)
     if user:
@@ -55,6 +51,22 @@ def section(url: str, document: Mapping[str, object]) -> StoreSection:
     if kind == "zookeeper":
         return StoreSection(kind, options, _zookeeper_namespace(path, namespace, document), scope)
     return StoreSection(kind, options, path or namespace, scope)
+
+
+def _split_scheme(url: str) -> tuple[str, str]:
+    """Returns the scheme in lower case, which is empty if the URL has none, and the remainder of the URL."""
+    scheme, separator, after_scheme = url.partition("://")
+    return (scheme.lower(), after_scheme) if separator else ("", url)
+
+
+def _choose_kind(scheme: str, hosts: list[tuple[str, int | None]]) -> str:
+    """Returns the kind of DCS that the scheme names, or else that of the first well-known port. Raises ConfigError."""
+    if not scheme:
+        return next((_KIND_BY_PORT[port] for _, port in hosts if port in _KIND_BY_PORT), "etcd3")
+    if scheme not in PORTS:
+        known_kinds = ", ".join((*PORTS, "sqlite", "kubernetes"))
+        raise ConfigError(f'"{scheme}" is not a kind of DCS', hint=f"Use one of {known_kinds}.")
+    return scheme
 
 
 def _zookeeper_namespace(url_path: str, namespace: str, document: Mapping[str, object]) -> str:

@@ -20,44 +20,61 @@ _NAMES_WITHOUT_PREFIX = frozenset({*(key.variable for key in table.TABLE if key.
 
 def document(variables: Mapping[str, str]) -> tuple[dict[str, Any], tuple[str, ...]]:
     """Returns the document that the variables give, and an error message for each variable whose value cannot be used."""
-    errors: list[str] = []
+    reader = _VariableReader(variables)
+    merged = reader.read_older_names()  # first, so that the present names override them
+    # Each prefix gives a document of its own, so that an address of the DCS in PGCTL_ replaces any form of it in PATRONI_.
+    for prefix in PREFIXES:
+        merged = table.merge_documents(merged, reader.read_present_names(prefix))
+    reader.copy_log_format(merged)
+    return merged, tuple(reader.errors)
 
-    def copy_variable(name: str, target: dict[str, Any], key_path: str, shape: str) -> None:
+
+class _VariableReader:
+    """Copies variables into documents, and collects a message in `errors` for each value that cannot be used."""
+
+    def __init__(self, variables: Mapping[str, str]) -> None:
+        self._variables = variables
+        self.errors: list[str] = []
+
+    def read_older_names(self) -> dict[str, Any]:
+        """Returns the document that the variables of `table.OLDER_VARIABLES` give, with either prefix."""
+        values: dict[str, Any] = {}
+        for prefix in PREFIXES:
+            for name, key_path in table.OLDER_VARIABLES.items():
+                if prefix + name != "PGCTL_LOGFORMAT":  # it has two meanings: see `copy_log_format`
+                    self._copy_variable(prefix + name, values, key_path, shape="any")
+        return values
+
+    def read_present_names(self, prefix: str) -> dict[str, Any]:
+        """Returns the document that the variables of `table.TABLE` give, with this prefix."""
+        values: dict[str, Any] = {}
+        for key in table.TABLE:
+            if key.variable:
+                self._copy_variable(prefix + key.variable, values, key.key_path, key.shape)
+        return values
+
+    def copy_log_format(self, target: dict[str, Any]) -> None:
+        """Stores PGCTL_LOGFORMAT in the document `target`: as log.type if it names a type, and else as log.format."""
+        log_format = self._variables.get("PGCTL_LOGFORMAT", "").strip()
+        if log_type := _LOG_TYPES.get(log_format.lower()):
+            _set_value(target, "log.type", log_type)
+        elif log_format.startswith("[") or "%(" in log_format:  # a list of fields for JSON, or a format of Python's logging
+            self._copy_variable("PGCTL_LOGFORMAT", target, "log.format", shape="any")
+        elif log_format:
+            self.errors.append(
+                f'PGCTL_LOGFORMAT must be text, json or a format such as "%(levelname)s: %(message)s", not "{log_format}"'
+            )
+
+    def _copy_variable(self, name: str, target: dict[str, Any], key_path: str, shape: str) -> None:
         """Stores the variable's parsed value at `key_path` in the document `target`, or adds a message to `errors`."""
-        text = variables.get(name, "")
+        text = self._variables.get(name, "")
         if not text:
             return
         try:
             _set_value(target, key_path, parse(text, shape))
         except ValueError:
             shown_value = "its value" if shape == "secret" else f'"{text}"'
-            errors.append(f"{name} must be a {shape}, and {shown_value} is not")
-
-    # The older names come first, so that the present ones override them.
-    merged: dict[str, Any] = {}
-    for prefix in PREFIXES:
-        for name, key_path in table.OLDER_VARIABLES.items():
-            if prefix + name != "PGCTL_LOGFORMAT":  # it has two meanings, and is handled at the end
-                copy_variable(prefix + name, merged, key_path, "any")
-
-    # Each prefix gives a document of its own, so that an address of the DCS in PGCTL_ replaces any form of it in PATRONI_.
-    for prefix in PREFIXES:
-        layer: dict[str, Any] = {}
-        for key in table.TABLE:
-            if key.variable:
-                copy_variable(prefix + key.variable, layer, key.key_path, key.shape)
-        merged = table.merge_documents(merged, layer)
-
-    log_format = variables.get("PGCTL_LOGFORMAT", "").strip()
-    if log_type := _LOG_TYPES.get(log_format.lower()):
-        _set_value(merged, "log.type", log_type)
-    elif log_format.startswith("[") or "%(" in log_format:  # a list of fields for JSON, or a format of Python's logging
-        copy_variable("PGCTL_LOGFORMAT", merged, "log.format", "any")
-    elif log_format:
-        errors.append(
-            f'PGCTL_LOGFORMAT must be text, json or a format such as "%(levelname)s: %(message)s", not "{log_format}"'
-        )
-    return merged, tuple(errors)
+            self.errors.append(f"{name} must be a {shape}, and {shown_value} is not")
 
 
 def is_recognised(name: str) -> bool:

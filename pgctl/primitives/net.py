@@ -101,7 +101,7 @@ class Stream:
 
     def __init__(self, exchange: Exchange, response: BaseHTTPResponse, clock: Clock) -> None:
         self.status = response.status
-        self.headers = _headers(response)
+        self.headers = _lower_case_headers(response)
         self._exchange = exchange
         self._response = response
         self._clock = clock
@@ -216,7 +216,7 @@ class Http:
                     raise ValueError(f"the answer is too large: more than {limit} bytes")
 
         _, response = self._exchange(self._pools, method, url, timeout, body, headers, read)
-        return Response(response.status, _headers(response), bytes(content))
+        return Response(response.status, _lower_case_headers(response), bytes(content))
 
     def stream(
         self, method: str, url: str, *, timeout: Seconds, body: bytes | None = None, headers: Mapping[str, str] | None = None
@@ -249,13 +249,16 @@ class Http:
         headers: Mapping[str, str] | None,
         read: Callable[[BaseHTTPResponse], None],
     ) -> tuple[Exchange, BaseHTTPResponse]:
-        """Sends the request, and calls `read` with the answer, both within `timeout`."""
+        """Sends the request, and calls `read` with the answer, both within `timeout`. Raises NotSent or NoReply.
+
+        An `Exchange` is one request with its answer, which another thread can cancel.
+        """
         server, target = _split_url(url)
         # A web proxy needs the whole URL in the request. For https it only provides a tunnel, and the path is enough.
         if pools.proxy is not None and server.scheme == "http":
             target = f"http://{server.address}{target}"
         all_headers = {"user-agent": "pgctl", **(headers or {})}
-        if any("\r" in text or "\n" in text for pair in all_headers.items() for text in pair):
+        if any(map(_has_line_break, (*all_headers, *all_headers.values()))):
             raise NotSent(f"the request to {server.address} was not sent", detail="a header holds a line break")
         if timeout <= 0:
             raise NotSent(f"could not connect to {server.address}", detail="no time left")
@@ -279,20 +282,33 @@ class Http:
             return response
 
         exchange = Exchange(send_and_read, self._context, check_host=self._check_host)
+        outcome = self._run_exchange(exchange, timeout)
+        if isinstance(outcome, Exception):
+            cause = _original_error(outcome)
+            raise _request_error(server, cause, was_sent=exchange.used_socket is not None) from cause
+        return exchange, outcome
+
+    def _run_exchange(self, exchange: Exchange, timeout: Seconds) -> BaseHTTPResponse | Exception:
+        """Runs the exchange so that `abort` can cancel it, and returns its answer or its error."""
         self._running_exchanges.add(exchange)
         outcome = exchange.finish(timeout)
         self._running_exchanges.discard(exchange)
         if self._closed:  # the request has returned its connection to the pool after `close` had emptied that
             self.close()
-        if not isinstance(outcome, Exception):
-            return exchange, outcome
-        cause = _original_error(outcome)
-        if refusal := _certificate_refusal(server, cause):
-            raise refusal from cause
-        was_sent = exchange.used_socket is not None
-        if was_sent:
-            raise NoReply(f"no complete answer from {server.address}", detail=_describe_error(cause)) from cause
-        raise NotSent(f"could not connect to {server.address}", detail=_describe_error(cause)) from cause
+        return outcome
+
+
+def _has_line_break(text: str) -> bool:
+    return "\r" in text or "\n" in text
+
+
+def _request_error(server: _Server, cause: BaseException, *, was_sent: bool) -> NotSent | NoReply:
+    """Returns the error for a failed request, whose class says whether the server can have read the request."""
+    if refusal := _certificate_refusal(server, cause):
+        return refusal
+    if was_sent:
+        return NoReply(f"no complete answer from {server.address}", detail=_describe_error(cause))
+    return NotSent(f"could not connect to {server.address}", detail=_describe_error(cause))
 
 
 def _split_url(url: str) -> tuple[_Server, str]:
@@ -341,7 +357,7 @@ def _parse_proxy(proxy: str) -> tuple[str, Mapping[str, str]]:
     return f"http://{server.address}", {f"proxy-{name}": value for name, value in login.items()}
 
 
-def _headers(response: BaseHTTPResponse) -> Mapping[str, str]:
+def _lower_case_headers(response: BaseHTTPResponse) -> Mapping[str, str]:
     """Returns the headers with their names in lower case. The values of a repeated header are joined."""
     return {name.lower(): value for name, value in response.headers.itermerged()}
 

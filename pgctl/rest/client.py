@@ -50,6 +50,8 @@ _CERTIFICATE_HAS_EXPIRED = 10
 """OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
 _PROBE_TIMEOUT = Seconds(0.5)
 """The time that a PostgreSQL server has to answer the probe of `listens`."""
+_MAX_PROBE_S = 4 * _PROBE_TIMEOUT
+"""The longest wait for a whole probe, whose timeout applies separately to DNS, to each address and to the answer."""
 _SSL_REQUEST = bytes.fromhex("00000008 04d2162f")
 """PostgreSQL answers this message with one byte, before any login. Source: PostgreSQL 15, 55.7 Message Formats."""
 
@@ -103,9 +105,9 @@ class CallResult:
     problem: str = ""
     unknown: bool = False
     """The outcome is unknown: the call may have been carried out."""
-    refused: bool = False
+    certificate_refused: bool = False
     """The member does not accept our certificate."""
-    unserved: bool = False
+    connection_refused: bool = False
     """The member's host refuses the connection, so it is up and no agent listens there."""
     access_problem: AccessProblem | None = None
     other_agent: bool = False
@@ -195,18 +197,18 @@ class MemberClient:
 
     def call(self, call: ApiCall, *, budget: Seconds) -> Response:
         """Makes one call. Raises PeerError if it certainly had no effect, and OutcomeUnknown if it may have had one."""
-        answer = self.call_all((call,), budget=budget)[0]
-        if answer.response is not None:
-            return answer.response
-        if answer.unknown:
+        result = self.call_all((call,), budget=budget)[0]
+        if result.response is not None:
+            return result.response
+        if result.unknown:
             raise OutcomeUnknown(
                 f"no answer from {call.name} to {call.method} {call.path or schema.STATUS}",
-                detail=answer.problem,
+                detail=result.problem,
                 hint="Check the cluster before you request it again.",
             )
-        if answer.refused:
-            raise PeerError(answer.problem)
-        raise PeerError(f"could not reach {call.name}", detail=answer.problem)
+        if result.certificate_refused:
+            raise PeerError(result.problem)
+        raise PeerError(f"could not reach {call.name}", detail=result.problem)
 
     def ask(self, member: Member, operation: Operation[Q, A], request: Q, *, budget: Seconds, otherwise: str) -> A:
         """Sends the request to the member, and returns its answer.
@@ -241,7 +243,7 @@ class MemberClient:
         calls = [ApiCall.for_path(member, "GET", path) for member in members]
         if not keep_connections:
             calls = [replace(call, is_poll=False) for call in calls]
-        return tuple(_peer_status(answer) for answer in self.call_all(calls, budget=budget, optional=optional, grace=grace))
+        return tuple(_peer_status(result) for result in self.call_all(calls, budget=budget, optional=optional, grace=grace))
 
     def status_and_listening(
         self, members: Sequence[Member], *, budget: Seconds, path: str
@@ -257,28 +259,40 @@ class MemberClient:
         calls = [ApiCall.for_path(member, "GET", path) for member in members]
         pending_calls = [self.begin(call, budget=budget) for call in calls]
 
-        early_answers = self._wait_for_answers(pending_calls, deadline - min(_PROBE_TIMEOUT, budget / 2))
-        probes = {
-            str(member.name): Call(partial(self.listens, member.conn_url or "", _PROBE_TIMEOUT), "server")
-            for member, answer in zip(members, early_answers, strict=True)
-            if answer is None
-        }
+        early_results = self._wait_for_results(pending_calls, deadline - min(_PROBE_TIMEOUT, budget / 2))
+        slow_members = [member for member, result in zip(members, early_results, strict=True) if result is None]
+        probes = self._start_probes(slow_members)
 
-        answers = self._wait_for_answers(pending_calls, deadline)
+        results = self._wait_for_results(pending_calls, deadline)
         statuses = tuple(
-            _peer_status(answer or _timed_out(call, budget)) for call, answer in zip(calls, answers, strict=True)
+            _peer_status(result or _timed_out(call, budget)) for call, result in zip(calls, results, strict=True)
         )
         if not any(status.answered for status in statuses):
             return statuses, frozenset()
+        return statuses, self._collect_listening(members, statuses, probes)
 
-        # A probe can take several times its timeout, which applies separately to DNS, to each address and to the answer.
-        needed_probes = {name: probes[name] for name in _without_answer(statuses) if name in probes}
-        probed_listening = {
-            name for name, probe in needed_probes.items() if probe.ended.wait(4 * _PROBE_TIMEOUT) and probe.result()
+    def _start_probes(self, members: Sequence[Member]) -> dict[str, Call[bool]]:
+        """Probes each member's PostgreSQL server in a thread of its own. Returns the running probes by member name."""
+        return {
+            str(member.name): Call(partial(self.listens, member.conn_url or "", _PROBE_TIMEOUT), "server")
+            for member in members
         }
-        # A call that failed early, as for a refused connection, has started no probe. `listening` probes those servers now.
-        unprobed_members = [member for member in members if member.name not in probes]
-        return statuses, listening(self, unprobed_members, statuses) | probed_listening
+
+    def _collect_listening(
+        self, members: Sequence[Member], statuses: Sequence[PeerStatus], running_probes: Mapping[str, Call[bool]]
+    ) -> frozenset[str]:
+        """Returns the members whose agents gave no answer, and whose servers accept connections.
+
+        It waits for the probes that run already. A member whose call failed early, as for a refused connection, has no such
+        probe, and is probed now.
+        """
+        listening_names = set()
+        for name in _without_answer(statuses):
+            probe = running_probes.get(name)
+            if probe is not None and probe.ended.wait(_MAX_PROBE_S) and probe.result():
+                listening_names.add(name)
+        unprobed_members = [member for member in members if member.name not in running_probes]
+        return listening(self, unprobed_members, statuses) | listening_names
 
     def after_trials(
         self, members: Sequence[Member], *, budget: Seconds, longest: float, is_routine: bool = False
@@ -318,10 +332,10 @@ class MemberClient:
         deadline = Instant(self._clock.now() + budget)
         pending_calls = [self.begin(call, budget=budget) for call in calls]
         required = [pending for call, pending in zip(calls, pending_calls, strict=True) if call.name not in optional]
-        self._wait_for_answers(required or pending_calls, deadline)  # if all are optional, all get the whole budget
+        self._wait_for_results(required or pending_calls, deadline)  # if all are optional, all get the whole budget
         grace_end = min(deadline, self._clock.now() + grace)
-        answers = self._wait_for_answers(pending_calls, grace_end)
-        return tuple(answer or _timed_out(call, budget) for call, answer in zip(calls, answers, strict=True))
+        results = self._wait_for_results(pending_calls, grace_end)
+        return tuple(result or _timed_out(call, budget) for call, result in zip(calls, results, strict=True))
 
     def begin(self, call: ApiCall, *, budget: Seconds) -> PendingCall:
         """Sends a call without waiting for its answer, for callers who can watch its effect meanwhile."""
@@ -332,7 +346,7 @@ class MemberClient:
         self._http.close()
         self._http_for_polls.close()
 
-    def _wait_for_answers(self, pending_calls: Sequence[PendingCall], deadline: float) -> list[CallResult | None]:
+    def _wait_for_results(self, pending_calls: Sequence[PendingCall], deadline: float) -> list[CallResult | None]:
         """Returns the result of each call, or None for one that has not ended by the deadline."""
         return [pending.answer(Seconds(max(0.0, deadline - self._clock.now()))) for pending in pending_calls]
 
@@ -345,22 +359,22 @@ class MemberClient:
         is_for_member = bool(call.cluster.scope)
         if is_for_member and not call.asks_for_status:
             now = self._clock.now()
-            identified_by = Instant(now + min(_MAX_IDENTIFY_S, _SHARE_TO_IDENTIFY * (deadline - now)))
+            identify_deadline = Instant(now + min(_MAX_IDENTIFY_S, _SHARE_TO_IDENTIFY * (deadline - now)))
             status_call = replace(call, method="GET", path=None, body=None, is_poll=True)
-            status = self._call_intended_member(status_call, identified_by)
-            if status.response is None or _denial(status.response):
-                return replace(status, call=call)
-        answer = self._call_with_logins(call, deadline)
-        return _check_identity(answer) if call.asks_for_status else answer
+            status_result = self._call_intended_member(status_call, identify_deadline)
+            if status_result.response is None or _denial(status_result.response):
+                return replace(status_result, call=call)
+        result = self._call_with_logins(call, deadline)
+        return _check_identity(result) if call.asks_for_status else result
 
     def _call_with_logins(self, call: ApiCall, deadline: Instant) -> CallResult:
         """Calls with the password. If that is refused, the call had no effect, and the previous password is tried."""
         current_login, *previous_logins = self._logins
-        answer = self._send(call, deadline, current_login)
+        result = self._send(call, deadline, current_login)
         for login in previous_logins:
-            if answer.response is not None and answer.response.status == 401:
-                answer = self._send(call, deadline, login)
-        return answer
+            if result.response is not None and result.response.status == 401:
+                result = self._send(call, deadline, login)
+        return result
 
     def _send(self, call: ApiCall, deadline: Instant, login: Mapping[str, str]) -> CallResult:
         """Sends the request with this login, and converts a failure to a result."""
@@ -383,10 +397,14 @@ class MemberClient:
                 limit=_ANSWER_LIMIT,
             )
         except CertificateRefused as error:
-            return self._certificate_refused(call, error)
+            return self._explain_certificate_refusal(call, error)
         except NotSent as error:
-            unserved = isinstance(error.__cause__, ConnectionRefusedError)
-            return CallResult(call, problem=str(error), unserved=unserved, access_problem=_verification_problem(error))
+            return CallResult(
+                call,
+                problem=str(error),
+                connection_refused=isinstance(error.__cause__, ConnectionRefusedError),
+                access_problem=_verification_problem(error),
+            )
         except NoReply as error:
             # A reused connection may be dead, as after a reboot of the member. So a poll is repeated once, on a new one.
             if call.is_poll and self._clock.now() < deadline:
@@ -394,7 +412,7 @@ class MemberClient:
             return CallResult(call, problem=str(error), unknown=call.method != "GET")
         return CallResult(call, response)
 
-    def _certificate_refused(self, call: ApiCall, error: CertificateRefused) -> CallResult:
+    def _explain_certificate_refusal(self, call: ApiCall, error: CertificateRefused) -> CallResult:
         """Returns the result of a call whose TLS handshake the agent has refused. It says if our certificate has expired."""
         access_problem = AccessProblem.CLIENT_CERTIFICATE
         if not self._certfile:
@@ -405,7 +423,7 @@ class MemberClient:
             problem = f"the agent on {call.name} refused the client certificate: {reason}, see ctl.certfile"
             if expiry_message or getattr(error.__cause__, "reason", None) == "SSLV3_ALERT_CERTIFICATE_EXPIRED":
                 access_problem = AccessProblem.EXPIRED_CERTIFICATE
-        return CallResult(call, problem=problem, refused=True, access_problem=access_problem)
+        return CallResult(call, problem=problem, certificate_refused=True, access_problem=access_problem)
 
 
 def failure_in(response: Response) -> Failure:
@@ -439,17 +457,17 @@ def _verification_problem(error: NotSent) -> AccessProblem | None:
     return AccessProblem.EXPIRED_CERTIFICATE if code == _CERTIFICATE_HAS_EXPIRED else AccessProblem.AGENT_CERTIFICATE
 
 
-def _check_identity(answer: CallResult) -> CallResult:
+def _check_identity(result: CallResult) -> CallResult:
     """Returns the result of a status request, or a failure if the response does not prove to be the intended member's."""
-    call = answer.call
-    if answer.response is None or _denial(answer.response):  # it has failed already, and names nobody
-        return answer
-    document = answer.document
+    call = result.call
+    if result.response is None or _denial(result.response):  # it has failed already, and names nobody
+        return result
+    document = result.document
     mismatch = identity.mismatch(call.name, call.cluster, report_document.read_identity(document))
     if mismatch is None:
-        return answer
+        return result
     if not document:  # an answer without JSON, such as an error page, is no proof of another agent
-        return CallResult(call, problem=_peer_status(answer).problem)
+        return CallResult(call, problem=_peer_status(result).problem)
     return CallResult(call, problem=f"the agent at {urlsplit(call.url).netloc} {mismatch}", other_agent=True)
 
 
@@ -487,25 +505,25 @@ def _timed_out(call: ApiCall, budget: Seconds) -> CallResult:
     return CallResult(call, problem=f"no answer within {budget:.1f} s from {call.address}", unknown=call.method != "GET")
 
 
-def _peer_status(answer: CallResult) -> PeerStatus:
+def _peer_status(result: CallResult) -> PeerStatus:
     """Converts the result of a status request, whether it has succeeded or not."""
-    name = answer.call.name
-    response = answer.response
+    name = result.call.name
+    response = result.response
     if response is None:
         return PeerStatus(
             name,
             reachable=False,
-            problem=answer.problem,
-            refused=answer.refused,
-            unserved=answer.unserved,
-            access_problem=answer.access_problem,
-            other_agent=answer.other_agent,
+            problem=result.problem,
+            refused=result.certificate_refused,
+            unserved=result.connection_refused,
+            access_problem=result.access_problem,
+            other_agent=result.other_agent,
         )
     status = schema.read_status(name, response.text, response.headers.get("date", ""))
     if status.answered or response.status < 400:  # a report counts whatever its HTTP status is
         return status
-    is_refused = response.status in (401, 403)
-    reason = f": {response.text[:100]}" if is_refused and response.text.isprintable() else ""
+    is_denied = response.status in (401, 403)
+    reason = f": {response.text[:100]}" if is_denied and response.text.isprintable() else ""
     return replace(
-        status, problem=f"answered {response.status}{reason}", refused=is_refused, access_problem=_denial(response)
+        status, problem=f"answered {response.status}{reason}", refused=is_denied, access_problem=_denial(response)
     )

@@ -67,28 +67,38 @@ def read_firewalld(run: RunCommand, device: str) -> Firewall:
     zone_of_device = next((name for name, zone in zones.items() if device in _field(zone, "interfaces")), None)
     if zone_of_device is None:
         zone_of_device = run("--get-default-zone").strip()
-    relevant_zones = (zone for name, zone in zones.items() if name == zone_of_device or _field(zone, "sources"))
+    relevant_zones = [zone for name, zone in zones.items() if name == zone_of_device or _field(zone, "sources")]
+    if any(map(_admits_everything, relevant_zones)):
+        return Firewall("firewalld", ports=(_ALL_PORTS,), passes_vrrp=True, zone=zone_of_device)
+    ports, protocols = _read_admitted_traffic(run, relevant_zones)
+    open_ports = (_ALL_PORTS,) if "tcp" in protocols else tuple(_tcp_ranges(ports))
+    passes_vrrp = any(protocol in protocols for protocol in _VRRP_PROTOCOLS)
+    return Firewall("firewalld", ports=open_ports, passes_vrrp=passes_vrrp, zone=zone_of_device)
+
+
+def _admits_everything(zone: str) -> bool:
+    """Returns whether a zone's listing accepts all traffic, by default or by a rule that names no port or protocol."""
+    has_unfiltered_rule = any(not re.search(_TRAFFIC_FILTER, rule) for rule in re.findall(_ACCEPTING_RICH_RULE, zone))
+    return has_unfiltered_rule or _field(zone, "target") == ["ACCEPT"]
+
+
+def _read_admitted_traffic(run: RunCommand, zones: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Returns the ports (`8008/tcp`) and the whole protocols (`vrrp`) that the zones admit, directly or by a service."""
     ports: list[str] = []
     protocols: list[str] = []
     services: list[str] = []
-    for zone in relevant_zones:
-        rich_rules = re.findall(_ACCEPTING_RICH_RULE, zone)
-        has_unfiltered_rule = any(not re.search(_TRAFFIC_FILTER, rule) for rule in rich_rules)
-        if has_unfiltered_rule or _field(zone, "target") == ["ACCEPT"]:
-            return Firewall("firewalld", ports=(_ALL_PORTS,), passes_vrrp=True, zone=zone_of_device)
-        rich_text = "\n".join(rich_rules)
-        rich_ports = re.findall(r' port port="(.*?)" protocol="(.*?)"', rich_text)
+    for zone in zones:
+        rich_rules = "\n".join(re.findall(_ACCEPTING_RICH_RULE, zone))
+        rich_ports = re.findall(r' port port="(.*?)" protocol="(.*?)"', rich_rules)
         ports += _field(zone, "ports") + [f"{port}/{protocol}" for port, protocol in rich_ports]
-        protocols += _field(zone, "protocols") + re.findall(r'protocol value="(.*?)"', rich_text)
-        services += _field(zone, "services") + re.findall(r'service name="(.*?)"', rich_text)
+        protocols += _field(zone, "protocols") + re.findall(r'protocol value="(.*?)"', rich_rules)
+        services += _field(zone, "services") + re.findall(r'service name="(.*?)"', rich_rules)
     for name in services:  # the list grows during the loop, because a service can include others
         service = run(f"--info-service={name}")
         ports += _field(service, "ports")
         protocols += _field(service, "protocols")
         services.extend(included for included in _field(service, "includes") if included not in services)
-    open_ports = (_ALL_PORTS,) if "tcp" in protocols else tuple(_tcp_ranges(ports))
-    passes_vrrp = any(protocol in protocols for protocol in _VRRP_PROTOCOLS)
-    return Firewall("firewalld", ports=open_ports, passes_vrrp=passes_vrrp, zone=zone_of_device)
+    return ports, protocols
 
 
 def _sections(listing: str) -> dict[str, str]:

@@ -7,7 +7,7 @@ vote, and is promoted to a voting member once it has caught up.
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from pgctl.config.layout import Layout
 from pgctl.model.stored import join_tokens
@@ -48,9 +48,9 @@ def fetch_files(
     ca_certificate = contact.find_ca(member, fingerprint)
     worker.run([File(layout.ca_certificate, ca_certificate, 0o644)])
     request = Request(
-        secret,
-        name,
-        address,
+        secret=secret,
+        name=name,
+        address=address,
         certificate=host.text_of(layout.request) or "",
         time=clock.wall(),
         witness=witness,
@@ -91,39 +91,52 @@ def join_etcd(
     3. Write etcd's configuration, start it, and promote it. If that fails, the learner is removed again.
     4. Write the voting members into `etcd3.hosts`.
     """
-    options = dict(configuration.section(host.text_of(layout.configuration) or "", "etcd3"))
     own_endpoint = addresses.join(address, configuration.CLIENT_PORT)
-    via_endpoint = addresses.join(contact.rest_address(via)[0], configuration.CLIENT_PORT)
-    known_endpoints = dict.fromkeys((*options.get("hosts", ()), via_endpoint))
-    # Only the other hosts are asked, because this host's etcd may not run yet.
-    options["hosts"] = [endpoint for endpoint in known_endpoints if endpoint != own_endpoint]
+    options = _options_for_other_hosts(layout, own_endpoint, via)
     peer_url = configuration.peer_url(address)
     member_dir = f"{layout.etcd_data}/member"
     with closing(EtcdMembers(options, clock)) as etcd:
-        is_listed = _keep_or_remove_earlier_membership(etcd, peer_url, member_dir)
-        if not is_listed:
+        is_etcd_member = _keep_or_remove_earlier_membership(etcd, peer_url, member_dir)
+        if not is_etcd_member:
             if not host.is_empty(member_dir):
                 Worker(layout).run([stop, Command(("rm", "-r", member_dir))])  # etcd refuses the data of a removed member
             _check_voters(options, clock)
             _remove_stale_learner(etcd, clock)
         try:
-            if not is_listed:
+            if not is_etcd_member:
                 etcd.add_learner(peer_url, _MEMBERSHIP_TIMEOUT)
             members = etcd.list()
             etcd_text = configuration.etcd_file(name, address, _peer_urls_by_name(members, name, peer_url), layout)
             Worker(layout).run([File(layout.etcd, etcd_text), start])
             _promote_if_learner(etcd, etcd_members.find_member(members, peer_url))
         except (PgctlError, KeyboardInterrupt):
-            with suppress(PgctlError):  # etcd has room for one learner: this one would keep every other host out
-                this_member = etcd_members.find_member(etcd.list(), peer_url)
-                if this_member is not None and this_member.learner:
-                    etcd.remove(this_member, _ANSWER_TIMEOUT)
-                    Worker(layout).run([stop])
+            _withdraw_learner(etcd, peer_url, layout, stop)
             raise
         members = etcd.list()
     other_voters = (member.host for member in members if not member.learner and member.host != own_endpoint)
     write_etcd_hosts(layout, (*other_voters, own_endpoint))  # this host's etcd comes last, as it may not serve clients yet
     return members
+
+
+def _options_for_other_hosts(layout: Layout, own_endpoint: str, via: str) -> dict[str, Any]:
+    """Returns the section `etcd3` with the etcd of the member `via`, and without this host's, which may not run yet."""
+    options = dict(configuration.section(host.text_of(layout.configuration) or "", "etcd3"))
+    via_endpoint = addresses.join(contact.rest_address(via)[0], configuration.CLIENT_PORT)
+    known_endpoints = dict.fromkeys((*options.get("hosts", ()), via_endpoint))
+    options["hosts"] = [endpoint for endpoint in known_endpoints if endpoint != own_endpoint]
+    return options
+
+
+def _withdraw_learner(etcd: EtcdMembers, peer_url: str, layout: Layout, stop: Step) -> None:
+    """Removes this host from etcd if it is still a learner, and stops its etcd. Errors are ignored.
+
+    etcd has room for one learner, so this one would keep every other host out.
+    """
+    with suppress(PgctlError):
+        this_member = etcd_members.find_member(etcd.list(), peer_url)
+        if this_member is not None and this_member.learner:
+            etcd.remove(this_member, _ANSWER_TIMEOUT)
+            Worker(layout).run([stop])
 
 
 def _keep_or_remove_earlier_membership(etcd: EtcdMembers, peer_url: str, member_dir: str) -> bool:

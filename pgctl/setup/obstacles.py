@@ -41,23 +41,12 @@ def find(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
     if needs.etcd and not host.is_member:
         yield from _check_etcd(host, needs, layout)
     if needs.data_dir and not host.is_member:
-        if needs.adopts:
-            yield from _check_adoption(host, needs)
-        else:
-            yield from _check_data_directory(host, needs, layout)
-        yield from _check_other_servers(host, needs)
-        yield from _check_settings(host, needs, layout)
-        if needs.backups:
-            yield from _check_backups(host, needs)
+        yield from _check_new_server(host, needs, layout)
     # On a configured host the programs of an earlier run may have the ports themselves.
     if not host.is_configured:
         yield from _check_ports(host, needs)
     if needs.proxy is not None:
-        proxy_obstacles = list(check_proxies(host.proxies, needs.proxy, host.system))
-        if host.virtual_address_answers:
-            proxy_obstacles.append(address_taken(needs.proxy.virtual_address))
-        for obstacle in proxy_obstacles:
-            yield obstacle._replace(advice=f"{obstacle.advice} {needs.proxy_advice}".strip())
+        yield from _check_needed_proxies(host, needs.proxy, needs.proxy_advice)
     if "firewall" not in needs.ignored:
         yield from _check_firewalls(host, needs)
     if "selinux" not in needs.ignored:
@@ -79,6 +68,27 @@ def conflicting_servers(host: Host, needs: Needs) -> Iterator[Server]:
             yield server
 
 
+def _check_new_server(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
+    """Yields what keeps this host from running the member's PostgreSQL server, whether it is adopted or created."""
+    if needs.adopts:
+        yield from _check_adoption(host, needs)
+    else:
+        yield from _check_data_directory(host, needs, layout)
+    yield from _check_other_servers(host, needs)
+    yield from _check_settings(host, needs, layout)
+    if needs.backups:
+        yield from _check_backups(host, needs)
+
+
+def _check_needed_proxies(host: Host, proxy: Proxy, extra_advice: str) -> Iterator[Obstacle]:
+    """Yields what keeps this host from running the proxies, each with `extra_advice` added to its advice."""
+    proxy_obstacles = list(check_proxies(host.proxies, proxy, host.system))
+    if host.virtual_address_answers:
+        proxy_obstacles.append(address_taken(proxy.virtual_address))
+    for obstacle in proxy_obstacles:
+        yield obstacle._replace(advice=f"{obstacle.advice} {extra_advice}".strip())
+
+
 def _check_system(host: Host) -> Iterator[Obstacle]:
     if host.system.name == "ubuntu" and is_older(host.system.version, _OLDEST_UBUNTU):
         yield Obstacle(
@@ -93,15 +103,19 @@ def _check_system(host: Host) -> Iterator[Obstacle]:
 def _check_binaries(host: Host, needs: Needs) -> Iterator[Obstacle]:
     """Yields an obstacle if the user postgres is missing, or the version of PostgreSQL that the member needs."""
     install_command = host.system.install_command(f"postgresql-{needs.major}" if needs.major else "postgresql")
-    installed_majors = ", ".join(map(str, sorted(set(host.binaries.values())))) or "none"
     lacks_adoptee = needs.adopts and host.adoptee is None  # `_check_adoption` reports that
     needs_binaries = bool(needs.data_dir) and not host.is_member and not lacks_adoptee
     if not host.has_owner or (needs_binaries and not host.binaries):
         advice = "" if needs.data_dir else "A witness runs no server, but its etcd runs as the user postgres."
         yield Obstacle("this host lacks postgres", install_command, advice)
-    elif not needs_binaries:
-        return
-    elif needs.major and needs.major not in host.binaries.values():
+    elif needs_binaries:
+        yield from _check_postgresql_version(host, needs, install_command)
+
+
+def _check_postgresql_version(host: Host, needs: Needs, install_command: str) -> Iterator[Obstacle]:
+    """Yields an obstacle if the installed PostgreSQL has another major version or directory than needed, or is too old."""
+    if needs.major and needs.major not in host.binaries.values():
+        installed_majors = ", ".join(map(str, sorted(set(host.binaries.values())))) or "none"
         advice = (
             "Other versions than the system's own are on apt.postgresql.org." if host.system.family is Family.DEBIAN else ""
         )
@@ -198,6 +212,11 @@ def _check_data_directory(host: Host, needs: Needs, layout: Layout) -> Iterator[
     # former member's data can be used again.
     if host.is_configured or is_unused_debian_server or is_stopped_former_member:
         return
+    yield _data_directory_taken(data, servers, needs, is_in_use=is_in_use)
+
+
+def _data_directory_taken(data: Directory, servers: Sequence[Server], needs: Needs, *, is_in_use: bool) -> Obstacle:
+    """Returns the obstacle for a data directory with other files. Its command turns `servers` off, and renames it."""
     advice = ["It is a mount point: move its files elsewhere." if data.is_mount else "That sets them aside."]
     if needs.is_first:
         advice.append("Or name another directory with --data-dir.")
@@ -208,7 +227,7 @@ def _check_data_directory(host: Host, needs: Needs, layout: Layout) -> Iterator[
     if not data.is_mount:
         commands.append(_set_aside_command(data.path))
     content = "the data of an existing server" if data.has_server else "files"
-    yield Obstacle(f"the data directory {data.path} holds {content}", " && ".join(filter(None, commands)), " ".join(advice))
+    return Obstacle(f"the data directory {data.path} holds {content}", " && ".join(filter(None, commands)), " ".join(advice))
 
 
 def _check_writable(directory: Directory, layout: Layout, extra_advice: str = "") -> Iterator[Obstacle]:

@@ -77,19 +77,25 @@ def _read_tag(text: str) -> tuple[str, object]:
         raise UsageError("the site is not a tag", hint="Use --site NAME.")
     if name not in _KNOWN_TAGS:
         return name, (value if has_value else True)
-    if isinstance(_KNOWN_TAGS[name], bool):
-        flag = parse_bool(value) if has_value else True
+    return name, _read_known_tag_value(name, value)
+
+
+def _read_known_tag_value(name: str, value: str) -> bool | int | str:
+    """Converts the value of a tag that pgctl acts on to that tag's type. `value` is empty for a bare NAME."""
+    default = _KNOWN_TAGS[name]
+    if isinstance(default, bool):
+        flag = parse_bool(value) if value else True
         if flag is None:
             raise UsageError(f'the tag {name} must be true or false, not "{value}"')
-        return name, flag
-    if isinstance(_KNOWN_TAGS[name], int):
+        return flag
+    if isinstance(default, int):
         try:
-            return name, parse_int(value)
+            return parse_int(value)
         except ValueError:
             raise UsageError(f"the tag {name} must be a number", hint=f"Write it as in --tag {name}=2.") from None
-    if not has_value:
+    if not value:
         raise UsageError(f"the tag {name} must name a member", hint=f"Write it as in --tag {name}=db2.")
-    return name, value
+    return value
 
 
 def _read_delay(text: str) -> str:

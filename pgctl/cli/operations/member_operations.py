@@ -202,7 +202,7 @@ def read_answer(answer: CallResult) -> MemberResult:
         return MemberResult(name, RequestOutcome.UNREACHABLE, NO_ADDRESS)
     # Without a response, the member has refused our certificate, was not reached, or may have got the request.
     if answer.response is None:
-        if answer.refused:
+        if answer.certificate_refused:
             return MemberResult(name, RequestOutcome.REFUSED, answer.problem)
         return MemberResult(name, RequestOutcome.UNKNOWN if answer.unknown else RequestOutcome.UNREACHABLE, answer.problem)
     status = answer.response.status

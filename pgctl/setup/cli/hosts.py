@@ -16,10 +16,11 @@ from pgctl.cli.operations import member_operations
 from pgctl.cli.output import messages
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
-from pgctl.model.members.member import State
+from pgctl.model.members.member import Member, State
 from pgctl.model.overview import expectations
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError, Failure, PgctlError, StoreUnreachable, UsageError
 from pgctl.primitives.escapes import escape_lines
@@ -168,47 +169,66 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
     deadline = context.clock.now() + _UP_WITHIN
     state = ""
     seen_progress = set[object]()
-    failure = ""
+    last_failure = ""
     # Whether the bootstrap job, which creates the server, was seen running without a failure. Only after that does its
     # failure end the wait: a failure seen sooner is from an earlier attempt, whose cause may be gone.
     saw_bootstrap = False
     while context.clock.now() < deadline:
-        cluster = None
-        with suppress(StoreUnreachable, NoSuchCluster):  # the DCS and the agent may still be starting
-            cluster = context.read_cluster(event_history=False)
+        cluster = _read_cluster_if_ready(context)
         member = cluster.member(name) if cluster else None
         if cluster is None or member is None:
             context.clock.sleep(_POLL_INTERVAL)
             continue
         state = member.state or ""
         context.print_progress("PostgreSQL", state)
-        is_leader = state == State.RUNNING and cluster.leader_name == name and not must_stream
-        is_delayed = expectations.of_member(cluster, member) is Expected.DELAYED
-        is_up = is_leader or membership.is_streaming(member) or is_delayed
-        # The first member of a standby cluster streams before its agent has stored the cluster's settings.
-        if is_up and cluster.config is not None:
+        if _is_up(cluster, member, must_stream=must_stream):
             return
         (explanation,) = member_operations.explain(context, member)
         is_bootstrap = explanation.job is not None and explanation.job.name == "bootstrap"
         if explanation.failed_job:
-            error = Failure.parse(explanation.failed_job.progress)
-            failure = str(error)
+            failure = Failure.parse(explanation.failed_job.progress)
+            last_failure = str(failure)
             if saw_bootstrap and is_bootstrap:
-                hint = f"{error.hint} The agent keeps trying. To start over with other options, run `pgctl leave`.".strip()
-                raise PgctlError("the server could not be created", detail=failure, hint=hint)
-        else:
-            saw_bootstrap |= is_bootstrap
+                raise _bootstrap_error(failure)
+        elif is_bootstrap:
+            saw_bootstrap = True
         job = member_operations.describe_job(explanation)
         context.print_status(job or "")
         # Progress is a new status text of the agent's job, or a new WAL position. It restarts the timeout.
-        if (progress := (job, member.replay_lsn or member.xlog_location)) not in seen_progress:
+        progress = (job, member.replay_lsn or member.xlog_location)
+        if progress not in seen_progress:
             seen_progress.add(progress)
             deadline = context.clock.now() + _UP_WITHIN
         context.wait_for_change(cluster, _POLL_INTERVAL)
+    raise _timeout_error(state, last_failure)
+
+
+def _read_cluster_if_ready(context: CommandContext) -> Cluster | None:
+    """Returns the cluster, or None while the DCS or the agent is still starting."""
+    with suppress(StoreUnreachable, NoSuchCluster):
+        return context.read_cluster(event_history=False)
+    return None
+
+
+def _is_up(cluster: Cluster, member: Member, *, must_stream: bool) -> bool:
+    """Returns whether the member leads, streams or is a delayed standby, and the DCS has the cluster's settings."""
+    is_running_leader = member.state == State.RUNNING and cluster.leader_name == member.name
+    is_delayed = expectations.of_member(cluster, member) is Expected.DELAYED
+    is_server_up = (is_running_leader and not must_stream) or membership.is_streaming(member) or is_delayed
+    # The first member of a standby cluster streams before its agent has stored the cluster's settings.
+    return is_server_up and cluster.config is not None
+
+
+def _bootstrap_error(failure: Failure) -> PgctlError:
+    hint = f"{failure.hint} The agent keeps trying. To start over with other options, run `pgctl leave`.".strip()
+    return PgctlError("the server could not be created", detail=str(failure), hint=hint)
+
+
+def _timeout_error(state: str, last_failure: str) -> PgctlError:
     problem = "does not stream" if state == State.RUNNING else "is not up"
-    raise PgctlError(
+    return PgctlError(
         f"PostgreSQL {problem} after {_UP_WITHIN:.0f} s without progress",
-        detail=failure or state or "its agent has not reported to the DCS",
+        detail=last_failure or state or "its agent has not reported to the DCS",
         hint="`journalctl -u pgctl-agent` and `pgctl explain` say why. If there is a firewall, open the server's port "
         "between the hosts. The agent keeps trying.",
     )

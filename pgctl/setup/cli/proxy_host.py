@@ -11,6 +11,7 @@ import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import lru_cache
+from typing import NamedTuple
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
@@ -35,18 +36,28 @@ _POLL_INTERVAL = Seconds(5.0)
 """The longest wait in `follow`. It is also how soon a renewed certificate is noticed, and a failure is tried again."""
 
 
+class _FileInputs(NamedTuple):
+    """What the proxies' files are written from, besides this host's configuration. A change rewrites them."""
+
+    cluster_config: Mapping[str, object] | None
+    certificate: str | None
+    ca_certificate: str | None
+    superuser_login: tuple[str, str]
+
+
 def stored_setting(cluster: Cluster) -> Proxy:
     """Returns the cluster's setting `proxy`.
 
     Raises ConfigError if the settings are missing or invalid, which must not be taken as a request to remove the proxies.
     """
     try:
-        return proxy_setting.read(_config(cluster).get("proxy") or {})
+        return proxy_setting.read(_require_settings(cluster).get("proxy") or {})
     except ValueError as error:
         raise ConfigError(f"the setting proxy {error}", hint="Correct it by `pgctl edit-config`.") from error
 
 
-def _config(cluster: Cluster) -> Mapping[str, object]:
+def _require_settings(cluster: Cluster) -> Mapping[str, object]:
+    """Returns the document of the cluster-wide settings. Raises ConfigError if the DCS has none."""
     if cluster.config is None:
         raise ConfigError("the DCS has no settings of the cluster", hint="The leader's agent writes them.")
     return cluster.config
@@ -57,7 +68,7 @@ def change_setting(context: CommandContext, cluster: Cluster, transform: Callabl
 
     def with_change(current: Cluster) -> Mapping[str, object]:
         before = stored_setting(current)
-        return access.with_proxy(_config(current), before, proxy_setting.read(transform(before)._asdict()))
+        return access.with_proxy(_require_settings(current), before, proxy_setting.read(transform(before)._asdict()))
 
     return _write_settings(context, cluster, with_change)
 
@@ -71,7 +82,7 @@ def preserve_behaviours(context: CommandContext, cluster: Cluster, files: Mappin
     """
 
     def with_preserved(current: Cluster) -> Mapping[str, object]:
-        config = _config(current)
+        config = _require_settings(current)
         return {**config, **behaviours.to_preserve(config, files)}
 
     return _write_settings(context, cluster, with_preserved)
@@ -166,7 +177,7 @@ def follow(context: CommandContext) -> None:
     # The watcher watches files, and no file shows when the server begins to accept the new password.
     is_password_changing = bool(_superuser_section(postgresql).get("previous_password"))
     last_warning = ""  # an error that repeats is printed once
-    applied_file_inputs: object = None  # what the proxies' files were last written from
+    applied_file_inputs: _FileInputs | None = None
     previous_drain: Drain | None = None
     while host.text_of(layout.configuration) == config_text:
         try:
@@ -178,12 +189,7 @@ def follow(context: CommandContext) -> None:
             if not standing.has_follower():  # pgctl-proxy.service is not enabled yet
                 services.enable_follower()
             cluster = _add_this_host(context, cluster, config_text)
-            file_inputs = (
-                cluster.config,
-                host.text_of(layout.certificate),
-                host.text_of(layout.ca_certificate),
-                _read_superuser(postgresql),
-            )
+            file_inputs = _read_file_inputs(cluster, postgresql)
             if file_inputs != applied_file_inputs:
                 for unit in apply(context, cluster, config_text):
                     context.print_message(f"{unit} has its new configuration")
@@ -191,13 +197,11 @@ def follow(context: CommandContext) -> None:
             last_warning = ""
             name, address = name_and_address(config_text)
             drain = cluster.drains.get(name)
-            is_newly_drained = drain != previous_drain and drain is not None and drain.complete
-            if is_newly_drained and _holds_address(cluster):
-                services.give_up_address()
-                context.print_message("this host is drained, so it has given up the virtual address")
+            if drain != previous_drain:
+                _give_up_address_if_drained(context, cluster, drain)
             previous_drain = drain
             is_listed = stored_setting(cluster).hosts.get(name) == address
-            if is_listed and not is_password_changing and heartbeat.read(context.clock.now()) is not None:
+            if is_listed and not is_password_changing and _has_heartbeat(context):
                 return
             # Once listed, wake only for the settings: a switchover changes many other keys, and needs the CPU itself.
             context.wait_for_change(cluster, _POLL_INTERVAL, key=keys.CONFIG if is_listed else None)
@@ -206,6 +210,26 @@ def follow(context: CommandContext) -> None:
                 context.warn(error.with_hint)
             last_warning = error.message
             context.clock.sleep(_POLL_INTERVAL)
+
+
+def _read_file_inputs(cluster: Cluster, postgresql: Mapping[str, object]) -> _FileInputs:
+    return _FileInputs(
+        cluster_config=cluster.config,
+        certificate=host.text_of(hosts.LAYOUT.certificate),
+        ca_certificate=host.text_of(hosts.LAYOUT.ca_certificate),
+        superuser_login=_read_superuser(postgresql),
+    )
+
+
+def _has_heartbeat(context: CommandContext) -> bool:
+    return heartbeat.read(context.clock.now()) is not None
+
+
+def _give_up_address_if_drained(context: CommandContext, cluster: Cluster, drain: Drain | None) -> None:
+    """Gives up the virtual address if this host holds it, and its `drain` is complete."""
+    if drain is not None and drain.complete and _holds_address(cluster):
+        services.give_up_address()
+        context.print_message("this host is drained, so it has given up the virtual address")
 
 
 def _holds_address(cluster: Cluster) -> bool:

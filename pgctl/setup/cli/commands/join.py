@@ -1,14 +1,15 @@
 """Implements `pgctl join`, which makes this host a member of a cluster that `setup` has made.
 
-`member` is the existing member that admits this host, and the `Newcomer` is this host. A `Placement` holds the options
+The *sponsor* is the existing member that admits this host, and the `Newcomer` is this host. A `Placement` holds the options
 --site, --tag and --delay. A witness is a host that runs only etcd. `Needs` are what the cluster requires of a host, such as
 a port and a data directory. An obstacle is something about this host that must be fixed before the command changes anything.
 
-The command checks the host, fetches certificates and a configuration from `member`, prepares the host, joins etcd, and
-starts the agent. `config_text` is the agent's configuration. If it exists at the start, an earlier run is being continued.
+The command checks the host, fetches certificates and a configuration from the sponsor, prepares the host, joins etcd, and
+starts the agent. `earlier_config` is the text of the agent's configuration, if an earlier run has written one.
 """
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import click
 
@@ -40,6 +41,17 @@ from pgctl.setup.facts import Host, Needs, Obstacle
 from pgctl.setup.next_host import Newcomer
 from pgctl.setup.placement import Placement
 from pgctl.setup.steps import Call, File, Step
+
+
+class _Findings(NamedTuple):
+    """What the command has found out about this host, before it changes anything."""
+
+    this_host: Host
+    newcomer: Newcomer
+    obstacles: Sequence[Obstacle]
+    preparation_steps: tuple[Step, ...]
+    knows_needs: bool
+    """False if the sponsor runs an earlier release, which does not report the cluster's needs. Some checks must wait."""
 
 
 @options.command("join", formatted=False)
@@ -96,53 +108,70 @@ def join(
     if not dry_run:
         hosts.require_root()
     hosts.act_as_owner()
-    if contact.is_loopback(member):
+    sponsor = member
+    if contact.is_loopback(sponsor):
         raise UsageError(
-            f"{member} is this host itself", hint="Name another host. Use its address if its name resolves to this one."
+            f"{sponsor} is this host itself", hint="Name another host. Use its address if its name resolves to this one."
         )
-    layout = hosts.LAYOUT
-    config_text = hosts.read_config_text("join another one")
-    this_host = survey.read(layout, context.clock, etcd or "")
-    own_address = hosts.check_own_address(address, this_host) if address else contact.own_address(member)
+    earlier_config = hosts.read_config_text("join another one")
+    this_host = survey.read(hosts.LAYOUT, context.clock, etcd or "")
+    own_address = hosts.check_own_address(address, this_host) if address else contact.own_address(sponsor)
     newcomer = Newcomer(hosts.member_name(name, this_host), own_address, witness)
-    if config_text:
-        newcomer = _read_configured_newcomer(config_text, newcomer, name, address)
-    cluster_needs: Needs | None  # None if the member runs an earlier release, which does not report them
-    if config_text:
-        cluster_needs = admission.needs_in(config_text, layout)
+    cluster_needs: Needs | None
+    if earlier_config:
+        newcomer = _read_configured_newcomer(earlier_config, newcomer, name, address)
+        cluster_needs = admission.needs_in(earlier_config, hosts.LAYOUT)
     else:
-        cluster_needs = contact.ask_needs(member, parsed_token, layout, context.clock, witness=witness)
+        cluster_needs = contact.ask_needs(sponsor, parsed_token, hosts.LAYOUT, context.clock, witness=witness)
     # If the needs are unknown, only what is certain is checked now: a witness needs etcd.
-    found_obstacles, steps = _check_and_plan(this_host, cluster_needs or Needs(etcd=witness), newcomer, member, ignored)
+    found_obstacles, steps = _check_and_plan(this_host, cluster_needs or Needs(etcd=witness), newcomer, sponsor, ignored)
+    findings = _Findings(this_host, newcomer, found_obstacles, steps, knows_needs=cluster_needs is not None)
     if dry_run:
-        _print_plan(context, newcomer, member, host_placement, (*plan.begin(this_host), *steps))
-        if cluster_needs is None:
-            context.warn(f"{member} runs an earlier release, so data, ports and programs are checked only in the real run")
-        hosts.end_dry_run(context, found_obstacles)
+        _print_dry_run(context, findings, sponsor, host_placement)
         return ExitCode.DONE
     hosts.refuse_obstacles(found_obstacles)
-    if config_text is None and not yes:
-        role = "the witness " if witness else ""
-        prompt.confirm(
-            f"This host becomes {role}{newcomer.name}, at {own_address}. Continue?", hint="Use --yes to skip the question."
-        )
+    if earlier_config is None and not yes:
+        _confirm(newcomer)
 
-    context.hint_if_interrupted = hosts.CONTINUE_OR_LEAVE
-    host.Worker(layout).run(plan.begin(this_host))
-    if config_text is None:
-        config_text = next_host.fetch_files(member, parsed_token, newcomer, this_host, layout, context.clock)
-        if cluster_needs is None:
-            # A member of an earlier release shows its configuration only to a host that it has admitted.
-            found_obstacles, steps = _check_and_plan(
-                this_host, admission.needs_in(config_text, layout), newcomer, member, ignored
-            )
-            hosts.refuse_obstacles(found_obstacles, f"it has got only its certificates in {layout.directory}")
-        steps = (*steps, File(layout.configuration, config_text))
-    host.Worker(layout).run(steps)
-    _start(context, config_text, this_host, newcomer, member, host_placement)
+    config_text = _prepare_host(context, findings, earlier_config, sponsor, parsed_token, ignored)
+    _start(context, config_text, this_host, newcomer, sponsor, host_placement)
     if newcomer.witness:
         return ExitCode.DONE
     return outcome.confirm(context, context.read_cluster(event_history=False), newcomer.name)
+
+
+def _confirm(newcomer: Newcomer) -> None:
+    role = "the witness " if newcomer.witness else ""
+    prompt.confirm(
+        f"This host becomes {role}{newcomer.name}, at {newcomer.address}. Continue?", hint="Use --yes to skip the question."
+    )
+
+
+def _prepare_host(
+    context: CommandContext,
+    findings: _Findings,
+    earlier_config: str | None,
+    sponsor: str,
+    token: tuple[str, str],
+    ignored: tuple[str, ...],
+) -> str:
+    """Runs the preparation steps, and returns the agent's configuration, which a first run fetches from the sponsor."""
+    layout = hosts.LAYOUT
+    this_host = findings.this_host
+    steps = findings.preparation_steps
+    context.hint_if_interrupted = hosts.CONTINUE_OR_LEAVE
+    host.Worker(layout).run(plan.begin(this_host))
+    if earlier_config is not None:
+        host.Worker(layout).run(steps)
+        return earlier_config
+    config_text = next_host.fetch_files(sponsor, token, findings.newcomer, this_host, layout, context.clock)
+    if not findings.knows_needs:
+        # A sponsor of an earlier release shows its configuration only to a host that it has admitted. So check again.
+        needs = admission.needs_in(config_text, layout)
+        found_obstacles, steps = _check_and_plan(this_host, needs, findings.newcomer, sponsor, ignored)
+        hosts.refuse_obstacles(found_obstacles, f"it has got only its certificates in {layout.directory}")
+    host.Worker(layout).run((*steps, File(layout.configuration, config_text)))
+    return config_text
 
 
 def _read_configured_newcomer(
@@ -164,7 +193,7 @@ def _read_configured_newcomer(
 
 
 def _check_and_plan(
-    this_host: Host, needs: Needs, newcomer: Newcomer, member: str, ignored: tuple[str, ...]
+    this_host: Host, needs: Needs, newcomer: Newcomer, sponsor: str, ignored: tuple[str, ...]
 ) -> tuple[list[Obstacle], tuple[Step, ...]]:
     """Returns this host's obstacles for a cluster with these needs, and the steps that prepare it. Changes nothing."""
     other_etcds = tuple(etcd_member for etcd_member in needs.etcd_members if etcd_member.name != newcomer.name)
@@ -173,17 +202,17 @@ def _check_and_plan(
     needs = needs._replace(address=newcomer.address, etcd_members=other_etcds, ignored=ignored)
     this_host = survey.complete(this_host, needs)
     found_obstacles = list(obstacles.find(this_host, needs, hosts.LAYOUT))
-    # A new standby will clone the cluster, so the port of the server on `member` must be reachable.
+    # A new standby will clone the cluster, so the port of the server on the sponsor must be reachable.
     if needs.data_dir and not this_host.is_configured:
         try:
-            contact.check_server(member, needs.port)
+            contact.check_server(sponsor, needs.port)
         except PeerError as error:
             found_obstacles.append(Obstacle(str(error), advice=error.hint))
     return found_obstacles, tuple(plan.prepare(this_host, needs, hosts.LAYOUT))
 
 
 def _start(
-    context: CommandContext, config_text: str, this_host: Host, newcomer: Newcomer, member: str, host_placement: Placement
+    context: CommandContext, config_text: str, this_host: Host, newcomer: Newcomer, sponsor: str, host_placement: Placement
 ) -> None:
     """Starts etcd and the agent of a host whose configuration is written. Raises PgctlError."""
     layout = hosts.LAYOUT
@@ -199,7 +228,7 @@ def _start(
         etcd_program.check_version(
             newcomer.name, this_host.etcd_version or "", configuration.section(config_text, "etcd3"), context.clock
         )
-        members = next_host.join_etcd(newcomer.name, newcomer.address, layout, context.clock, via=member)
+        members = next_host.join_etcd(newcomer.name, newcomer.address, layout, context.clock, via=sponsor)
         context.print_message(f"etcd: {etcd_members.fault_tolerance(members)}")
     if not newcomer.witness:
         _start_server(context, config_text, this_host, host_placement.delay)
@@ -215,10 +244,10 @@ def _check_witness(host_placement: Placement, *, witness: bool) -> None:
 
 def _write_placement(config_text: str, host_placement: Placement) -> str:
     """Writes the site, tags and delay into this host's configuration, reloads a running agent, and returns the new text."""
-    changed = placement.write(config_text, host_placement)
+    new_text = placement.write(config_text, host_placement)
     if host_placement.site or host_placement.tags:
-        host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, changed), plan.RELOAD_AGENT])
-    return changed
+        host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, new_text), plan.RELOAD_AGENT])
+    return new_text
 
 
 def _start_server(context: CommandContext, config_text: str, this_host: Host, delay: str | None) -> None:
@@ -266,8 +295,17 @@ def _check_proxies(context: CommandContext) -> None:
         context.close()  # the hosts of etcd are about to change
 
 
+def _print_dry_run(context: CommandContext, findings: _Findings, sponsor: str, host_placement: Placement) -> None:
+    """Prints the steps of the real run, and then fails if the host has obstacles."""
+    preparation_steps = (*plan.begin(findings.this_host), *findings.preparation_steps)
+    _print_plan(context, findings.newcomer, sponsor, host_placement, preparation_steps)
+    if not findings.knows_needs:
+        context.warn(f"{sponsor} runs an earlier release, so data, ports and programs are checked only in the real run")
+    hosts.end_dry_run(context, findings.obstacles)
+
+
 def _print_plan(
-    context: CommandContext, newcomer: Newcomer, member: str, host_placement: Placement, preparation_steps: Sequence[Step]
+    context: CommandContext, newcomer: Newcomer, sponsor: str, host_placement: Placement, preparation_steps: Sequence[Step]
 ) -> None:
     """Prints the steps of a dry run. Files from the other host are placeholders, for fetching them uses up the token."""
     layout = hosts.LAYOUT
@@ -275,10 +313,10 @@ def _print_plan(
     fetched_paths = [layout.ca_certificate, layout.certificate]
     if not witness:
         fetched_paths.append(layout.ca_key)
-    placeholder = f"(from {member}, which signs this host's certificate)"
+    placeholder = f"(from {sponsor}, which signs this host's certificate)"
     peers = {"OTHERS": "...", name: configuration.peer_url(address)}  # a dry run does not know the other etcd members
     placement_lines = "" if witness else placement.as_lines(host_placement)
-    config_placeholder = f"(that of {member}, with the name {name} and the address {address}){placement_lines}"
+    config_placeholder = f"(that of {sponsor}, with the name {name} and the address {address}){placement_lines}"
     last_steps: list[Step] = []
     if not witness:
         last_steps.append(plan.START_AGENT)

@@ -119,29 +119,22 @@ def _plan_departure(context: CommandContext, config_text: str, *, local: bool) -
     other_names = [other.name for other in membership.with_silent(cluster) if other.name != name] if cluster else []
     has_data = member is not None and os.path.exists(f"{member.data_dir}/PG_VERSION")
     host_servers = servers.read(layout.owner)
-    service = _find_handed_over_service(member, host_servers) if member and has_data else None
+    handed_over_service = _find_handed_over_service(member, host_servers) if member and has_data else None
     # The last server of a standby cluster is not handed over: it stays stopped, and its data are set aside.
     is_last_host = informs_cluster and not other_names and not _is_standby_cluster(cluster)
-    keeps_serving = has_data and (is_last_host or service is not None)
+    keeps_serving = has_data and (is_last_host or handed_over_service is not None)
 
-    steps: tuple[Step, ...] = ()
+    server_steps: tuple[Step, ...] = ()
     data_message = "It has no data."
-    if member and has_data:
-        if keeps_serving:
-            steps, data_message = _plan_hand_over(context, member, host_servers, service)
-        else:
-            steps, data_message = _plan_set_aside(context, member)
-        if cluster and other_names:
-            _check_can_leave(context, cluster, name)
-    key_steps: tuple[Step, ...] = ()
-    keys_message = None
-    if member:
-        key_steps, keys_message = _plan_backup_keys(context, member, cluster, keeps_serving=keeps_serving)
-    # First the drop-ins go, by which pgctl has kept other systemd units from starting the server.
-    steps = (*leaving.release_units(servers.hold_files()), *steps, *key_steps)
-
-    pgpass = configuration.section(config_text, "postgresql").get("pgpass") or os.path.expanduser(f"~{layout.owner}/pgpass")
-    has_watchdog = host.succeeds(("systemctl", "is-enabled", "pgctl-watchdog"))
+    if member and keeps_serving:
+        server_steps, data_message = _plan_hand_over(context, member, host_servers, handed_over_service)
+    elif member and has_data:
+        server_steps, data_message = _plan_set_aside(context, member)
+    if has_data and cluster and other_names:
+        _check_can_leave(context, cluster, name)
+    key_steps, keys_message = _plan_backup_keys(context, member, cluster, keeps_serving=keeps_serving)
+    # pgctl has kept other systemd units from starting the server by drop-in files, which must go first.
+    release_steps = leaving.release_units(servers.hold_files())
     return _Departure(
         config_text=config_text,
         name=name,
@@ -150,13 +143,21 @@ def _plan_departure(context: CommandContext, config_text: str, *, local: bool) -
         cluster=cluster,
         other_names=other_names,
         has_data=has_data,
-        is_handed_over=service is not None,
+        is_handed_over=handed_over_service is not None,
         needs_switchover=cluster is not None and bool(other_names) and cluster.leader_name == name,
-        data_steps=steps,
-        cleanup_steps=leaving.remove_files(layout, str(pgpass), watchdog=has_watchdog),
+        data_steps=(*release_steps, *server_steps, *key_steps),
+        cleanup_steps=_plan_cleanup(config_text),
         data_message=data_message,
         keys_message=keys_message,
     )
+
+
+def _plan_cleanup(config_text: str) -> Sequence[Step]:
+    """Returns the last steps, which delete this host's keys, passwords and configuration."""
+    layout = hosts.LAYOUT
+    pgpass = configuration.section(config_text, "postgresql").get("pgpass") or os.path.expanduser(f"~{layout.owner}/pgpass")
+    has_watchdog = host.succeeds(("systemctl", "is-enabled", "pgctl-watchdog"))
+    return leaving.remove_files(layout, str(pgpass), watchdog=has_watchdog)
 
 
 def _announce(context: CommandContext, departure: _Departure, *, local: bool) -> Sequence[Step]:
@@ -180,40 +181,47 @@ def _announce(context: CommandContext, departure: _Departure, *, local: bool) ->
 
 
 def _depart(context: CommandContext, departure: _Departure, proxy_steps: Sequence[Step]) -> ExitCode:
-    """Takes this host out of the cluster and out of etcd, and returns the command's exit code. Raises PgctlError.
+    """Takes this host out of the cluster and out of etcd, and returns the command's exit code. Raises PgctlError."""
+    if departure.cluster and departure.needs_switchover:
+        _switch_over(context, departure.cluster)
+    _stop_proxies_and_agent(context, departure, proxy_steps)
+    code = _leave_other_members(context, departure)
+    host.Worker(hosts.LAYOUT).run(departure.data_steps)
+    _leave_dcs(context, departure)
+    host.Worker(hosts.LAYOUT).run(departure.cleanup_steps)
+    return code
 
-    The phases are: switch over, remove the proxies and stop the agent, have the other members forget this one, deal with
-    the data, leave the DCS, and delete the host's keys and configuration.
-    """
+
+def _stop_proxies_and_agent(context: CommandContext, departure: _Departure, proxy_steps: Sequence[Step]) -> None:
+    """Removes this host's proxies, and stops its agent. Raises RequestRefused if the agent's server keeps running."""
     layout = hosts.LAYOUT
-    cluster = departure.cluster
-    name = departure.name
-    if cluster and departure.needs_switchover:
-        _switch_over(context, cluster)
-
     removal_marker = standing.removed_file(layout)  # without this file the agent would bring the proxies back
     host.Worker(layout).run([File(removal_marker, ""), *proxy_steps])
-    if cluster:
-        proxies.forget_hosts(context, cluster, [name])
+    if departure.cluster:
+        proxies.forget_hosts(context, departure.cluster, [departure.name])
     host.Worker(layout).run([leaving.STOP_AGENT, Command(("rm", "-f", removal_marker))])
     if departure.member and not departure.is_handed_over and _is_running(departure.member):
         raise RequestRefused("the server still runs without its agent", hint="Stop it by pg_ctl, and run this again.")
 
-    code = ExitCode.DONE
-    if cluster and departure.other_names:
-        # The cluster may keep nothing of this member any more, as after an interrupted run.
-        if name in forget.known_names(cluster, [name]):
-            _forget(context, name)
-        if departure.has_data:
-            code = outcome.confirm(context, cluster)
 
-    host.Worker(layout).run(departure.data_steps)
+def _leave_other_members(context: CommandContext, departure: _Departure) -> ExitCode:
+    """Has the other members, if any, forget this one. The exit code says whether they serve without its server."""
+    cluster = departure.cluster
+    if not cluster or not departure.other_names:
+        return ExitCode.DONE
+    # The cluster may keep nothing of this member any more, as after an interrupted run.
+    if departure.name in forget.known_names(cluster, [departure.name]):
+        _forget(context, departure.name)
+    return outcome.confirm(context, cluster) if departure.has_data else ExitCode.DONE
+
+
+def _leave_dcs(context: CommandContext, departure: _Departure) -> None:
+    """Removes this host from the cluster's own etcd. The last host deletes the cluster's keys from an external DCS."""
+    cluster = departure.cluster
     if departure.informs_cluster and context.own_etcd:
-        _leave_etcd(context, departure.config_text, name)
-    elif cluster and not departure.other_names:  # an external DCS outlives the last host, and would keep the cluster's keys
+        _leave_etcd(context, departure.config_text, departure.name)
+    elif cluster and not departure.other_names:
         context.store(cluster.scope).remove_cluster(budget=context.budget())
-    host.Worker(layout).run(departure.cleanup_steps)
-    return code
 
 
 def _read_cluster(context: CommandContext) -> Cluster | None:
@@ -267,9 +275,11 @@ def _keys_directory(member: Member) -> str:
 
 
 def _plan_backup_keys(
-    context: CommandContext, member: Member, cluster: Cluster | None, *, keeps_serving: bool
+    context: CommandContext, member: Member | None, cluster: Cluster | None, *, keeps_serving: bool
 ) -> tuple[tuple[Step, ...], str | None]:
     """Returns the steps that dispose of the backups' passphrase and keys, if this host has any, and a message about that."""
+    if member is None:
+        return (), None
     directory = _keys_directory(member)
     directory_of_repository = {Ordinal.FIRST: directory, Ordinal.SECOND: f"{directory}/{Ordinal.SECOND}"}
     repositories = [

@@ -1,7 +1,7 @@
 """Implements `pgctl reset-votes`, which rebuilds etcd from this host after a permanent loss of quorum.
 
 The command checks that the quorum is really lost, copies etcd's data, restarts etcd with this host as its only member, and
-waits for a primary. `own_host` is the client address of this host's etcd.
+waits for a primary. `own_endpoint` is the client address of this host's etcd.
 """
 
 from collections.abc import Sequence
@@ -20,7 +20,7 @@ from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host, plan
 from pgctl.setup.cli import hosts, outcome
 from pgctl.setup.etcd_members import EtcdMembers
-from pgctl.setup.steps import Step
+from pgctl.setup.steps import Call, Step
 
 _PRIMARY_WITHIN = 180.0
 _LOSS_WARNING = """\
@@ -47,6 +47,41 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     """
     hosts.act_as_owner()
     layout = hosts.LAYOUT
+    config_text = _read_config_of_etcd_member()
+    name = configuration.scope_and_name(config_text)[1]
+    own_endpoint = configuration.own_store_host(host.text_of(layout.etcd) or "")
+    etcd_section = configuration.section(config_text, "etcd3")
+    _require_quorum_lost(context, etcd_section)
+    own_etcd_section = {**etcd_section, "hosts": [own_endpoint]}
+    lost_names = _read_other_etcd_names(context, own_etcd_section, name)
+    if not lost_names:  # name them by their addresses instead
+        lost_names = [address for address in etcd_section["hosts"] if address != own_endpoint]
+    lost_members = ", ".join(lost_names) or "all others"
+    context.print_text(_LOSS_WARNING.format(name=name, lost=lost_members))
+    wait_step = hosts.etcd_wait_step(context, own_etcd_section)
+    backup_path = f"{layout.etcd_data}/member.before-reset-{context.local_time():%Y%m%dT%H%M%S}"
+    backup_steps = plan.back_up_etcd_data(layout, backup_path)
+    if dry_run:
+        _print_dry_run(context, backup_steps, own_endpoint, wait_step)
+        return ExitCode.DONE
+    hosts.require_root()
+    if not yes:
+        prompt.confirm(f"Permanently lost, and off: {lost_members}. Continue?", hint="Use --yes to skip the question.")
+    context.hint_if_interrupted = (
+        "If `pgctl list` gets no answer, run the same command again. If it shows no leader: pgctl failover."
+    )
+    _back_up_etcd(backup_steps)
+    context.print_message(f"etcd's data as they were are kept in {backup_path}.")
+    host.Worker(layout).run(plan.reset_votes(config_text, host.text_of(layout.etcd) or "", own_endpoint, layout, wait_step))
+    context.print_message(f"etcd: {describe_tolerance((EtcdStatus(name, own_endpoint),))}")
+    if not configuration.section(config_text, "postgresql"):  # a witness, which has no server
+        return ExitCode.DONE
+    return _confirm_cluster_serves(context, name)
+
+
+def _read_config_of_etcd_member() -> str:
+    """Returns the text of this host's configuration. Raises ConfigError unless the host has its own etcd, with data."""
+    layout = hosts.LAYOUT
     config_text = hosts.read_config_text("make a new one")
     if (
         config_text is None
@@ -57,37 +92,20 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
             "this host is not an etcd member",
             hint="Run this on a host where `pgctl setup` or `pgctl join` has started etcd.",
         )
-    name = configuration.scope_and_name(config_text)[1]
-    own_host = configuration.own_store_host(host.text_of(layout.etcd) or "")
-    etcd_section = configuration.section(config_text, "etcd3")
-    _require_quorum_lost(context, etcd_section)
-    lost_names = _read_other_etcd_names(context, {**etcd_section, "hosts": [own_host]}, name)
-    if not lost_names:  # name them by their addresses instead
-        lost_names = [address for address in etcd_section["hosts"] if address != own_host]
-    lost = ", ".join(lost_names) or "all others"
-    context.print_text(_LOSS_WARNING.format(name=name, lost=lost))
-    wait_step = hosts.etcd_wait_step(context, {**etcd_section, "hosts": [own_host]})
-    backup_path = f"{layout.etcd_data}/member.before-reset-{context.local_time():%Y%m%dT%H%M%S}"
-    backup_steps = plan.back_up_etcd_data(layout, backup_path)
-    if dry_run:
-        context.print_text("\n")
-        placeholder_config = "# (as it is, but with this)\netcd3:\n  hosts: []\n"
-        hosts.print_steps(
-            context, (*backup_steps, *plan.reset_votes(placeholder_config, "(as it is)\n", own_host, layout, wait_step))
-        )
-        return ExitCode.DONE
-    hosts.require_root()
-    if not yes:
-        prompt.confirm(f"Permanently lost, and off: {lost}. Continue?", hint="Use --yes to skip the question.")
-    context.hint_if_interrupted = (
-        "If `pgctl list` gets no answer, run the same command again. If it shows no leader: pgctl failover."
-    )
-    _back_up_etcd(backup_steps)
-    context.print_message(f"etcd's data as they were are kept in {backup_path}.")
-    host.Worker(layout).run(plan.reset_votes(config_text, host.text_of(layout.etcd) or "", own_host, layout, wait_step))
-    context.print_message(f"etcd: {describe_tolerance((EtcdStatus(name, own_host),))}")
-    if not configuration.section(config_text, "postgresql"):  # a witness, which has no server
-        return ExitCode.DONE
+    return config_text
+
+
+def _print_dry_run(context: CommandContext, backup_steps: Sequence[Step], own_endpoint: str, wait_step: Call) -> None:
+    """Prints the steps, with placeholders for the contents of the agent's and etcd's configuration files."""
+    context.print_text("\n")
+    agent_placeholder = "# (as it is, but with this)\netcd3:\n  hosts: []\n"
+    etcd_placeholder = "(as it is)\n"
+    reset_steps = plan.reset_votes(agent_placeholder, etcd_placeholder, own_endpoint, hosts.LAYOUT, wait_step)
+    hosts.print_steps(context, (*backup_steps, *reset_steps))
+
+
+def _confirm_cluster_serves(context: CommandContext, name: str) -> ExitCode:
+    """Waits until the cluster has a primary and commits work, and returns the exit code. `name` is this host's member."""
     hosts.use_file_of_agent(context)
     leader = _await_primary(context, name)
     context.print_message(f"{leader} is the leader. `pgctl token new` prints the line by which another host joins.")

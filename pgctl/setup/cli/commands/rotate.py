@@ -58,20 +58,11 @@ def rotate(
         raise UsageError("--cert, --key and --witness belong to `rotate ca`")
     if bool(cert) != bool(key) or (cert and witness):
         raise UsageError("give both --cert and --key, or --witness alone")
-    supplied_ca = None
-    if cert and key:  # before root becomes the owner, who could not read root's files
-        supplied_ca = _SuppliedCa(
-            key=options.read_file(key, limit=_MAX_FILE_BYTES), certificate=options.read_file(cert, limit=_MAX_FILE_BYTES)
-        )
-        succession.check(supplied_ca.key, supplied_ca.certificate, context.clock.wall())
+    # The files are read before root becomes the owner, who could not read root's files.
+    supplied_ca = _read_supplied_ca(context, key_path=key, certificate_path=cert) if cert and key else None
     hosts.act_as_owner(keep_root=bool(witness))  # a witness restarts its etcd itself
     config_text = host.text_of(LAYOUT.configuration) or ""
-    if configuration.section(config_text, "ctl").get("cacert") != LAYOUT.ca_certificate:
-        raise ConfigError("this host is in no cluster that `pgctl setup` has made", hint=_MANUAL_STEPS_HINT)
-    is_witness_host = not configuration.section(config_text, "postgresql")
-    if bool(witness) != is_witness_host:  # --witness is required on a witness, and wrong elsewhere
-        problem = "this host is a witness" if is_witness_host else "this host is no witness"
-        raise UsageError(problem, hint=f"On a member run `pgctl rotate {what}`.")
+    _check_host(config_text, what, has_witness_option=bool(witness))
     hosts.use_file_of_agent(context)
     if witness:
         _renew_witness_certificate(context, config_text, *witness)
@@ -85,6 +76,24 @@ def rotate(
     with closing(CommandContext()) as fresh_context:  # `context` still has the old passwords and certificates
         fresh_context.options = context.options
         return outcome.confirm(fresh_context, cluster_before)
+
+
+def _read_supplied_ca(context: CommandContext, *, key_path: str, certificate_path: str) -> _SuppliedCa:
+    """Reads the user's own CA, and checks that the cluster can use it."""
+    key = options.read_file(key_path, limit=_MAX_FILE_BYTES)
+    certificate = options.read_file(certificate_path, limit=_MAX_FILE_BYTES)
+    succession.check(key, certificate, context.clock.wall())
+    return _SuppliedCa(key, certificate)
+
+
+def _check_host(config_text: str, what: str, *, has_witness_option: bool) -> None:
+    """Fails unless `setup` has made this host's cluster, and --witness is given on a witness and nowhere else."""
+    if configuration.section(config_text, "ctl").get("cacert") != LAYOUT.ca_certificate:
+        raise ConfigError("this host is in no cluster that `pgctl setup` has made", hint=_MANUAL_STEPS_HINT)
+    is_witness_host = not configuration.section(config_text, "postgresql")
+    if has_witness_option != is_witness_host:
+        problem = "this host is a witness" if is_witness_host else "this host is no witness"
+        raise UsageError(problem, hint=f"On a member run `pgctl rotate {what}`.")
 
 
 def _confirm(context: CommandContext, change: Rotation, plan: str, *, yes: bool) -> None:
@@ -123,13 +132,7 @@ def _rotate_ca(context: CommandContext, supplied_ca: _SuppliedCa | None, *, yes:
     if supplied_ca and change.unfinished_on and not is_supplied_ca_in_use:
         hint = "Finish it first: pgctl rotate ca, without --cert and --key."
         raise RequestRefused(f"a change of the CA is half done on {change.unfinished_on}", hint=hint)
-    source = f'"{x509.subject_of(supplied_ca.certificate)}"' if supplied_ca else "the new CA"
-    plan = f"{', '.join(change.members)} get certificates from {source}."
-    if supplied_ca:
-        plan += " Every member gets its key, and every certificate that it signs counts as a member's."
-    if context.own_etcd:
-        plan += " etcd restarts on one host after the other."
-    _confirm(context, change, plan, yes=yes)
+    _confirm(context, change, _describe_ca_change(context, change, supplied_ca), yes=yes)
     now = context.clock.wall()
 
     def make_key_file() -> str:
@@ -147,6 +150,17 @@ def _rotate_ca(context: CommandContext, supplied_ca: _SuppliedCa | None, *, yes:
     _mention_access_files(
         context, "trust a former CA. Those of the previous one work until the next change, so replace them"
     )
+
+
+def _describe_ca_change(context: CommandContext, change: Rotation, supplied_ca: _SuppliedCa | None) -> str:
+    """Returns the sentences that tell the user what the change of the CA will do."""
+    source = f'"{x509.subject_of(supplied_ca.certificate)}"' if supplied_ca else "the new CA"
+    plan = f"{', '.join(change.members)} get certificates from {source}."
+    if supplied_ca:
+        plan += " Every member gets its key, and every certificate that it signs counts as a member's."
+    if context.own_etcd:
+        plan += " etcd restarts on one host after the other."
+    return plan
 
 
 def _mention_access_files(context: CommandContext, consequence: str) -> None:
@@ -173,7 +187,7 @@ def _renew_witness_certificate(context: CommandContext, config_text: str, member
     fingerprint, secret = next_host.read_token(token)
     name = configuration.scope_and_name(config_text)[1]
     etcd_section = configuration.section(config_text, "etcd3")
-    own_host = configuration.own_store_host(host.required_text(LAYOUT.etcd))
+    own_endpoint = configuration.own_store_host(host.required_text(LAYOUT.etcd))
     for status in etcd_members.read_voting_members(etcd_section, context.clock, Seconds(5.0)):
         if status.problem and status.name != name:
             raise RequestRefused(f"etcd on {status.name} is unreachable, so this one may not restart", detail=status.problem)
@@ -182,7 +196,7 @@ def _renew_witness_certificate(context: CommandContext, config_text: str, member
     request = Request(
         secret=secret,
         name=name,
-        address=contact.rest_address(own_host)[0],
+        address=contact.rest_address(own_endpoint)[0],
         certificate=signing_request,
         time=context.clock.wall(),
         witness=True,
@@ -195,7 +209,7 @@ def _renew_witness_certificate(context: CommandContext, config_text: str, member
             File(LAYOUT.certificate, answer.certificate, 0o644),
             File(LAYOUT.ca_certificate, new_ca_certificate, 0o644),
             systemctl("restart", "pgctl-etcd"),
-            hosts.etcd_wait_step(context, {**etcd_section, "hosts": [own_host]}),
+            hosts.etcd_wait_step(context, {**etcd_section, "hosts": [own_endpoint]}),
         ]
     )
     context.print_message(f"{name} has a certificate of the new CA. Now run `pgctl rotate ca` on a member again.")

@@ -4,14 +4,14 @@ An `Origin` says where the cluster's data come from: an empty or adopted server,
 is something about this host that must be fixed before the command changes anything. `Needs` are what the member requires of
 the host, such as a port and a data directory. `survey` reads the facts about the host.
 
-`config_text` is the agent's configuration. If it exists at the start, an earlier run has written it, and this run continues
-that one or changes the running cluster.
+`earlier_config` is the text of the agent's configuration, if an earlier run has written one. This run then continues that
+run, or changes the running cluster.
 """
 
 import secrets
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
@@ -29,12 +29,41 @@ from pgctl.setup.cli import applications, first_host, hosts, outcome, proxies
 from pgctl.setup.cli.origin import Origin
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import Host, Needs, Obstacle
+from pgctl.setup.placement import Placement
 from pgctl.setup.steps import Call, Step
 
 _MORE_HOSTS = 2
 """The number of hosts that are invited to join. Together with the first one they are three, so any one may fail."""
 _ORIGINS = features.load_origins()
 _DEFAULT_DATA_DIR = distribution.read().data_dir
+
+
+class _Request(NamedTuple):
+    """What the command's options ask for."""
+
+    origin: Origin
+    member_options: dict[str, Any]
+    """The values for `first_host.MemberOptions`, such as the name and the port. The origin may change them in place."""
+    proxy_options: proxies.ProxyOptions
+    host_placement: Placement
+    database: str | None
+    networks: tuple[str, ...]
+    fast_failover: bool | None
+    """None leaves the setting as it is."""
+    etcd_path: str
+    ignored_checks: tuple[str, ...]
+
+
+class _Findings(NamedTuple):
+    """What the command has chosen and found out, before it changes anything."""
+
+    member: Member
+    this_host: Host
+    needs: Needs
+    all_proxies: proxies.ProxyOptions
+    """The proxies that the options ask for, together with those that the origin adds."""
+    obstacles: Sequence[Obstacle]
+    has_origin_failed: bool
 
 
 def _add_origin_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -103,72 +132,133 @@ def setup(
     The command ends when the cluster accepts writes, also through its proxies. With --from-backup it has the backup's data
     then. With --standby-of it streams from its source instead. An adopted server may still need the restart that is printed.
     """
-    # Read the options.
     host_placement = placement.read(site)
     proxy_options = proxies.pop_options(other_options)
     # Each module removes its own options from `other_options`, and returns an origin if those options ask for one. The
     # last module always returns one: without its options, that of an empty or adopted server.
     origins = [module.take(context, other_options) for module in _ORIGINS]
-    origin: Origin = next(filter(None, origins))
-    networks = applications.check_options(database, networks)
+    request = _Request(
+        origin=next(filter(None, origins)),
+        member_options=other_options,
+        proxy_options=proxy_options,
+        host_placement=host_placement,
+        database=database,
+        networks=applications.check_options(database, networks),
+        fast_failover=fast_failover,
+        etcd_path=etcd or "",
+        ignored_checks=ignored,
+    )
     if not dry_run:
         hosts.require_root()
     hosts.act_as_owner()
-    config_text = hosts.read_config_text("make a new one")
-    if config_text and (other_options["version"] or other_options["asynchronous"]):
+    earlier_config = hosts.read_config_text("make a new one")
+    if earlier_config and (other_options["version"] or other_options["asynchronous"]):
         context.warn("--version and --async count only in the first run: see `pgctl upgrade` and `pgctl edit-config`")
-    ask = not (yes or dry_run)
-
-    # Choose the member, and check the host. Nothing is changed yet.
-    this_host = survey.read(hosts.LAYOUT, context.clock, etcd or "")
-    all_proxies, origin_obstacles = _ask_origin(origin, other_options, proxy_options, config_text)
-    member, this_host, needs = _choose_member(this_host, other_options, config_text, origin, ask=ask)
-    proxy = proxies.needed(context, all_proxies, is_member=this_host.is_member)
-    needs = needs._replace(proxy=proxy, proxy_advice=origin.proxy_advice, ignored=ignored)
-    this_host = survey.complete(this_host, needs)
-    found_obstacles = [*origin_obstacles, *obstacles.find(this_host, needs, hosts.LAYOUT)]
-    if member.store is not None and not (config_text or dry_run):
-        found_obstacles += first_host.obstacles_in_store(context, member.store)
-    # A dry run prints its steps before the obstacles. But an origin that has failed cannot say what its steps are.
-    if origin_obstacles or not dry_run:
-        hosts.refuse_obstacles(found_obstacles)
-    if ask and not config_text:
-        first_host.confirm(member, adopts=needs.adopts)
-
-    # Build the agent's configuration and the steps. A dry run ends by printing them.
-    if not dry_run:
-        # These steps let `pgctl leave` undo the run, so they come before the origin, which may write certificates.
-        host.Worker(hosts.LAYOUT).run(plan.begin(this_host))
-    if not config_text:
-        pg_hba = defaults.with_application_rules(member.pg_hba, database, networks)
-        member = origin.member(member._replace(pg_hba=pg_hba))
-        new_password = (lambda: "RANDOM") if dry_run else partial(secrets.token_urlsafe, 18)
-        config_text = configuration.agent_file(member, hosts.LAYOUT, new_password)
-    elif dry_run:
-        config_text = configuration.without_secrets(config_text)
-    config_text = origin.configure(member, placement.write(config_text, host_placement))
-    steps = origin.steps(plan.first_host(member, this_host, needs, hosts.LAYOUT, config_text), shown=dry_run)
-    if site is not None and this_host.is_configured:  # an agent that runs already must read the new site
-        steps = (*steps, plan.RELOAD_AGENT)
     if dry_run:
-        later_steps = (*proxies.dry_run_steps(proxy_options, config_text), *_fast_failover_steps(context, fast_failover))
-        hosts.print_steps(context, (*plan.begin(this_host), *steps, *later_steps))
-        hosts.end_dry_run(context, found_obstacles)
+        _print_dry_run(context, request, earlier_config)
         return ExitCode.DONE
+    findings = _examine_host(context, request, earlier_config, ask=not yes)
+    _refuse_or_confirm(context, findings, is_first_run=not earlier_config, ask=not yes)
+    member = _set_up_host(context, request, findings, earlier_config, ask=not yes)
 
-    # Run the steps, try the result, and admit the application.
-    context.hint_if_interrupted = hosts.CONTINUE if this_host.is_member else hosts.CONTINUE_OR_LEAVE
-    _start(context, member, config_text, steps, origin)
-    proxies.install(context, proxy_options, ask=not yes)
-    host.Worker(hosts.LAYOUT).run(_fast_failover_steps(context, fast_failover))
     hosts.act_as_owner(keep_root=False)  # nothing below needs root
     cluster = context.read_cluster(event_history=False)
-    _check_outcome(context, cluster, member, has_proxies=all_proxies.asks_for_proxies)
+    _check_outcome(context, cluster, member, has_proxies=findings.all_proxies.asks_for_proxies)
+    _admit_application(context, cluster, database, request.networks)
+    return _finish(context, cluster, member.name, has_site=site is not None)
+
+
+def _print_dry_run(context: CommandContext, request: _Request, earlier_config: str | None) -> None:
+    """Prints the steps of the real run, without any secret, and then fails if the host has obstacles."""
+    findings = _examine_host(context, request, earlier_config, ask=False)
+    if findings.has_origin_failed:  # it cannot say what its steps are
+        hosts.refuse_obstacles(findings.obstacles)
+    if earlier_config:
+        member = findings.member
+        base_config = configuration.without_secrets(earlier_config)
+    else:
+        member, base_config = _configure_new_member(request, findings.member, new_password=lambda: "RANDOM")
+    config_text, steps = _plan_host(request, findings, member, base_config, is_dry_run=True)
+    proxy_steps = proxies.dry_run_steps(request.proxy_options, config_text)
+    failover_steps = _fast_failover_steps(context, request.fast_failover)
+    hosts.print_steps(context, (*plan.begin(findings.this_host), *steps, *proxy_steps, *failover_steps))
+    hosts.end_dry_run(context, findings.obstacles)
+
+
+def _examine_host(context: CommandContext, request: _Request, earlier_config: str | None, *, ask: bool) -> _Findings:
+    """Chooses the member, and finds the obstacles that this host has for it. Changes nothing."""
+    origin = request.origin
+    this_host = survey.read(hosts.LAYOUT, context.clock, request.etcd_path)
+    all_proxies, origin_obstacles = _ask_origin(origin, request.member_options, request.proxy_options, earlier_config)
+    member, this_host, needs = _choose_member(this_host, request.member_options, earlier_config, origin, ask=ask)
+    proxy = proxies.needed(context, all_proxies, is_member=this_host.is_member)
+    needs = needs._replace(proxy=proxy, proxy_advice=origin.proxy_advice, ignored=request.ignored_checks)
+    this_host = survey.complete(this_host, needs)
+    return _Findings(
+        member=member,
+        this_host=this_host,
+        needs=needs,
+        all_proxies=all_proxies,
+        obstacles=[*origin_obstacles, *obstacles.find(this_host, needs, hosts.LAYOUT)],
+        has_origin_failed=bool(origin_obstacles),
+    )
+
+
+def _refuse_or_confirm(context: CommandContext, findings: _Findings, *, is_first_run: bool, ask: bool) -> None:
+    """Fails if the host has obstacles. A first run also checks the DCS of --store, and asks the user to confirm."""
+    all_obstacles = list(findings.obstacles)
+    if is_first_run and findings.member.store is not None:
+        all_obstacles += first_host.obstacles_in_store(context, findings.member.store)
+    hosts.refuse_obstacles(all_obstacles)
+    if is_first_run and ask:
+        first_host.confirm(findings.member, adopts=findings.needs.adopts)
+
+
+def _set_up_host(
+    context: CommandContext, request: _Request, findings: _Findings, earlier_config: str | None, *, ask: bool
+) -> Member:
+    """Writes the host's files, starts etcd, the agent and the proxies, and returns the member as it was configured."""
+    # These steps let `pgctl leave` undo the run, so they come before the origin, which may write certificates.
+    host.Worker(hosts.LAYOUT).run(plan.begin(findings.this_host))
+    if earlier_config:
+        member = findings.member
+        base_config = earlier_config
+    else:
+        new_password = partial(secrets.token_urlsafe, 18)
+        member, base_config = _configure_new_member(request, findings.member, new_password)
+    config_text, steps = _plan_host(request, findings, member, base_config, is_dry_run=False)
+    context.hint_if_interrupted = hosts.CONTINUE if findings.this_host.is_member else hosts.CONTINUE_OR_LEAVE
+    _start(context, member, config_text, steps, request.origin)
+    proxies.install(context, request.proxy_options, ask=ask)
+    host.Worker(hosts.LAYOUT).run(_fast_failover_steps(context, request.fast_failover))
+    return member
+
+
+def _configure_new_member(request: _Request, member: Member, new_password: Callable[[], str]) -> tuple[Member, str]:
+    """Adapts the member to the application and to the origin. Returns it, and the text of its agent's configuration."""
+    pg_hba = defaults.with_application_rules(member.pg_hba, request.database, request.networks)
+    adapted_member = request.origin.member(member._replace(pg_hba=pg_hba))
+    return adapted_member, configuration.agent_file(adapted_member, hosts.LAYOUT, new_password)
+
+
+def _plan_host(
+    request: _Request, findings: _Findings, member: Member, base_config: str, *, is_dry_run: bool
+) -> tuple[str, tuple[Step, ...]]:
+    """Returns the agent's configuration with the site and the origin's additions, and the steps that set the host up."""
+    config_text = request.origin.configure(member, placement.write(base_config, request.host_placement))
+    host_steps = plan.first_host(member, findings.this_host, findings.needs, hosts.LAYOUT, config_text)
+    steps = request.origin.steps(host_steps, shown=is_dry_run)
+    if request.host_placement.site is not None and findings.this_host.is_configured:
+        steps = (*steps, plan.RELOAD_AGENT)  # an agent that runs already must read the new site
+    return config_text, steps
+
+
+def _admit_application(context: CommandContext, cluster: Cluster, database: str | None, networks: tuple[str, ...]) -> None:
+    """Adds the rules for --database and --network to pg_hba.conf, makes the database, and prints how to connect to it."""
     applications.add_hba_rules(context, cluster, database, networks)
     if database:
         password = applications.make_database(context, database, dsn.select_hosts(cluster, "any", None)[0])
         _print_connection_string(context, cluster, database, password)
-    return _finish(context, cluster, member.name, has_site=site is not None)
 
 
 def _finish(context: CommandContext, cluster: Cluster, name: str, *, has_site: bool) -> ExitCode:
@@ -182,31 +272,31 @@ def _finish(context: CommandContext, cluster: Cluster, name: str, *, has_site: b
 
 
 def _ask_origin(
-    origin: Origin, other_options: dict[str, Any], proxy_options: proxies.ProxyOptions, config_text: str | None
+    origin: Origin, member_options: dict[str, Any], proxy_options: proxies.ProxyOptions, earlier_config: str | None
 ) -> tuple[proxies.ProxyOptions, list[Obstacle]]:
     """Lets the origin adapt the options. Returns all proxies that the cluster is to have, and the origin's obstacles."""
     try:
-        origin.choose(other_options, config_text)
+        origin.choose(member_options, earlier_config)
     except ConfigError as error:
         return proxy_options, [Obstacle(str(error), advice=error.hint)]
     return origin.proxies(proxy_options), []
 
 
 def _choose_member(
-    this_host: Host, other_options: dict[str, Any], config_text: str | None, origin: Origin, *, ask: bool
+    this_host: Host, member_options: dict[str, Any], earlier_config: str | None, origin: Origin, *, ask: bool
 ) -> tuple[Member, Host, Needs]:
     """Returns the member, the host's facts and the member's needs. Raises UsageError or ConfigError.
 
-    A first run chooses the member by the options. A later one reads it from `config_text`, and refuses other options.
+    A first run chooses the member by the options. A later one reads it from `earlier_config`, and refuses other options.
     """
-    if not config_text:
+    if not earlier_config:
         return first_host.choose(
-            this_host, first_host.MemberOptions(**other_options), ask=ask, may_adopt=not origin.brings_data
+            this_host, first_host.MemberOptions(**member_options), ask=ask, may_adopt=not origin.brings_data
         )
-    member, this_host, needs = first_host.resume(this_host, config_text, may_adopt=not origin.brings_data)
+    member, this_host, needs = first_host.resume(this_host, earlier_config, may_adopt=not origin.brings_data)
     get_source = click.get_current_context().get_parameter_source
     given_options = {
-        name: value for name, value in other_options.items() if get_source(name) is not click.core.ParameterSource.DEFAULT
+        name: value for name, value in member_options.items() if get_source(name) is not click.core.ParameterSource.DEFAULT
     }
     # A cluster that becomes a standby cluster again keeps its name. The command for that, which `pgctl token new
     # --standby-cluster` prints, may have another --cluster.

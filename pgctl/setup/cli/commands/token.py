@@ -25,19 +25,23 @@ def token(context: CommandContext, what: str, ids: tuple[str, ...], standby_clus
     context.require_dcs()
     if ids and what != "delete":
         raise UsageError(f"`token {what}` takes no ID")
+    if standby_cluster and what != "new":
+        raise UsageError("--standby-cluster belongs to `token new`")
     if standby_cluster:
-        if what != "new":
-            raise UsageError("--standby-cluster belongs to `token new`")
         context.print_text(f"{_create_standby_cluster_command(context)}\n")
-        return
-    if what == "new":
+    elif what == "new":
         context.print_text(f"{hosts.create_join_command(context)}\n")
-        return
+    elif what == "list":
+        tokens, _ = context.store(context.scope(None)).read_tokens(budget=context.budget())
+        context.print_output(_render(context, tokens))
+    else:
+        _revoke_tokens(context, ids)
+
+
+def _revoke_tokens(context: CommandContext, ids: tuple[str, ...]) -> None:
+    """Deletes the tokens with these IDs from the DCS. Raises UsageError if an ID is unknown, and then deletes none."""
     store = context.store(context.scope(None))
     tokens, revision = store.read_tokens(budget=context.budget())
-    if what == "list":
-        context.print_output(_render(context, tokens))
-        return
     known_ids = {join_token.id for join_token in tokens}
     for token_id in ids or ("",):  # `delete` without an ID fails like one with an unknown ID
         if token_id not in known_ids:
