@@ -56,15 +56,33 @@ def choose(this_host: Host, options: MemberOptions, *, ask: bool, may_adopt: boo
     name = hosts.member_name(options.name, this_host)
     address = _choose_address(this_host, options.address, ask=ask)
     store = _parse_store_url(options.store, options.scope) if options.store else None
-    servers_with_data = (server for server in this_host.servers if server.port == options.port and server.has_user_data)
-    server = next((server for server in servers_with_data if server.is_running), None)
-    if server is not None and ask and may_adopt and not options.adopt:
-        options = _ask_whether_to_adopt(server, options)
+    existing_server = _find_running_server_with_data(this_host, options.port)
+    if existing_server is not None and ask and may_adopt and not options.adopt:
+        options = _ask_whether_to_adopt(existing_server, options)
+    member = _new_member(this_host, options, name=name, address=address, store=store)
+    if options.adopt:
+        this_host = survey.with_adoptee(this_host, options.port)
+    if this_host.adoptee is not None:
+        member = plan.with_adopted_server(member, this_host.adoptee)
+        _require_version_unchanged(this_host.adoptee.server, member.bin_dir, options.version)
+    needs = _needs(member)._replace(major=options.version or 0, adopts=options.adopt, may_adopt=may_adopt)
+    return member, this_host, needs
+
+
+def _find_running_server_with_data(this_host: Host, port: int) -> Server | None:
+    for server in this_host.servers:
+        if server.port == port and server.has_user_data and server.is_running:
+            return server
+    return None
+
+
+def _new_member(this_host: Host, options: MemberOptions, *, name: str, address: str, store: StoreSection | None) -> Member:
+    """Returns a member with a new server, whose programs and parameters suit this host."""
     # `binaries` maps each directory of PostgreSQL programs to its major version. Without --version the first will do.
     bin_dir = next((path for path, major in this_host.binaries.items() if options.version in (None, major)), "")
     parameters = defaults.parameters(this_host._replace(data_space=host.free_space(options.data_dir)), options.scope)
     parameters |= defaults.crash_recovery_parameters(this_host, this_host.binaries.get(bin_dir, 0))
-    member = Member(
+    return Member(
         scope=options.scope,
         name=name,
         address=address,
@@ -75,15 +93,14 @@ def choose(this_host: Host, options: MemberOptions, *, ask: bool, may_adopt: boo
         parameters=tuple(parameters.items()),
         synchronous=not options.asynchronous,
     )
-    if options.adopt:
-        this_host = survey.with_adoptee(this_host, options.port)
-    if this_host.adoptee is not None:
-        member = plan.with_adopted_server(member, this_host.adoptee)
-        adopted_major = survey.find_binaries(member.bin_dir).get(member.bin_dir)
-        if options.version not in (None, adopted_major):
-            hint = "Leave out --version; `pgctl upgrade` changes it later."
-            raise UsageError(f"the server {this_host.adoptee.server.name} keeps its version", hint=hint)
-    return member, this_host, _needs(member)._replace(major=options.version or 0, adopts=options.adopt, may_adopt=may_adopt)
+
+
+def _require_version_unchanged(adopted_server: Server, bin_dir: str, version_option: int | None) -> None:
+    """Raises UsageError if --version names another major version than that of the adopted server's programs."""
+    adopted_major = survey.find_binaries(bin_dir).get(bin_dir)
+    if version_option not in (None, adopted_major):
+        hint = "Leave out --version; `pgctl upgrade` changes it later."
+        raise UsageError(f"the server {adopted_server.name} keeps its version", hint=hint)
 
 
 def resume(this_host: Host, config_text: str, *, may_adopt: bool) -> tuple[Member, Host, Needs]:

@@ -121,9 +121,11 @@ def dry_run_steps(proxy_options: ProxyOptions, config_text: str) -> tuple[Step, 
     name, address = proxy_host.name_and_address(config_text)
     proxy = proxy_options.applied_to(Proxy({name: address}))
     initial_settings = json_values.fields(configuration.section(config_text, "bootstrap").get("dcs"))
-    this_host = proxy_host.read_host_facts(config_text, proxy, settings_document.read(initial_settings)[0])
+    settings, _ = settings_document.read(initial_settings)
+    this_host = proxy_host.read_host_facts(config_text, proxy, settings)
     # The files are printed, so they must not hold the real password.
-    this_host = this_host._replace(superuser=(this_host.superuser[0], "PASSWORD"))
+    superuser_name, _ = this_host.superuser
+    this_host = this_host._replace(superuser=(superuser_name, "PASSWORD"))
     files: list[Step] = []
     for program in programs.needed(proxy):
         files += programs.files(program, proxy, this_host, hosts.LAYOUT)
@@ -147,10 +149,7 @@ def install(context: CommandContext, proxy_options: ProxyOptions, *, ask: bool =
     if proxy_options.proxy is False:
         _remove_from_all_hosts(context, cluster, ask=ask)
         return
-    has_proxies = cluster.settings.proxy and cluster.settings.proxy.hosts
-    # Unless an option asks for proxies, this host gets them only if the cluster has them, and `pgctl proxy remove` has
-    # not made this host an exception.
-    if not proxy_options.asks_for_proxies and (not has_proxies or standing.is_removed(hosts.LAYOUT)):
+    if not proxy_options.asks_for_proxies and not _inherits_proxies(cluster):
         return
     current_proxy = proxy_host.stored_setting(cluster)
     name, address = proxy_host.name_and_address(config_text)
@@ -167,20 +166,34 @@ def install(context: CommandContext, proxy_options: ProxyOptions, *, ask: bool =
         proxy_members.warn_of_unknown_behaviours(context, cluster)
     if proxy_options.virtual_address and proxy_options.virtual_address != current_proxy.virtual_address:
         services.check_unused(proxy_options.virtual_address)
+    proxy = _store_and_apply(context, cluster, config_text, with_options_and_host)
+    proxy_members.wait_until_applied(context, cluster.scope, other_members)
+    if proxy.virtual_address:
+        _wait_until_address_is_held(context, proxy.virtual_address)
+    context.print_message(_describe(proxy))
+
+
+def _inherits_proxies(cluster: Cluster) -> bool:
+    """Returns whether the cluster has proxies, and `pgctl proxy remove` has not made this host an exception."""
+    has_proxies = bool(cluster.settings.proxy and cluster.settings.proxy.hosts)
+    return has_proxies and not standing.is_removed(hosts.LAYOUT)
+
+
+def _store_and_apply(
+    context: CommandContext, cluster: Cluster, config_text: str, transform: Callable[[Proxy], Proxy]
+) -> Proxy:
+    """Stores the setting `proxy` as `transform` changes it, applies it on this host, and returns the stored setting."""
     worker = host.Worker(hosts.LAYOUT)
     services.enable_follower()
     try:
         # Deleting the marker file of `pgctl proxy remove` ends this host's exception.
         worker.run([_STOP_FOLLOWER, Command(("rm", "-f", standing.removed_file(hosts.LAYOUT)))])
-        cluster = proxy_host.change_setting(context, cluster, with_options_and_host)
+        cluster = proxy_host.change_setting(context, cluster, transform)
         proxy = proxy_host.stored_setting(cluster)
         proxy_host.apply(context, cluster, config_text)
     finally:
         worker.run([_START_FOLLOWER])
-    proxy_members.wait_until_applied(context, cluster.scope, other_members)
-    if proxy.virtual_address:
-        _wait_until_address_is_held(context, proxy.virtual_address)
-    context.print_message(_describe(proxy))
+    return proxy
 
 
 def _remove_from_all_hosts(context: CommandContext, cluster: Cluster, *, ask: bool) -> None:
@@ -191,7 +204,7 @@ def _remove_from_all_hosts(context: CommandContext, cluster: Cluster, *, ask: bo
             prompt.confirm(question, hint="Use --yes to skip the question.")
         proxy_host.change_setting(context, cluster, lambda _: Proxy())
     host.Worker(hosts.LAYOUT).run(services.removal(hosts.LAYOUT))
-    name = configuration.scope_and_name(host.required_text(hosts.LAYOUT.configuration))[1]
+    _, name = configuration.scope_and_name(host.required_text(hosts.LAYOUT.configuration))
     # An empty `Proxy()` means no proxies.
     other_members = proxy_members.check_hosts(context, cluster, Proxy(), name)
     proxy_members.wait_until_applied(context, cluster.scope, other_members)

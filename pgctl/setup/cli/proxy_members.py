@@ -5,7 +5,7 @@ Its field `abstains` says why a host ignores the setting, for example because it
 of treating clients that a later release has added to the proxies. A setting without hosts means that there are no proxies.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
@@ -34,22 +34,37 @@ def check_hosts(context: CommandContext, cluster: Cluster, proxy: Proxy, own_nam
     """
     results = _ask_agents(context, cluster.members, proxy)
     standings = {result.member: standing for result in results if (standing := _parse_standing(result)) is not None}
+    _refuse_failed_hosts(standings)
+    _warn_of_hosts_not_following(context, cluster, proxy, standings, own_name)
+    follower_names = {name for name, standing in standings.items() if name != own_name and not standing.abstains}
+    return tuple(member for member in cluster.members if member.name in follower_names)
+
+
+def _refuse_failed_hosts(standings: Mapping[str, Standing]) -> None:
+    """Raises ConfigError, with the fix for each host, if any member says that its host cannot run the proxies."""
     if failures := {name: standing for name, standing in standings.items() if standing.error}:
         raise ConfigError(
             f"{', '.join(failures)} cannot run these proxies, so nothing was changed",
             detail="; ".join(f"{name}: {standing.error}" for name, standing in failures.items()),
             hint="; ".join(f"On {', '.join(names)}: {hint}" for hint, names in _names_by_hint(failures).items()),
         )
-    # The warnings name what an unreachable host will need, and the command for a host that ignores the setting.
-    condition = f", if it has {', '.join(program.name for program in programs.needed(proxy))}" if proxy.hosts else ""
-    command = "pgctl setup --proxy" if proxy.hosts else "pgctl proxy remove"
+
+
+def _warn_of_hosts_not_following(
+    context: CommandContext, cluster: Cluster, proxy: Proxy, standings: Mapping[str, Standing], own_name: str
+) -> None:
+    """Warns of each other host that is unreachable, or that ignores the setting, and says what that host needs."""
+    if proxy.hosts:
+        condition = f", if it has {', '.join(program.name for program in programs.needed(proxy))}"
+        command = "pgctl setup --proxy"
+    else:
+        condition = ""
+        command = "pgctl proxy remove"
     for name in (member.name for member in membership.with_silent(cluster) if member.name != own_name):
         if name not in standings:
             context.warn(f"{name} is unreachable. It follows when it is back{condition}")
         elif standings[name].abstains:
             context.warn(f"{name} {standings[name].abstains}, and is not waited for. On its host: {command}")
-    follower_names = {name for name, standing in standings.items() if name != own_name and not standing.abstains}
-    return tuple(member for member in cluster.members if member.name in follower_names)
 
 
 def find_followers(context: CommandContext, members: Sequence[Member], proxy: Proxy) -> list[Member]:

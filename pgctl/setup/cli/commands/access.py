@@ -81,13 +81,7 @@ def _read_scope(context: CommandContext) -> str:
 
 def _create_file(context: CommandContext, names: Sequence[str], may_operate: bool, lifetime: float) -> None:
     """Prints a new access file, stores its grant in the DCS, and tries the file with every agent."""
-    if len(names) != 1 or not access_grants.is_name(names[0]):
-        hint = "Use up to 64 ASCII letters, digits and . _ @ + -, as in `pgctl access new alice > alice.yaml`."
-        raise UsageError("`access new` needs the name of one person or job", hint=hint)
-    if not lifetime <= _MAX_LIFETIME:  # this refuses NaN too
-        raise UsageError("--expires must be ten years or less")
-    if context.output_format not in (Format.PRETTY, Format.YAML):
-        raise UsageError("an access file is always YAML", hint="Leave out --format.")
+    _check_new_options(context, names, lifetime)
     _make_stdout_private()
     context.require_dcs()
     cluster = context.read_cluster(event_history=False)
@@ -114,6 +108,17 @@ def _create_file(context: CommandContext, names: Sequence[str], may_operate: boo
             sys.stderr, f"--expires means {_format_exact_duration(lifetime)}. Write days as 30d, months as 6months."
         )
     _try_file(context, section, members)
+
+
+def _check_new_options(context: CommandContext, names: Sequence[str], lifetime: float) -> None:
+    """Raises UsageError unless the name, the lifetime in seconds and the output format suit an access file."""
+    if len(names) != 1 or not access_grants.is_name(names[0]):
+        hint = "Use up to 64 ASCII letters, digits and . _ @ + -, as in `pgctl access new alice > alice.yaml`."
+        raise UsageError("`access new` needs the name of one person or job", hint=hint)
+    if not lifetime <= _MAX_LIFETIME:  # this refuses NaN too
+        raise UsageError("--expires must be ten years or less")
+    if context.output_format not in (Format.PRETTY, Format.YAML):
+        raise UsageError("an access file is always YAML", hint="Leave out --format.")
 
 
 def _format_exact_duration(seconds: float) -> str:
@@ -193,14 +198,15 @@ def _revoke(context: CommandContext, names: Sequence[str]) -> None:
         return grant.name in names or grant.id in names
 
     def without_named(grants: Grants) -> Grants:
-        known_names = {word for grant in grants for word in (grant.name, grant.id)}
+        known_names = {grant.name for grant in grants} | {grant.id for grant in grants}
         if unknown_names := [name for name in names if name not in known_names]:
             raise RequestRefused(
                 f'nothing was revoked: there is no access file "{unknown_names[0]}"', hint="`pgctl access` lists them."
             )
         return tuple(grant for grant in grants if not is_named(grant))
 
-    revoked = tuple(filter(is_named, _change_grants(context, _read_scope(context), without_named)))
+    former_grants = _change_grants(context, _read_scope(context), without_named)
+    revoked = tuple(filter(is_named, former_grants))
     lines = tuple(f"The file {grant.id} of {grant.name} is revoked." for grant in revoked)
     table = Table(("Name", "ID"), tuple((grant.name, grant.id) for grant in revoked))
     context.print_output(CommandOutput(lines, table, [{"name": grant.name, "id": grant.id} for grant in revoked]))

@@ -113,7 +113,7 @@ def _plan_departure(context: CommandContext, config_text: str, *, local: bool) -
     """Decides what happens to this host's data and files, and changes nothing. Raises PgctlError if it cannot leave."""
     layout = hosts.LAYOUT
     member = first_host.read_member(config_text) if configuration.section(config_text, "postgresql") else None
-    name = configuration.scope_and_name(config_text)[1]
+    _, name = configuration.scope_and_name(config_text)
     informs_cluster = bool(config_text) and not local
     cluster = _read_cluster(context) if informs_cluster else None
     other_names = [other.name for other in membership.with_silent(cluster) if other.name != name] if cluster else []

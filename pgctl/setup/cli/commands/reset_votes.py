@@ -48,7 +48,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     hosts.act_as_owner()
     layout = hosts.LAYOUT
     config_text = _read_config_of_etcd_member()
-    name = configuration.scope_and_name(config_text)[1]
+    _, name = configuration.scope_and_name(config_text)
     own_endpoint = configuration.own_store_host(host.text_of(layout.etcd) or "")
     etcd_section = configuration.section(config_text, "etcd3")
     _require_quorum_lost(context, etcd_section)

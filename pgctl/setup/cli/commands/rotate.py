@@ -185,7 +185,7 @@ def _renew_witness_certificate(context: CommandContext, config_text: str, member
     The witness asks `member` as it did when it joined, but trusts that member only if the witness's old CA vouches for it.
     """
     fingerprint, secret = next_host.read_token(token)
-    name = configuration.scope_and_name(config_text)[1]
+    _, name = configuration.scope_and_name(config_text)
     etcd_section = configuration.section(config_text, "etcd3")
     own_endpoint = configuration.own_store_host(host.required_text(LAYOUT.etcd))
     for status in etcd_members.read_voting_members(etcd_section, context.clock, Seconds(5.0)):
