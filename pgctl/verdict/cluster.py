@@ -51,38 +51,42 @@ def maintenance_mode(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 def slots_retaining_wal(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports slots that retain more WAL than the leader would keep for itself."""
-    member_by_slot = {slot_name(member.name): member.name for member in cluster.members}
     for name, position in sorted(cluster.status.slots.items()):
         # `optime` is the leader's last published WAL position.
         retained_bytes = cluster.status.optime - position
         if retained_bytes <= MUCH_WAL:
             continue
-        if name in member_by_slot:
-            owner = f"the member {member_by_slot[name]}"
-            remedy = reading.explain_command(member_by_slot[name])
-        # The leader retains a member's slot for a while after the member's key has expired.
-        elif name in cluster.status.retain_slots:
-            owner = "a member that is unreachable"
-            program = agent_advice.describe_units(cluster, name, reading.answers)
-            remedy = f"start {program} on its host. If the host is permanently lost, run `{reading.command('forget', name)}`"
-        elif name in cluster.settings.slots:
-            owner = "the setting `slots`"
-            remedy = reading.command("edit-config", "-s", f"slots.{name}=null")
-        elif name == pair_setting.SLOT and cluster.settings.pair is not None:
-            owner = f"the standby cluster {cluster.settings.pair.partner}"
-            remedy = (
-                "let it catch up, or if it is permanently lost, run `pgctl unpair`. The WAL goes before the disk is full"
-            )
-        elif cluster.upgrade.keeps_slot(name):
-            owner = f"the rollback to PostgreSQL {cluster.upgrade.former}"
-            remedy = (
-                f"look for the cause in the server log of {cluster.upgrade.keeper}, "
-                f"or give up the rollback with `{reading.command('upgrade', '--finish')}`"
-            )
-        else:
-            owner = "another program"
-            remedy = reading.command("query", "-r", "leader", "-c", f"SELECT pg_drop_replication_slot($${name}$$)")
+        owner, remedy = _slot_owner_and_remedy(cluster, reading, name)
         yield Finding(f"the slot {name} holds {show_bytes(retained_bytes)} of WAL", f"it belongs to {owner}", remedy)
+
+
+def _slot_owner_and_remedy(cluster: Cluster, reading: Reading, name: str) -> tuple[str, str]:
+    """Returns whom the slot with that name serves, and what an operator can do to release its WAL."""
+    member_by_slot = {slot_name(member.name): member.name for member in cluster.members}
+    if name in member_by_slot:
+        owner = f"the member {member_by_slot[name]}"
+        remedy = reading.explain_command(member_by_slot[name])
+    # The leader retains a member's slot for a while after the member's key has expired.
+    elif name in cluster.status.retain_slots:
+        owner = "a member that is unreachable"
+        program = agent_advice.describe_units(cluster, name, reading.answers)
+        remedy = f"start {program} on its host. If the host is permanently lost, run `{reading.command('forget', name)}`"
+    elif name in cluster.settings.slots:
+        owner = "the setting `slots`"
+        remedy = reading.command("edit-config", "-s", f"slots.{name}=null")
+    elif name == pair_setting.SLOT and cluster.settings.pair is not None:
+        owner = f"the standby cluster {cluster.settings.pair.partner}"
+        remedy = "let it catch up, or if it is permanently lost, run `pgctl unpair`. The WAL goes before the disk is full"
+    elif cluster.upgrade.keeps_slot(name):
+        owner = f"the rollback to PostgreSQL {cluster.upgrade.former}"
+        remedy = (
+            f"look for the cause in the server log of {cluster.upgrade.keeper}, "
+            f"or give up the rollback with `{reading.command('upgrade', '--finish')}`"
+        )
+    else:
+        owner = "another program"
+        remedy = reading.command("query", "-r", "leader", "-c", f"SELECT pg_drop_replication_slot($${name}$$)")
+    return owner, remedy
 
 
 def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:

@@ -46,12 +46,15 @@ def failover(reading: Reading) -> Failover:
     if caveats:
         text += f", but {caveats}"
     if topics := [result.condition.topic for result in promises.unchecked_assumptions(results)]:
-        text += f"; not checked: {', '.join(topics[:_MAX_TOPICS])}"
-        if len(topics) > _MAX_TOPICS:
-            text += f" and {len(topics) - _MAX_TOPICS} more"
-    return Failover(
-        text, reading.outcome.candidates, lossless=all(result.seen is Seen.HOLDS for result in data_loss_results)
-    )
+        text += f"; not checked: {_list_topics(topics)}"
+    lossless = all(result.seen is Seen.HOLDS for result in data_loss_results)
+    return Failover(text, reading.outcome.candidates, lossless=lossless)
+
+
+def _list_topics(topics: Sequence[str]) -> str:
+    """Names the first topics and counts the others, as in "slots, hazards and 2 more"."""
+    named = ", ".join(topics[:_MAX_TOPICS])
+    return f"{named} and {len(topics) - _MAX_TOPICS} more" if len(topics) > _MAX_TOPICS else named
 
 
 def _describe_candidates(reading: Reading) -> str:

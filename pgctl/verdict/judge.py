@@ -1,4 +1,8 @@
-"""This module judges a cluster: whether writes work, whether a failover would work, and what needs a person."""
+"""This module judges a cluster: whether writes work, whether a failover would work, and what needs a person.
+
+It judges a `Reading`, which has the cluster as the DCS shows it and the *answers* of the members' agents. Either part may be
+missing. A *finding* is what one check reports: a problem, a risk, or advice.
+"""
 
 from datetime import datetime
 from enum import StrEnum
@@ -229,12 +233,7 @@ def _sign_of_primary_without_lock(reading: Reading, last_leader: MemberPicture |
         return "it has lately asked the standbys to continue in failsafe mode"
     if cluster is not None and settings.pause and not answers:
         return "it needs no leader lock in maintenance mode, and no agent answers"
-    # A primary in failsafe mode must keep asking every member in `/failsafe`. So it is ruled out if its agent has ended, or
-    # if one of those members answers and has not been asked lately.
-    failsafe_members = cluster.failsafe if cluster is not None and settings.failsafe_mode else None
-    leader_answer = reading.leader_answer
-    agent_has_ended = leader_answer is not None and (leader_answer.unserved or leader_answer.other_agent)
-    if failsafe_members and not agent_has_ended and not any(answer.name in failsafe_members for answer in answers):
+    if _may_run_unseen_in_failsafe_mode(reading, answers):
         return "it needs no leader lock in failsafe mode, and no member answers that would know"
     # The last sign is a standby that is not known to have lost its stream.
     known_members = (member for member in reading.picture.members.values() if member.source is not Source.NONE)
@@ -243,11 +242,25 @@ def _sign_of_primary_without_lock(reading: Reading, last_leader: MemberPicture |
     return "a standby may still stream from it" if may_stream and (settings.pause or leader_was_not_asked) else None
 
 
+def _may_run_unseen_in_failsafe_mode(reading: Reading, answers: list[PeerStatus]) -> bool:
+    """Returns whether the last leader may continue in failsafe mode, although none of the `answers` reports that.
+
+    Such a primary must keep sending requests to every member in `/failsafe`. So it is ruled out if its agent has ended, or
+    if one of those members has answered.
+    """
+    cluster = reading.cluster
+    if cluster is None or not reading.picture.cluster.settings.failsafe_mode or not cluster.failsafe:
+        return False
+    leader_answer = reading.leader_answer
+    agent_has_ended = leader_answer is not None and (leader_answer.unserved or leader_answer.other_agent)
+    return not agent_has_ended and not any(answer.name in cluster.failsafe for answer in answers)
+
+
 def _as_unknown(draft: Verdict, summary: str) -> Verdict:
     """Returns the verdict with the level `unknown`, and without any claim that writes or a failover would work."""
     if draft.failover.candidates:
         draft = draft._replace(failover=WITHOUT_ANSWERS)
-    return draft._replace(level=Level.UNKNOWN, summary=summary, writes=Writes(False, "that is unknown"))
+    return draft._replace(level=Level.UNKNOWN, summary=summary, writes=Writes(work=False, why="that is unknown"))
 
 
 def _is_cluster_down(reading: Reading, writes: Writes) -> bool:
@@ -311,32 +324,39 @@ def writes(reading: Reading) -> Writes:
     The members' answers count before the DCS, because the DCS lists a lost leader for a ttl.
     """
     if (primary := _member_running_as(reading, Role.PRIMARY)) is not None:
-        # A running primary accepts writes unless it fails its clients, commits wait, or the proxies do not lead to it.
-        obstacle = (
-            _why_not_serving(primary) or commits.why_waiting(reading.known_cluster, primary) or proxies.why_blocked(reading)
-        )
-        if obstacle is None and primary.name in reading.listening:
-            return Writes(True, f"the agent of {primary.name} is unreachable, and its server answers", primary)
-        return Writes(obstacle is None, obstacle or "", primary)
+        return _writes_on_primary(reading, primary)
     if _is_standby_cluster(reading):
-        return Writes(False, "this cluster follows another one")
-
-    # No primary is seen. Unless one runs unseen in failsafe mode, the rest only finds the words for why writes fail.
+        return Writes(work=False, why="this cluster follows another one")
     leader_name = reading.last_leader
     leader = reading.statuses.get(leader_name)
     # A standby reports failsafe mode only if the leader has just sent it a failsafe request, so the leader still runs.
     in_failsafe_mode = reading.cluster is None and any(answer.failsafe is True for answer in reading.answers)
     if leader_name and leader is None and in_failsafe_mode:
-        return Writes(True, f"{leader_name} continues in failsafe mode")
+        return Writes(work=True, why=f"{leader_name} continues in failsafe mode")
+    return Writes(work=False, why=_why_no_primary(reading, leader_name, leader))
+
+
+def _writes_on_primary(reading: Reading, primary: PeerStatus) -> Writes:
+    """Judges a running primary. It accepts writes unless it fails its clients, commits wait, or no proxy leads to it."""
+    obstacle = (
+        _why_not_serving(primary) or commits.why_waiting(reading.known_cluster, primary) or proxies.why_blocked(reading)
+    )
+    if obstacle is None and primary.name in reading.listening:
+        return Writes(work=True, why=f"the agent of {primary.name} is unreachable, and its server answers", primary=primary)
+    return Writes(work=obstacle is None, why=obstacle or "", primary=primary)
+
+
+def _why_no_primary(reading: Reading, leader_name: str, leader: PeerStatus | None) -> str:
+    """Returns why no server accepts writes, by what has become of the last known leader."""
     if reading.cluster is not None and reading.cluster.leader is None:
         maintenance = " in maintenance mode" if reading.cluster.settings.pause else ""
         is_lost = leader_name and _is_unreachable(leader) and leader_name not in reading.listening
         unreachable = f", and {leader_name} is unreachable" if is_lost else ""
-        return Writes(False, f"there is no leader{maintenance}{unreachable}")
+        return f"there is no leader{maintenance}{unreachable}"
     if leader is None or _is_unreachable(leader):
-        return Writes(False, f"{leader_name} is unreachable" if leader_name else "no server runs as a primary")
+        return f"{leader_name} is unreachable" if leader_name else "no server runs as a primary"
     state = "read-only" if leader.state == State.RUNNING else leader.state
-    return Writes(False, _why_not_serving(leader) or f"the server of {leader_name} {state_phrase(state)}")
+    return _why_not_serving(leader) or f"the server of {leader_name} {state_phrase(state)}"
 
 
 def _is_unreachable(status: PeerStatus | None) -> bool:
@@ -412,7 +432,8 @@ def leader_since(cluster: Cluster, name: str) -> datetime | None:
     change = last_leader_change(cluster)
     if change is None or _new_leader(change) != name:
         return None
-    return json_values.timestamp(change.at)[0]
+    changed_at, _parse_error = json_values.timestamp(change.at)
+    return changed_at
 
 
 def _new_leader(event: Event) -> str:

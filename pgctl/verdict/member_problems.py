@@ -58,9 +58,11 @@ def standby_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             continue
         member = cluster.member(name)
         is_sound = member is not None and member.state == State.RUNNING and not member.problems
-        only_waits = is_sound and not has_upstream and not membership.is_streaming(member)
+        only_lacks_upstream = is_sound and not has_upstream and not membership.is_streaming(member)
         for problem in problems:
-            yield _member_finding(cluster, reading, name, problem)._replace(follows=leader_findings if only_waits else ())
+            yield _member_finding(cluster, reading, name, problem)._replace(
+                follows=leader_findings if only_lacks_upstream else ()
+            )
 
 
 def _no_leader_finding(cluster: Cluster, reading: Reading, problem: str) -> Finding:
@@ -166,8 +168,11 @@ def _without_repetitions(cluster: Cluster, reading: Reading, member: Member) -> 
         return member
     errors = (_blocking_failure(cluster, reading, member.name), *reading.failures(member.name, Subject.FILES))
     quoted_messages = {error.message for error in errors if error}
-    hinted = _problem_with_hint(cluster, reading, member)
-    problems = (hinted.message if hinted and problem == hinted.line else problem for problem in member.problems)
+    problem_with_hint = _problem_with_hint(cluster, reading, member)
+    problems = (
+        problem_with_hint.message if problem_with_hint and problem == problem_with_hint.line else problem
+        for problem in member.problems
+    )
     unquoted = (problem for problem in problems if _message_without_hint(problem) not in quoted_messages)
     return member._replace(problems=tuple(unquoted))
 
@@ -184,11 +189,7 @@ def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
         return answer.problem
     log_errors = error_messages.of_last_attempt(answer.report.errors_about(Subject.SERVER, Subject.CRASH))
     if (failure := _blocking_failure(cluster, reading, name)) is not None:
-        # The job's failure may quote the server's log. The log is shown instead only if it has more than that quotation.
-        # A logged message begins with its severity, as in "FATAL: ...", which is cut off for the comparison.
-        is_logged = any(error.message.partition(": ")[2] in failure.message for error in log_errors)
-        says_more = len(log_errors) > 1 or any(error.detail or error.hint for error in log_errors)
-        return error_messages.show(log_errors if is_logged and says_more else [failure], reading.now)
+        return error_messages.show(_most_detailed_errors(failure, log_errors), reading.now)
     if member is None or _is_in_service(member):
         return ""
     failed_logins = (
@@ -197,6 +198,14 @@ def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
         if (trial.trial, trial.target) == (Trial.REPLICATION, cluster.leader_name)
     )
     return error_messages.show(log_errors, reading.now) or next((trial.message for trial in failed_logins), "")
+
+
+def _most_detailed_errors(failure: ErrorMessage, log_errors: Sequence[ErrorMessage]) -> Sequence[ErrorMessage]:
+    """Returns the errors in the server's log if the failure quotes one of them and they say more, or else the failure."""
+    # A logged message begins with its severity, as in "FATAL: ...", which is cut off for the comparison.
+    is_quoted = any(error.message.partition(": ")[2] in failure.message for error in log_errors)
+    log_says_more = len(log_errors) > 1 or any(error.detail or error.hint for error in log_errors)
+    return log_errors if is_quoted and log_says_more else [failure]
 
 
 def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:

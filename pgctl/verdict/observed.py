@@ -21,6 +21,10 @@ _NEEDED_FOR_CLONE = {"max_wal_senders": 2, "max_replication_slots": 1}
 """A clone needs this many free WAL senders and slots: it streams WAL beside the files, through a temporary slot."""
 _SLOT_WARNING_FRACTION = 0.8
 """The fraction of max_slot_wal_keep_size from which a slot is about to be lost."""
+_CRASH_REMEDY = (
+    "fix the cause that the message names. Signal 9 usually means that the host ran out of memory, which "
+    "`journalctl -k` shows. For another signal, the server's log has the statement that was running"
+)
 _USAGE_QUERIES = {
     "max_wal_senders": "SELECT pid, usename, application_name, client_addr, state FROM pg_stat_replication",
     "max_replication_slots": "SELECT slot_name, slot_type, active FROM pg_replication_slots",
@@ -46,15 +50,11 @@ def crashes(reading: Reading) -> Iterator[Finding]:
         is_logged = any(error.times >= REPEATED_CRASHES for error in crash_errors)
         is_counted = crash_counts.get(answer.name, 0) >= REPEATED_CRASHES  # the agent may be unable to read the log
         if is_logged or is_counted:
-            remedy = (
-                "fix the cause that the message names. Signal 9 usually means that the host ran out of memory, which "
-                "`journalctl -k` shows. For another signal, the server's log has the statement that was running"
-            )
             cause = error_messages.show(crash_errors, reading.now)
             follows = (("standby", answer.name), ("leader", answer.name))
             evidence = "its log says so" if is_logged else f"its agent has counted {crash_counts[answer.name]} crashes"
             problem = f"the server of {answer.name} keeps crashing"
-            yield Finding(problem, evidence, remedy, answer.name, cause=cause, follows=follows)
+            yield Finding(problem, evidence, _CRASH_REMEDY, answer.name, cause=cause, follows=follows)
 
 
 def _crashes_follow_primary(reading: Reading, crash_counts: Mapping[str, int]) -> Finding:
@@ -212,11 +212,11 @@ def unreached_agents(reading: Reading) -> Iterator[Finding]:
     """Reports the agents that answer this process, but that other members cannot reach."""
     if not reading.cluster:
         return
-    by_target: dict[str, dict[str, UnreachedAgent]] = {}
+    failures_by_target: dict[str, dict[str, UnreachedAgent]] = {}
     for answer in reading.answers:
         for agent in agent_links.unreached_by(answer.name, reading.cluster, reading.answer_by_name):
-            by_target.setdefault(agent.name, {})[answer.name] = agent
-    for name, by_observer in by_target.items():
+            failures_by_target.setdefault(agent.name, {})[answer.name] = agent
+    for name, by_observer in failures_by_target.items():
         address = next(iter(by_observer.values())).address
         yield Finding(
             f"{' and '.join(by_observer)} cannot reach the agent of {name} at {address}",

@@ -27,7 +27,8 @@ def survives_loss_of(reading: Reading, *names: str) -> Observation:
         return not_checked(dcs.unknown) if dcs.unknown else HOLDS
     if shortfall := reading.quorum_loss_without(*names):
         return fails(shortfall)
-    if reading.quorum_loss_without(*names, *reading.dcs_hosts_in_doubt):
+    depends_on_server_in_doubt = reading.quorum_loss_without(*names, *reading.dcs_hosts_in_doubt)
+    if depends_on_server_in_doubt:
         doubt = dcs.with_health(Health.IN_DOUBT)[0].why
         return unknown(f"it needs {dcs.product} on {' and '.join(reading.dcs_hosts_in_doubt)}, and {doubt}")
     down = dcs.with_health(Health.DOWN)

@@ -1,6 +1,8 @@
 """This module has `Reading`, the input of every check: what the DCS, the members and this host have answered.
 
-The properties of a reading derive what several checks need. They do no I/O.
+A member's *key* is what its agent has published in the DCS, and its *answer* is what that agent says when asked now. The
+*picture* combines both into the state of each member. The properties of a reading derive what several checks need. They do
+no I/O.
 """
 
 import shlex
@@ -161,12 +163,12 @@ class Reading:
 
         It is the member's answer. If there is none and the picture trusts the member's key in the DCS, the key stands in.
         """
-        from_keys = {
+        statuses_from_keys = {
             member.name: election.stored_status(member.member)
             for member in self.picture.members.values()
             if member.source is Source.DCS and member.name not in self.in_doubt
         }
-        return {**self.answer_by_name, **from_keys}
+        return {**self.answer_by_name, **statuses_from_keys}
 
     @cached_property
     def in_doubt(self) -> Mapping[str, str]:
@@ -247,14 +249,13 @@ class Reading:
     def agent_start_failure(self, name: str) -> ErrorMessage | None:
         """Returns why the agent of that member does not start, if it does not answer and the event history says so."""
         has_answered = name in self.answer_by_name and self.answer_by_name[name].answered
-        event = (
-            events.agent_start_failure(self.known_cluster.event_history, name)
-            if self.known_cluster and not has_answered
-            else None
-        )
+        if has_answered or not self.known_cluster:
+            return None
+        event = events.agent_start_failure(self.known_cluster.event_history, name)
         if event is None:
             return None
-        failed_at = (json_values.timestamp(event.at)[0] or self.now).timestamp()
+        event_time, _parse_error = json_values.timestamp(event.at)
+        failed_at = (event_time or self.now).timestamp()
         failure = Failure.parse(event.failed)
         hint = failure.hint or "Fix the cause that the message names, and start the agent."
         return ErrorMessage(Subject.JOB, f"its agent could not start: {failure}", hint=hint, first=failed_at, last=failed_at)
@@ -264,8 +265,10 @@ class Reading:
         """The predicted outcome of an election, if the leader failed now or has failed already."""
         certain = {name: status for name, status in self.statuses.items() if name not in self.in_doubt}
         outcome = failover_outcome.if_leader_fails(self.picture.cluster, certain)
-        doubted = {name: Blocker(Reason.UNREACHABLE, f"may miss an election: {why}") for name, why in self.in_doubt.items()}
-        return outcome._replace(blockers={**outcome.blockers, **doubted})
+        blockers_by_doubt = {
+            name: Blocker(Reason.UNREACHABLE, f"may miss an election: {why}") for name, why in self.in_doubt.items()
+        }
+        return outcome._replace(blockers={**outcome.blockers, **blockers_by_doubt})
 
     def quorum_loss_without(self, *names: str) -> str | None:
         """Returns a sentence if the loss of these hosts would certainly cost the DCS its quorum, and otherwise None."""

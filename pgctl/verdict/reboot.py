@@ -14,6 +14,7 @@ from pgctl.model.members.member import State
 from pgctl.model.overview import expectations
 from pgctl.model.overview.pictures import Source
 from pgctl.model.reports.dcs_servers import NOT_REPLICATED
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -74,26 +75,37 @@ def _further_drain_blockers(reading: Reading, cluster: Cluster, name: str) -> It
     if conflict := request_conflicts.against_stop_of(cluster, name, reading.now):
         yield f"a {conflict}"
     streaming = _streaming_standbys(reading, cluster)
-    others_streaming = streaming - {name}
     others_drained = sorted(cluster.drains.keys() - {name})
-    is_leader = name == cluster.leader_name
     is_new_drain = name not in cluster.drains
     if is_new_drain and cluster.leader_name in others_drained:
         yield f"the leader {cluster.leader_name} is being drained"
-        return
-    # One standby becomes the new leader, so a second one has to stream. A cluster that has no second one is exempt.
-    if is_leader and len(others_streaming) < 2:
-        missing = sorted(set(_other_expected_standbys(cluster, name)) - others_streaming)
-        if missing:
-            yield f"the new leader would have no standby: wait for {', '.join(missing)}"
-            return
-    # If a drain has taken away a candidate for promotion already, this one must not use up the last. A drain's `nofailover`
-    # says that the member was no candidate before the drain either.
-    is_candidate_drained = any(not cluster.drains[other].nofailover for other in others_drained)
-    if is_new_drain and is_candidate_drained:
-        candidates = {standby for standby in streaming if not reading.statuses[standby].tags.nofailover}
-        if len(candidates) == 1 and (is_leader or name in candidates):
-            yield f"no standby would be left that can take over, while {', '.join(others_drained)} is drained"
+    elif name == cluster.leader_name and (missing := _standbys_needed_for_handover(cluster, name, streaming)):
+        yield f"the new leader would have no standby: wait for {', '.join(missing)}"
+    elif is_new_drain and _has_drained_candidate(cluster, others_drained) and _uses_last_candidate(reading, cluster, name):
+        yield f"no standby would be left that can take over, while {', '.join(others_drained)} is drained"
+
+
+def _standbys_needed_for_handover(cluster: Cluster, leader: str, streaming: set[str]) -> list[str]:
+    """Returns the standbys that do not stream, if a drain of the leader has to wait for one of them.
+
+    One standby becomes the new leader, so a second one has to stream. A cluster that has no second one is exempt.
+    """
+    others_streaming = streaming - {leader}
+    if len(others_streaming) >= 2:
+        return []
+    return sorted(set(_other_expected_standbys(cluster, leader)) - others_streaming)
+
+
+def _has_drained_candidate(cluster: Cluster, drained_members: list[str]) -> bool:
+    """Returns whether one of these members could have been promoted before its drain, as it had no tag nofailover."""
+    return any(not cluster.drains[member].nofailover for member in drained_members)
+
+
+def _uses_last_candidate(reading: Reading, cluster: Cluster, name: str) -> bool:
+    """Returns whether a drain of that member takes the only standby that could be promoted, or makes it the leader."""
+    streaming = _streaming_standbys(reading, cluster)
+    candidates = {standby for standby in streaming if not reading.statuses[standby].tags.nofailover}
+    return len(candidates) == 1 and (name == cluster.leader_name or name in candidates)
 
 
 def _streaming_standbys(reading: Reading, cluster: Cluster) -> set[str]:
@@ -127,11 +139,11 @@ def _leader_blockers(reading: Reading, cluster: Cluster, failover: Failover) -> 
         yield f"it is the leader, and failover is {failover.text}"
         return
     best = failover.candidates[0]
-    if not reading.statuses[best].answered:
-        yield f"{best} would have to take over, and its agent does not answer"
-    if wait_s := reading.statuses[best].may_lead_in:  # only the leader's agent could cut this wait short
-        yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait_s)} s"
     best_status = reading.statuses[best]
+    if not best_status.answered:
+        yield f"{best} would have to take over, and its agent does not answer"
+    if wait_s := best_status.may_lead_in:  # only the leader's agent could cut this wait short
+        yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait_s)} s"
     if hazard := hazards.of_promotion(cluster, best_status, leader) or hazards.why_unknown(best_status):
         yield f"{best} would take over, which {hazard}"
     if failure := failures.promotion_warning(reading, best):
@@ -142,7 +154,6 @@ def _leader_blockers(reading: Reading, cluster: Cluster, failover: Failover) -> 
 
 def _standby_blockers(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
     """Yields the first reason, if any, why the cluster cannot do without this standby now."""
-    streaming = _streaming_standbys(reading, cluster)
     status = reading.statuses.get(name)
     leader = reading.statuses.get(cluster.leader_name or "")
     if leader is None or leader.state != State.RUNNING:
@@ -150,15 +161,20 @@ def _standby_blockers(reading: Reading, cluster: Cluster, name: str) -> Iterator
             yield "no leader runs, and this member may be needed to take over"
     elif leader.failsafe is True and reading.cannot_read_dcs(leader):
         yield f"{leader.name} continues in failsafe mode, and needs every member"
-    elif not _may_stream(reading, cluster, name):
-        return  # the remaining reasons are about its stream, which the cluster does without already
-    elif _commits_would_wait(reading, cluster, name):
+    elif _may_stream(reading, cluster, name):
+        yield from _replication_blockers(reading, cluster, leader, name)
+
+
+def _replication_blockers(reading: Reading, cluster: Cluster, leader: PeerStatus, name: str) -> Iterator[str]:
+    """Yields the first reason, if any, why the running leader needs this standby to keep streaming."""
+    is_no_other_streaming = _streaming_standbys(reading, cluster) <= {name}
+    if _commits_would_wait(reading, cluster, name):
         yield "no other standby can be synchronous, and with synchronous_mode_strict commits would wait"
     elif commits.would_wait_without(cluster, leader, name):
         yield "commits would wait for it, because synchronous_standby_names is set and synchronous_mode is off"
     elif cluster.settings.pause and cluster.synchronous and cluster.sync.is_standby(name):
         yield "it is a synchronous standby, and the cluster is in maintenance mode: commits could wait for it"
-    elif streaming <= {name} and (missing := _other_expected_standbys(cluster, name)):
+    elif is_no_other_streaming and (missing := _other_expected_standbys(cluster, name)):
         awaited = (f"the end of the drain of {other}" if other in cluster.drains else other for other in missing)
         kind = "in service" if cluster.drains.keys() & missing else "that streams"
         yield f"it is the last standby {kind}: wait for {', '.join(awaited)}"

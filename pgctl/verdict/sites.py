@@ -32,30 +32,32 @@ class SiteLoss(NamedTuple):
 def losses(reading: Reading) -> tuple[SiteLoss, ...]:
     """Returns what the loss of each site would do. It returns nothing without sites, or without a leader that runs."""
     cluster = reading.cluster
-    site_of = sites.by_host(cluster) if cluster is not None else {}
-    if cluster is None or not site_of:
+    site_by_host = sites.by_host(cluster) if cluster is not None else {}
+    if cluster is None or not site_by_host:
         return ()
     leader = reading.statuses.get(cluster.leader_name or "")
     if leader is None or not leader.reachable:
         return ()
     hosts = {*(member.name for member in cluster.members), *(etcd_member.name for etcd_member in reading.etcd_members)}
-    site_names = sorted({site for host, site in site_of.items() if host in hosts})
-    if unplaced := _hosts_without_site(reading, cluster, site_of):
-        text = f"it is unknown whether the cluster survives its loss, because no site is known for {', '.join(unplaced)}"
+    site_names = sorted({site for host, site in site_by_host.items() if host in hosts})
+    if hosts_without_site := _hosts_without_site(reading, cluster, site_by_host):
+        names = ", ".join(hosts_without_site)
+        text = f"it is unknown whether the cluster survives its loss, because no site is known for {names}"
         return tuple(SiteLoss(site, survived=None, lossless=False, text=text) for site in site_names)
-    if doubtful := sorted({*reading.in_doubt, *reading.dcs_hosts_in_doubt}):
-        text = f"it is unknown whether the cluster survives its loss, because of no answer from {', '.join(doubtful)}"
+    if hosts_in_doubt := sorted({*reading.in_doubt, *reading.dcs_hosts_in_doubt}):
+        text = f"it is unknown whether the cluster survives its loss, because of no answer from {', '.join(hosts_in_doubt)}"
         return tuple(SiteLoss(site, survived=None, lossless=False, text=text) for site in site_names)
     return tuple(
-        _site_loss(reading, cluster, site, {host for host in site_of if site_of[host] == site}) for site in site_names
+        _site_loss(reading, cluster, site, {host for host in site_by_host if site_by_host[host] == site})
+        for site in site_names
     )
 
 
-def _hosts_without_site(reading: Reading, cluster: Cluster, site_of: Mapping[str, str]) -> list[str]:
+def _hosts_without_site(reading: Reading, cluster: Cluster, site_by_host: Mapping[str, str]) -> list[str]:
     """Returns the hosts that count for the cluster now, and could be in any site."""
     members = {str(member.name) for member in cluster.members}
     etcd_hosts = {etcd_member.name for etcd_member in reading.etcd_members if not etcd_member.problem}
-    return sorted((members | etcd_hosts) - site_of.keys())
+    return sorted((members | etcd_hosts) - site_by_host.keys())
 
 
 def _site_loss(reading: Reading, cluster: Cluster, site: str, lost_hosts: Set[str]) -> SiteLoss:
@@ -102,8 +104,8 @@ def _failover_obstacles(cluster: Cluster, outcome: Outcome, lost_hosts: Set[str]
         yield cluster.alarms[0].problem
     if outcome.candidates:
         return
-    elsewhere = {name: blocker for name, blocker in sorted(outcome.blockers.items()) if name not in lost_hosts}
-    if not elsewhere:
+    blockers_in_other_sites = {name: blocker for name, blocker in sorted(outcome.blockers.items()) if name not in lost_hosts}
+    if not blockers_in_other_sites:
         yield "no other site has a standby"
     elif cluster.synchronous and _copies_outside(cluster, lost_hosts) < 1:
         mode = cluster.settings.synchronous_cross_site
@@ -111,7 +113,7 @@ def _failover_obstacles(cluster: Cluster, outcome: Outcome, lost_hosts: Set[str]
         cause = f", as synchronous_cross_site is {mode}" if is_due_to_setting else ""
         yield f"a commit may have no copy in another site{cause}"
     else:
-        reasons = "; ".join(f"{name} {blocker.text}" for name, blocker in elsewhere.items() if blocker)
+        reasons = "; ".join(f"{name} {blocker.text}" for name, blocker in blockers_in_other_sites.items() if blocker)
         yield f"no standby in another site could take over ({reasons})"
 
 

@@ -27,12 +27,12 @@ def _failed_trials(reading: Reading, trial: Trial) -> Iterator[tuple[str, Failed
 
 def _failures_by_target(reading: Reading, trial: Trial) -> Iterator[tuple[FailedTrial, list[str]]]:
     """Yields a failure for each database or library, with the members that have it."""
-    members: dict[str, list[str]] = defaultdict(list)
-    examples: dict[str, FailedTrial] = {}
+    members_by_target: dict[str, list[str]] = defaultdict(list)
+    first_failure_by_target: dict[str, FailedTrial] = {}
     for name, failure in _failed_trials(reading, trial):
-        members[failure.target].append(name)
-        examples.setdefault(failure.target, failure)
-    return ((examples[target], names) for target, names in members.items())
+        members_by_target[failure.target].append(name)
+        first_failure_by_target.setdefault(failure.target, failure)
+    return ((first_failure_by_target[target], names) for target, names in members_by_target.items())
 
 
 def _application_finding(reading: Reading, problem: str, failure: FailedTrial, names: list[str], remedy: str) -> Finding:
