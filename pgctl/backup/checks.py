@@ -54,11 +54,10 @@ def backup_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     for index, text in enumerate(leader.archive_problems if leader is not None else ()):
         # The leader lists a failing archiver before its other problems, so only the first can be about the archiver.
         # That one needs a remedy of its own, because no backup helps until archiving works again.
-        is_first_problem = index == 0
-        is_archiver_failure = _archiver_fails(cluster, reading) if is_first_problem else False
+        is_archiver_failure = _archiver_fails(cluster, reading) if index == 0 else False
         if repository.location_in_use(cluster.settings):
-            is_archiver_state_unknown = is_archiver_failure is None
-            kind = "archiving" if is_archiver_failure or is_archiver_state_unknown else _OTHER_KIND
+            may_be_archiver_failure = is_archiver_failure is not False  # None means that the leader does not say
+            kind = "archiving" if may_be_archiver_failure else _OTHER_KIND
             yield _finding(Problem(kind, text), evidence, cluster)
         else:
             yield Finding(text, evidence, _unmanaged_archive_remedy(cluster, reading, is_archiver_failure))
@@ -67,6 +66,7 @@ def backup_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 
 def _finding(problem: Problem, evidence: str, cluster: Cluster) -> Finding:
+    """Returns the finding for a problem of a repository that pgctl manages, with its fix."""
     # If the paired cluster was promoted, this problem is only a consequence. Taking the repository back would fix nothing.
     is_partner_promoted = bool(cluster.backup.of(problem.ordinal).partner_term)
     causes = (_PARTNER_PROMOTED,) if is_partner_promoted else ()

@@ -34,12 +34,12 @@ _SEGMENT_SIZES = tuple(1 << bits for bits in range(20, 31))
 """The possible sizes of a WAL segment, from 1 MB to 1 GB."""
 _ERROR_PREFIX = r"ERROR: \[\d+\]: |\[\w+Error\] "
 """Matches `ERROR: [039]: ` and `[FileMissingError] `."""
-_UNDECRYPTED = "unable to load info file.*(Format|Crypto|Checksum)Error"
+_WRONG_PASSPHRASE_PATTERN = "unable to load info file.*(Format|Crypto|Checksum)Error"
 """Matches what pgBackRest prints if the passphrase is wrong."""
-_DAMAGED = "unable to flush|cipher header|zst error|actual checksum|unexpected eof|missing file .*/backup/"
+_DAMAGED_BACKUP_PATTERN = "unable to flush|cipher header|zst error|actual checksum|unexpected eof|missing file .*/backup/"
 """Matches what pgBackRest prints if a file of a backup is cut short, corrupt or missing."""
 _CAUSES = (
-    (_UNDECRYPTED, "the passphrase is wrong", ""),
+    (_WRONG_PASSPHRASE_PATTERN, "the passphrase is wrong", ""),
     (r"with 40[13] \(|unable to get authentication token", "the server refuses the key",
      "Check the key, its secret, its rights, and this host's clock."),
     (r"with 404 \(", "there is no such bucket or container", "Create it, or correct its name."),
@@ -59,7 +59,7 @@ _CAUSES = (
      "Check its address."),
     (r"info exists but|directory not empty on|missing file '[^']*/archive\.info'", "files of the repository are missing",
      "If they are lost, move the rest aside or name another path, and run `pgctl backup enable`."),
-    (_DAMAGED, "the backup is damaged", "Use another one."),
+    (_DAMAGED_BACKUP_PATTERN, "the backup is damaged", "Use another one."),
     ("(?i)permission denied", "the repository may not be written",
      "Give it to the user who runs PostgreSQL, on every host, or to the user in its URL."),
 )  # fmt: skip
@@ -80,7 +80,11 @@ def error_from_output(lines: Sequence[str]) -> ServerError:
     detail = re.sub(_ERROR_PREFIX, "", quoting.failure_summary(lines))
     for pattern, message, hint in _CAUSES:
         if re.search(pattern, text, re.DOTALL):
-            return WrongPassphrase(message) if pattern == _UNDECRYPTED else ServerError(message, detail=detail, hint=hint)
+            return (
+                WrongPassphrase(message)
+                if pattern == _WRONG_PASSPHRASE_PATTERN
+                else ServerError(message, detail=detail, hint=hint)
+            )
     return ServerError("pgBackRest failed", detail=detail or "it was ended, and gave no reason")
 
 
@@ -126,7 +130,9 @@ class Archive(NamedTuple):
 def read_archives(ask: AskPgBackRest) -> tuple[Archive, ...]:
     """Returns the repository's archives, the current one last. A new repository has none. Raises ServerError."""
     lines = ask([SHORT_IO_TIMEOUT, "--output=json", "info"], ANSWER_WITHIN)
-    if re.search(_UNDECRYPTED, "".join(lines), re.DOTALL):  # it quotes the undecrypted bytes, so this may be no JSON
+    if re.search(
+        _WRONG_PASSPHRASE_PATTERN, "".join(lines), re.DOTALL
+    ):  # it quotes the undecrypted bytes, so this may be no JSON
         raise WrongPassphrase("the passphrase is wrong")
     # The JSON is one line among log lines: a list with an item for each stanza.
     stanzas = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
@@ -134,16 +140,21 @@ def read_archives(ask: AskPgBackRest) -> tuple[Archive, ...]:
         raise error_from_output(lines)
     archives: list[Archive] = []
     for stanza in json_values.rows(stanzas):
-        for repo in json_values.rows(stanza.get("repo")):
-            status = json_values.fields(repo.get("status"))
-            if status.get("code") == _STATUS_UNREADABLE:
-                # The message begins with the type of the error, such as `[FileOpenError]`. It is rewritten as a log line.
-                without_first_word = re.sub(r"^[^ ]* ", "", str(status.get("message")))
-                raise error_from_output([f"ERROR: [099]: {without_first_word}"])
+        _require_readable(stanza)
         if stanza.get("name") != STANZA:
             raise foreign_repository_error(f"it has the stanza {stanza.get('name')}")
         archives = [_parse_archive(db, json_values.rows(stanza.get("backup"))) for db in json_values.rows(stanza.get("db"))]
     return tuple(archives)
+
+
+def _require_readable(stanza: Mapping[str, object]) -> None:
+    """Raises ServerError if this stanza in the output of `info` reports a repository that cannot be read."""
+    for repo in json_values.rows(stanza.get("repo")):
+        status = json_values.fields(repo.get("status"))
+        if status.get("code") == _STATUS_UNREADABLE:
+            # The message begins with the type of the error, such as `[FileOpenError]`. It is rewritten as a log line.
+            without_first_word = re.sub(r"^[^ ]* ", "", str(status.get("message")))
+            raise error_from_output([f"ERROR: [099]: {without_first_word}"])
 
 
 def without_deleted(ask: AskPgBackRest, archive: Archive) -> Archive:
@@ -272,8 +283,7 @@ def read_restorable(
         unread = inventory.unread
         files = inventory.files
         restorable = continuity.check(backups, history, files, archive.segment_size, last_archived)
-        to_confirm = [name for hole in restorable.holes[-_HOLES_TO_CONFIRM:] for name in (hole.first, hole.last)]
-        to_confirm += [period.last for period in restorable.periods[-1:]]
+        to_confirm = _segments_to_confirm(restorable)
         first_directory, last_directory = map(directory_of, _segments_to_replay(archive, restorable, to, label))
         unread_to_replay = [name for name in unread if first_directory <= name <= last_directory]
         has_listed_more = inventory.read([*map(directory_of, to_confirm), *unread_to_replay])
@@ -289,6 +299,16 @@ def read_restorable(
         archived_at={period.last: inventory.read_time(period.last) for period in restorable.periods},
         unconfirmed=[backup for backup in backups if directory_of(archive.first_segment(backup)) <= newest_unread],
     )
+
+
+def _segments_to_confirm(restorable: Continuity) -> list[str]:
+    """Returns the segments whose directories need a fresh listing: both ends of the newest holes, and the end of the WAL."""
+    segments = []
+    for hole in restorable.holes[-_HOLES_TO_CONFIRM:]:
+        segments += [hole.first, hole.last]
+    if restorable.periods:
+        segments.append(restorable.periods[-1].last)
+    return segments
 
 
 def _segments_to_replay(archive: Archive, restorable: Continuity, to: float, label: str | None) -> tuple[str, str]:

@@ -167,21 +167,17 @@ def check(
     if not in_history:
         return Continuity()
     present = list(wal.runs(files))
-    needed = [wal.needed_by(backup) for backup in in_history]
-    # The archive should have every segment from the start of the oldest backup to the last one that is known to exist.
-    first_number = min(numbers[0] for numbers in needed)
-    run_ends = [numbers[-1] for numbers in (*present, *needed)]
-    last_number = max(run_ends + wal.numbers([last_archived]))
+    first_number, last_number = _expected_segments(wal, in_history, present, last_archived)
     stop_at_gap = {gap: _Stop(gap[0], wal.hole(gap)) for gap in _gaps(present, first_number, last_number)}
 
-    def stops_after(backup: Backup) -> list[_Stop]:
+    def stops_of_recovery(backup: Backup) -> list[_Stop]:
         """Returns the holes that a recovery from this backup runs into."""
         start = wal.needed_by(backup)[0]
         stops = [stop for gap, stop in stop_at_gap.items() if gap[-1] >= start]
         return stops + _stops_at_switch(backup, wal, files)
 
     def first_stop(backup: Backup) -> _Stop:
-        return min(stops_after(backup), default=_Stop(last_number + 1, None))
+        return min(stops_of_recovery(backup), default=_Stop(last_number + 1, None))
 
     usable = [backup for backup in in_history if first_stop(backup).number > wal.needed_by(backup)[-1]]
     # The backups whose recovery stops at the same place form one period.
@@ -193,6 +189,16 @@ def check(
         holes=tuple(stop.hole for stop in sorted(all_stops) if stop.hole is not None),
         incomplete=tuple(backup for backup in in_history if backup not in usable),
     )
+
+
+def _expected_segments(wal: Wal, backups: list[Backup], present: list[range], last_archived: str) -> tuple[int, int]:
+    """Returns the numbers of the first and the last segment that the archive should have.
+
+    It should have every segment from the start of the oldest backup to the last one that is known to exist.
+    """
+    needed = [wal.needed_by(backup) for backup in backups]
+    run_ends = [numbers[-1] for numbers in (*present, *needed)]
+    return min(numbers[0] for numbers in needed), max(run_ends + wal.numbers([last_archived]))
 
 
 def _stops_at_switch(backup: Backup, wal: Wal, files: WalFiles) -> list[_Stop]:

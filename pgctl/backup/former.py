@@ -23,7 +23,9 @@ _PORTABLE_KEYS = r"(parameters|pg_hba|pg_ident).*|use_(pg_rewind|slots)|remove_d
 _HOST_SPECIFIC_PARAMETERS = (
     r"ssl|ssl_.*_(file|dir)|ssl_passphrase_command|archive_(mode|command|library)|log_(directory|filename)"
 )
-_BYTES = {"": 8192, "B": 1, "kB": 1024, "MB": 1024**2, "GB": 1024**3, "TB": 1024**4}
+_SIZE_PATTERN = r"(\d+) *([kMGT]?B|)"
+"""Matches a size such as `128MB` or `16384`. The groups are the number and the unit."""
+_BYTES_PER_UNIT = {"": 8192, "B": 1, "kB": 1024, "MB": 1024**2, "GB": 1024**3, "TB": 1024**4}
 """The bytes of each unit of shared_buffers. A value without a unit is in blocks."""
 
 
@@ -103,6 +105,7 @@ def _postgresql_section(document: Document) -> Document:
 
 
 def _is_same_value(one: object, other: object) -> bool:
+    """Returns whether two values of a parameter mean the same, such as `on` and `true`."""
     if str(one) == str(other):
         return True
     as_boolean = parse_bool(str(one))
@@ -113,8 +116,11 @@ def _is_portable(name: str, value: object, memory: int) -> bool:
     """Returns whether a server is sure to start with this parameter on another host, which has `memory` bytes."""
     if name == "shared_buffers":
         # It may take at most half of the memory. A value that cannot be parsed, or unknown memory, leaves it out.
-        size = re.fullmatch(r"(\d+) *([kMGT]?B|)", str(value).strip())
-        return size is not None and int(size[1]) * _BYTES[size[2]] <= memory / 2
+        size = re.fullmatch(_SIZE_PATTERN, str(value).strip())
+        if size is None:
+            return False
+        number, unit = size.groups()
+        return int(number) * _BYTES_PER_UNIT[unit] <= memory / 2
     requires_huge_pages = name == "huge_pages" and parse_bool(str(value))
     return not (re.fullmatch(_HOST_SPECIFIC_PARAMETERS, name) or requires_huge_pages)
 

@@ -114,9 +114,10 @@ class Histories:
         """Returns a text such as `timeline 3 (recorded by prod, left timeline 2 at 0/5000000) has WAL until ...`."""
         recorded = [f"recorded by {record.cluster}" for record in self._records if record.timeline == history.timeline]
         forks = [f"left timeline {switch.timeline} at {lsns.show(switch.lsn)}" for switch in history.switches]
-        about = ", ".join((*recorded[-1:], *forks[-1:]))
+        origin = ", ".join((*recorded[-1:], *forks[-1:]))
+        origin_note = f" ({origin})" if origin else ""
         wal = f"WAL until {show_time(self._last_archived_at(history))}" if self.has_wal(history.timeline) else "no WAL"
-        return f"timeline {history.timeline} ({about}) has {wal}" if about else f"timeline {history.timeline} has {wal}"
+        return f"timeline {history.timeline}{origin_note} has {wal}"
 
     def describe_after(self, timeline: int) -> tuple[str, ...]:
         """Describes each timeline with WAL and a higher number."""
@@ -198,7 +199,7 @@ class Histories:
         successor = next(ancestor for ancestor in timelines.lineage(history) if ancestor.timeline > other.timeline)
         is_ancestor = timelines.fork_point(history, other.timeline) is not None
         # The two are separate branches, and no point-in-time recovery shows that `other` was abandoned on purpose.
-        if not is_ancestor and not _is_recovery(successor):
+        if not is_ancestor and not _began_by_recovery(successor):
             return True
         # Otherwise `other` was replaced, and is a rival only if it went on archiving afterwards.
         replaced_at = self._began_at(successor)
@@ -214,26 +215,33 @@ class Histories:
         that may be on the next timeline.
         """
         lineage = timelines.lineage(history)
-        if not any(_is_recovery(ancestor) and self._began_at(ancestor) > moment for ancestor in lineage):
+        if not any(_began_by_recovery(ancestor) and self._began_at(ancestor) > moment for ancestor in lineage):
             return history
-        # First collect the timelines that may have served: the ancestors, the recorded ones, and those from before the first
-        # record. Of these, the last to begin by `moment` was serving then.
-        service_timelines = {ancestor.timeline for ancestor in lineage} | {record.timeline for record in self._records}
+        candidates = self._histories_that_may_have_served(history)
+        # The last of them to begin by `moment` was serving then.
+        serving = next((other for other in reversed(candidates) if self._began_at(other) <= moment), lineage[0])
+        # Follow its failovers after `moment`. Where it has two children, an ancestor of `history` is preferred.
+        ancestors_first = sorted(candidates, key=lambda other: other not in lineage)
+        for later in ancestors_first:
+            parent = later.switches[-1].timeline if later.switches else None
+            if parent == serving.timeline and self._began_at(later) > moment and not _began_by_recovery(later):
+                serving = later
+        return serving
+
+    def _histories_that_may_have_served(self, history: TimelineHistory) -> list[TimelineHistory]:
+        """Returns the archived histories that the applications may have written to, in the order in which they began.
+
+        These are the ancestors of `history`, the recorded timelines, and the timelines from before the first record.
+        """
+        ancestors = {ancestor.timeline for ancestor in timelines.lineage(history)}
+        service_timelines = ancestors | {record.timeline for record in self._records}
         first_recorded = self._records[0].timeline if self._records else history.timeline
         candidates = [
             self.history(timeline)
             for timeline in self._last_segments
             if timeline in service_timelines or timeline < first_recorded
         ]
-        candidates.sort(key=self._began_at)
-        serving = next((other for other in reversed(candidates) if self._began_at(other) <= moment), lineage[0])
-        # Then follow its failovers after `moment`. Where it has two children, an ancestor of `history` is preferred.
-        ancestors_first = sorted(candidates, key=lambda other: other not in lineage)
-        for later in ancestors_first:
-            parent = later.switches[-1].timeline if later.switches else None
-            if parent == serving.timeline and self._began_at(later) > moment and not _is_recovery(later):
-                serving = later
-        return serving
+        return sorted(candidates, key=self._began_at)
 
     def _began_at(self, history: TimelineHistory) -> float:
         """Returns when the history file of the last timeline was archived; 0 without such a file."""
@@ -242,9 +250,10 @@ class Histories:
         return self._read_time(continuity.history_name(history.timeline))
 
     def _last_archived_at(self, history: TimelineHistory) -> float:
+        """Returns when the last segment of the history's last timeline was archived."""
         return self._read_time(self._last_segments[history.timeline])
 
 
-def _is_recovery(history: TimelineHistory) -> bool:
+def _began_by_recovery(history: TimelineHistory) -> bool:
     """Returns whether a point-in-time recovery began its last timeline."""
     return bool(history.switches) and history.switches[-1].reason.startswith(served.RECOVERY_STOP_REASONS)

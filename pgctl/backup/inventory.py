@@ -52,26 +52,35 @@ class Inventory:
         self._ask = ask
         self._path = path
         segments_per_directory = (1 << 32) // segment_size
-        self._all_segments_bits = (1 << segments_per_directory) - 1
-        """The listing of a complete directory."""
+        self._complete_listing = (1 << segments_per_directory) - 1
+        """The listing of a directory that has all of its segments: each bit is set."""
         self._cache = cache
-        self._fresh: ListingCache = {}
+        self._own_listings: ListingCache = {}
         """The listings that this inventory has made itself."""
         entries = _list_path(ask, path)
         self.top_level_names = frozenset(entries)
         """The archive's records, history files and directories of segments."""
         self._histories = WalFiles.of(entries).histories
-        self._times = dict(entries)
+        self._archived_at = dict(entries)
         """When each top-level file was archived, and the last segment of each directory that this inventory has listed."""
         self.directories = frozenset(name for name in entries if re.fullmatch("[0-9A-F]{16}", name))
-        for name, bits in cache.copy().items():
-            if name not in self.directories or not bits:  # it has expired, or its first segment was on its way
-                cache.pop(name, None)
-        # `ends` has the last segment of each timeline. The directories in which the cache ended may have grown since.
-        cached_ends = WalFiles(directories=cache.copy()).ends
-        self.read(map(directory_of, cached_ends[-_GROWING_TIMELINES:]))
-        while self.read(self._last_directories()):  # the last directory may turn out to be empty
-            pass
+        self._drop_outdated_listings()
+        self._list_ends_of_timelines()
+
+    def _drop_outdated_listings(self) -> None:
+        """Removes from the cache the directories that have expired, and those whose first segment was still on its way."""
+        for name, bits in self._cache.copy().items():
+            if name not in self.directories or not bits:
+                self._cache.pop(name, None)
+
+    def _list_ends_of_timelines(self) -> None:
+        """Lists directories until the last segment of each timeline is known."""
+        # The directories in which the cached WAL ended may have grown since.
+        cached_last_segments = WalFiles(directories=self._cache.copy()).ends
+        self.read(map(directory_of, cached_last_segments[-_GROWING_TIMELINES:]))
+        has_listed_more = True
+        while has_listed_more:  # a last directory may turn out to be empty, and then the one before it is the last
+            has_listed_more = self.read(self._last_directories())
 
     def _last_directories(self) -> set[str]:
         """Returns the last directory of each timeline that may still grow, or whose last one was never listed."""
@@ -81,25 +90,25 @@ class Inventory:
     @property
     def files(self) -> WalFiles:
         """The archive's files. An `unread` directory counts as complete here, so read it before relying on that."""
-        listed = self._cache | self._fresh
-        return WalFiles(self._histories, {name: listed.get(name, self._all_segments_bits) for name in self.directories})
+        listed = self._cache | self._own_listings
+        return WalFiles(self._histories, {name: listed.get(name, self._complete_listing) for name in self.directories})
 
     @property
     def unread(self) -> frozenset[str]:
         """The directories of which there is no listing, not even an earlier one."""
-        return self.directories.difference(self._cache | self._fresh)
+        return self.directories.difference(self._cache | self._own_listings)
 
     def read(self, directories: Iterable[str]) -> bool:
         """Lists those of the directories that exist and that this inventory has not listed.
 
         The listings are added to `files` and to the cache. Returns whether it listed any.
         """
-        to_list = sorted(self.directories.intersection(directories).difference(self._fresh))
+        to_list = sorted(self.directories.intersection(directories).difference(self._own_listings))
         for start in range(0, len(to_list), _PARALLEL_LISTINGS):
-            self._read_together(*to_list[start : start + _PARALLEL_LISTINGS])
+            self._list_in_parallel(*to_list[start : start + _PARALLEL_LISTINGS])
         return bool(to_list)
 
-    def _read_together(self, first: str, *others: str) -> None:
+    def _list_in_parallel(self, first: str, *others: str) -> None:
         """Lists the directories in parallel: the first in this thread, and each other one in a thread of its own."""
         calls = [Call(partial(self.read_again, name), "listing") for name in others]
         self.read_again(first)
@@ -109,19 +118,20 @@ class Inventory:
 
     def read_again(self, directory: str) -> bool:
         """Lists a directory. Returns whether it differs from its cached listing or, without one, is incomplete."""
-        expected = self._cache.get(directory, self._all_segments_bits)
+        expected = self._cache.get(directory, self._complete_listing)
         times = self._list_segments(directory)
         bits = WalFiles.of(times).directories.get(directory, 0)
         self._cache[directory] = bits
-        self._fresh[directory] = bits
+        self._own_listings[directory] = bits
         if last_segment := max(times, default=None):
-            self._times[last_segment] = times[last_segment]
+            self._archived_at[last_segment] = times[last_segment]
         return bits != expected
 
     def _list_segments(self, directory: str) -> dict[str, float]:
+        """Returns the segments in a directory, and when each was archived."""
         entries = _list_path(self._ask, f"{self._path}/{directory}")
         return {match[1]: time for name, time in entries.items() if (match := re.fullmatch(SEGMENT, name))}
 
     def read_time(self, name: str) -> float:
         """Returns when a segment, a history file or a record was archived; 0 if it is gone."""
-        return self._times[name] if name in self._times else self._list_segments(directory_of(name)).get(name, 0)
+        return self._archived_at[name] if name in self._archived_at else self._list_segments(directory_of(name)).get(name, 0)

@@ -69,11 +69,13 @@ class CredentialSources(NamedTuple):
         """Returns the value of the first of these environment variables that is set."""
         return next((value for name in names if (value := self.variables.get(name, "").strip())), "")
 
-    def secret(self, what: str, in_variable: str) -> str:
-        """Returns the secret in the file of --secret-file, or else `in_variable`, or else the user's answer."""
+    def secret(self, what: str, from_environment: str) -> str:
+        """Returns the secret in the file of --secret-file, or else `from_environment`, or else the user's answer."""
         if self.options.secret_file:
             return require_one_line(self.read_file(self.options.secret_file), self.options.secret_file)
-        return require_one_line(in_variable, what.lower()) if in_variable else self.ask_secret(what, "--secret-file")
+        return (
+            require_one_line(from_environment, what.lower()) if from_environment else self.ask_secret(what, "--secret-file")
+        )
 
 
 class Access(NamedTuple):
@@ -180,8 +182,8 @@ def _read_azure_access(sources: CredentialSources, preset: Mapping[str, str]) ->
         connection = azure.Credentials()  # the connection string is for another account
     secret = azure.Credentials()
     if not sources.options.identity:
-        in_variable = sources.first_variable("AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN") or connection.key
-        secret = azure.parse_credentials(sources.secret("The account's key, or a shared access signature", in_variable))
+        from_environment = sources.first_variable("AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN") or connection.key
+        secret = azure.parse_credentials(sources.secret("The account's key, or a shared access signature", from_environment))
     account = sources.options.account or secret.account or account or connection.account
     account = require_one_line(account or sources.ask("The storage account", "--account"), "the storage account")
     endpoint = secret.endpoint

@@ -2,15 +2,17 @@
 
 import math
 import shlex
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import PurePath
 from typing import NamedTuple
 
 from pgctl.backup import contents, continuity, histories, repository, service
-from pgctl.backup.contents import Contents, StoredBackup
+from pgctl.backup.contents import Archive, Contents, StoredBackup
 from pgctl.backup.continuity import RestorablePeriod
 from pgctl.backup.histories import Histories
 from pgctl.backup.inventory import AskPgBackRest
+from pgctl.backup.rules.catalog import Backup
 from pgctl.model.server import outside_links
 from pgctl.primitives.errors import PgctlError
 
@@ -78,19 +80,31 @@ def choose(ask: AskPgBackRest, to: datetime | None, label: str | None, timeline:
         for period in reversed(listing.restorable.periods):
             period_end = listing.latest_target(period)
             possible_periods.append(f"from {histories.show_time(period.since)} to {histories.show_time(period_end)}")
-            backups = [backup for backup in period.backups if label in (None, backup.label) and backup.ended <= target_time]
-            if backups and (to is None or target_time <= period_end):
+            backup = _newest_usable_backup(period, label, target_time)
+            reaches_target = to is None or target_time <= period_end
+            if backup is not None and reaches_target:
                 return RestorePlan(
                     contents=listing,
                     period=period,
-                    stored_backup=archive.stored_backup(backups[-1]),
+                    stored_backup=archive.stored_backup(backup),
                     to=to,
                     newest_identifier=archives[-1].identifier,
-                    sealed_service=next(reversed(service.sealed_by_label(archives).values()), ""),
+                    sealed_service=_newest_sealed_service(archives),
                     other_timelines=archive_histories.describe_others(listing.history) if to is None else (),
                     timeline=timeline,
                 )
     raise _unrestorable_error(possible_periods, to, label, timeline)
+
+
+def _newest_usable_backup(period: RestorablePeriod, label: str | None, target_time: float) -> Backup | None:
+    """Returns the period's newest backup that had ended by the target time. With a `label`, only that backup counts."""
+    backups = [backup for backup in period.backups if label in (None, backup.label) and backup.ended <= target_time]
+    return backups[-1] if backups else None
+
+
+def _newest_sealed_service(archives: Sequence[Archive]) -> str:
+    """Returns the encrypted settings of the cluster that were stored last, or "" if no backup has any."""
+    return next(reversed(service.sealed_by_label(archives).values()), "")
 
 
 def _unrestorable_error(
@@ -127,14 +141,10 @@ def describe_mismatch(plan: RestorePlan, identifier: str | None, receipt: str | 
 def bootstrap_method(plan: RestorePlan, directory: PurePath, data_dir: PurePath, *, copy: bool = False) -> dict[str, object]:
     """Returns the configuration of the bootstrap method. In a `copy` the agent turns subscriptions and schedulers off.
 
-    The new timeline must come after all in the archive, or a later promotion would collide with one. PostgreSQL takes the
-    first number without a history file, so the numbers that the archive skips get an empty one.
+    The method is a shell command that restores the backup and prepares its recovery, with the parameters for that recovery.
     """
     history = plan.contents.history
-    archived_names = plan.contents.landmarks
-    highest_timeline = max(int(name[:8], 16) for name in archived_names)
-    later_files = map(continuity.history_name, range(history.timeline + 1, highest_timeline + 1))
-    skipped = [name for name in later_files if name not in archived_names]
+    skipped = _skipped_history_files(plan.contents)
     options = [repository.REPO_OPTION, f"--set={plan.stored_backup.backup.label}", *repository.RESTORE_OPTIONS]
     restore = [*repository.base_command(directory), *options, "restore"]
     save_former_settings = (
@@ -158,3 +168,15 @@ def bootstrap_method(plan: RestorePlan, directory: PurePath, data_dir: PurePath,
         **({"recovery_target_time": plan.to.isoformat(sep=" ")} if plan.to else {}),
     }
     return {"command": shlex.join(["sh", "-c", " && ".join(steps)]), "no_params": True, "recovery_conf": recovery}
+
+
+def _skipped_history_files(listing: Contents) -> list[str]:
+    """Returns the history files that the archive lacks between the restored timeline and its highest one.
+
+    The new timeline must come after all in the archive, or a later promotion would collide with one. PostgreSQL takes the
+    first number without a history file, so each of these files has to be created empty.
+    """
+    archived_names = listing.landmarks
+    highest_timeline = max(int(name[:8], 16) for name in archived_names)
+    later_files = map(continuity.history_name, range(listing.history.timeline + 1, highest_timeline + 1))
+    return [name for name in later_files if name not in archived_names]

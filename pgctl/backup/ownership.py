@@ -91,9 +91,10 @@ def state_after_claim(
         return as_owner
     # This cluster succeeds the recorded owner if an operator says so, or if it was promoted after its partner, or if it
     # is that very cluster and has lost its owner id with the DCS.
-    promoted_in_pair = draft.pair != "" and draft.pair == last_record.pair and draft.term > last_record.term
-    lost_its_dcs = not state.owner and not state.displaced_by and draft.cluster == last_record.cluster
-    if takes_over or promoted_in_pair or (lost_its_dcs and draft.timeline >= last_record.timeline):
+    was_promoted_in_pair = draft.pair != "" and draft.pair == last_record.pair and draft.term > last_record.term
+    has_lost_owner_id = not state.owner and not state.displaced_by and draft.cluster == last_record.cluster
+    is_recorded_cluster = has_lost_owner_id and draft.timeline >= last_record.timeline
+    if takes_over or was_promoted_in_pair or is_recorded_cluster:
         return as_owner._replace(owner=new_id, former_owner=last_record.owner)
     return state._replace(displaced_by=describe(last_record))
 

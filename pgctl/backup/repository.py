@@ -106,9 +106,12 @@ class Repository(NamedTuple):
 
     def require_program(self, installed: str, major: int = 0) -> None:
         """Raises ServerError unless this version of pgBackRest can use the repository, for that version of PostgreSQL."""
-        needs = [*kinds.requirements(self.options), (backups.pgbackrest_needed(installed, major), f"PostgreSQL {major}")]
-        needs.append((_OLDEST_PGBACKREST, "all that pgctl asks of it"))
-        for version, feature in needs:
+        requirements = [
+            *kinds.requirements(self.options),
+            (backups.pgbackrest_needed(installed, major), f"PostgreSQL {major}"),
+            (_OLDEST_PGBACKREST, "all that pgctl asks of it"),
+        ]
+        for version, feature in requirements:
             if version and backups.is_older(installed, version):
                 hint = f"Install pgBackRest {version} or later, as from postgresql.org."
                 raise ServerError(f"pgBackRest {installed} does not know {feature}", hint=hint)

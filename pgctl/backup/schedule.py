@@ -12,6 +12,7 @@ from collections.abc import Collection
 
 from pgctl.backup import plain_restore
 from pgctl.backup.contents import Archive, Contents
+from pgctl.backup.continuity import RestorablePeriod
 from pgctl.model.features.backups import FULL, INCREMENTAL, RESTORE_TEST, RepositoryState, Run
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import membership
@@ -79,6 +80,7 @@ def begin_backup(state: RepositoryState, settings: Settings, member: str, now: f
 
 
 def end_backup(state: RepositoryState, run: Run) -> RepositoryState:
+    """Records the result of a backup, unless another backup has taken its place."""
     if state.running is None or state.running.number != run.number:
         return state
     return state._replace(running=None, last_attempt=_as_finished(run, state.last_attempt), overdue="")
@@ -207,34 +209,44 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
     archive = contents.archive
     restorable = contents.restorable
     usable = [backup for period in restorable.periods for backup in period.backups]
-    runs = sorted(
-        (archive.stored_backup(backup).run for backup in (*usable, *restorable.incomplete)), key=lambda run: run.started
-    )
+    backup_runs = [archive.stored_backup(backup).run for backup in (*usable, *restorable.incomplete)]
+    backup_runs.sort(key=lambda run: run.started)
     latest_period = restorable.periods[-1] if restorable.periods else None
     holes = [hole for hole in restorable.holes if hole.first not in waiting]
     # A hole is open until a backup has been taken after it. Then it is only one of the old `gaps`.
     open_hole = holes[-1] if holes and restorable.current is None else None
-    # `unconfirmed` are the backups whose WAL was not all listed. Only for those are the earlier findings needed, and only if
-    # they are about the same data. An empty state stands for no earlier findings.
-    earlier_state = state if contents.unconfirmed and state.identifier == archive.identifier else RepositoryState()
-    # A backup counts if all of its WAL was listed now, or if an earlier check has found it restorable.
-    confirmed_end_times = (
-        backup.ended
-        for backup in (latest_period.backups if latest_period else ())
-        if backup not in contents.unconfirmed or 0 < earlier_state.restorable_from <= backup.ended
-    )
+    earlier_state = _earlier_findings(state, contents)
     gaps = {*earlier_state.gaps, *(f"the archive lacks WAL {hole}" for hole in holes[-_GAPS_KEPT:] if hole != open_hole)}
     return plain_restore.with_restore_options(state, archive, contents.history)._replace(
         identifier=archive.identifier,
-        restorable_from=next(confirmed_end_times, 0),
+        restorable_from=_earliest_target(contents, latest_period, earlier_state.restorable_from) if latest_period else 0,
         restorable_to=contents.latest_target(latest_period) if latest_period else 0,
-        last_backup=runs[-1] if runs else None,
+        last_backup=backup_runs[-1] if backup_runs else None,
         last_test=None if _was_tested_backup_deleted(state, archive) else state.last_test,
-        last_full=max((run.started for run in runs if run.kind == FULL), default=0),
+        last_full=max((run.started for run in backup_runs if run.kind == FULL), default=0),
         hole=f"the archive lacks WAL {open_hole}: nothing later can be restored until the next backup" if open_hole else "",
         gaps=tuple(sorted(gaps)[-_GAPS_KEPT:]),
         repository_error="",
     )
+
+
+def _earlier_findings(state: RepositoryState, contents: Contents) -> RepositoryState:
+    """Returns `state` if what earlier checks have found still counts, and otherwise a state without findings.
+
+    Earlier findings count only while the WAL of some backups has not all been listed, and only for the same data.
+    """
+    is_same_data = state.identifier == contents.archive.identifier
+    return state if contents.unconfirmed and is_same_data else RepositoryState()
+
+
+def _earliest_target(contents: Contents, period: RestorablePeriod, earlier_restorable_from: float) -> float:
+    """Returns the end time of the period's oldest backup that is known to be restorable, or 0 if there is none."""
+    for backup in period.backups:
+        is_wal_listed = backup not in contents.unconfirmed
+        was_restorable_before = 0 < earlier_restorable_from <= backup.ended
+        if is_wal_listed or was_restorable_before:
+            return backup.ended
+    return 0
 
 
 def _was_tested_backup_deleted(state: RepositoryState, archive: Archive) -> bool:

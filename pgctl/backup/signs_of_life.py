@@ -40,13 +40,13 @@ After a real loss they add to the downtime, so they are few. A cluster that arch
 _LIST_EVERY = Seconds(2.0)
 
 
-class _Candidate(NamedTuple):
+class _StoredMember(NamedTuple):
     """This is a member as the repository knows it. `scope` is the name of its cluster, or empty if that is unknown."""
 
     name: str
     address: Address
     scope: str
-    of_partner: bool = False
+    is_in_partner_cluster: bool = False
 
 
 def find_running_member(
@@ -56,69 +56,71 @@ def find_running_member(
 
     All members that `service` lists are asked in parallel, except those with an API URL in `excluded_urls`.
     """
-    candidates = [candidate for candidate in _candidates(service) if candidate.address.api_url not in excluded_urls]
+    stored_members = [member for member in _stored_members(service) if member.address.api_url not in excluded_urls]
     # A member may take three waits: for its agent, for the connection to PostgreSQL, and for the answer there.
     deadline = clock.now() + 3 * _ANSWER_WITHIN
-    calls = [Call(partial(_probe_member, candidate, service, identifiers), "member") for candidate in candidates]
+    calls = [Call(partial(_probe_member, member, service, identifiers), "member") for member in stored_members]
     signs = (call.result() for call in calls if call.ended.wait(max(0.0, deadline - clock.now())))
     return next(filter(None, signs), None)
 
 
-def _candidates(service: Service) -> list[_Candidate]:
+def _stored_members(service: Service) -> list[_StoredMember]:
     """Returns the members of the cluster and of its partner. Earlier releases stored only the proxies' hosts."""
     settings, _ = settings_document.read(service.settings)
     members = service.members or {
         name: Address(f"https://{addresses.join(host, REST_PORT)}")
         for name, host in (settings.proxy.hosts if settings.proxy else {}).items()
     }
-    candidates = [_Candidate(name, address, service.scope) for name, address in members.items()]
+    stored_members = [_StoredMember(name, address, service.scope) for name, address in members.items()]
     if pair := settings.pair:
-        candidates += [_Candidate(name, address, pair.partner, of_partner=True) for name, address in pair.members.items()]
-    return candidates
+        stored_members += [
+            _StoredMember(name, address, pair.partner, is_in_partner_cluster=True) for name, address in pair.members.items()
+        ]
+    return stored_members
 
 
-def _probe_member(candidate: _Candidate, service: Service, identifiers: Collection[str]) -> str | None:
+def _probe_member(member: _StoredMember, service: Service, identifiers: Collection[str]) -> str | None:
     """Returns evidence that this member runs, or None.
 
     If the agent does not answer, PostgreSQL is tried: it may run without its agent, or have the only port that a firewall
     passes.
     """
     with suppress(PgctlError):
-        status = _read_status(candidate, service)
+        status = _read_status(member, service)
         if status.answered:
-            return _evidence_from_status(candidate, status, identifiers)
-    address = addresses.host_port(candidate.address.conn_url)
-    knows_its_ca = bool(service.ca_certificate) and not candidate.of_partner
-    if address and knows_its_ca and _has_certificate_of_ca(address, service.ca_certificate):
-        return f"the server of {candidate.name} answers at {addresses.join(*address)}"
+            return _evidence_from_status(member, status, identifiers)
+    address = addresses.host_port(member.address.conn_url)
+    is_ca_known = bool(service.ca_certificate) and not member.is_in_partner_cluster
+    if address and is_ca_known and _has_certificate_of_ca(address, service.ca_certificate):
+        return f"the server of {member.name} answers at {addresses.join(*address)}"
     return None
 
 
-def _evidence_from_status(candidate: _Candidate, status: PeerStatus, identifiers: Collection[str]) -> str | None:
+def _evidence_from_status(member: _StoredMember, status: PeerStatus, identifiers: Collection[str]) -> str | None:
     """Returns evidence if the status is from the cluster that is looked for, or None.
 
     A paired standby cluster outlives its source, so it counts only once it is promoted.
     """
     scope = status.report.scope
-    is_same_cluster = status.identifier in identifiers and candidate.scope in ("", scope)
-    if not is_same_cluster or (candidate.of_partner and not status.primary):
+    is_same_cluster = status.identifier in identifiers and member.scope in ("", scope)
+    if not is_same_cluster or (member.is_in_partner_cluster and not status.primary):
         return None
     role = "the primary" if status.primary else "a member"
-    return f"{candidate.name} answers at {schema.endpoint(candidate.address.api_url, '')} as {role} of {scope}"
+    return f"{member.name} answers at {schema.endpoint(member.address.api_url, '')} as {role} of {scope}"
 
 
-def _read_status(candidate: _Candidate, service: Service) -> PeerStatus:
-    """Asks the candidate's agent for its status. Raises PgctlError.
+def _read_status(member: _StoredMember, service: Service) -> PeerStatus:
+    """Asks the member's agent for its status. Raises PgctlError.
 
     Anybody may have the address by now, so the password goes only to a host with a certificate of the cluster's CA.
     """
-    url = candidate.address.api_url
+    url = member.address.api_url
     is_verified = bool(service.ca_certificate) and url.startswith("https://")
     reader = json_values.fields(service.accounts.get("restapi.reader"))
     login = basic_auth_header(str(reader.get("username")), str(reader.get("password"))) if reader and is_verified else {}
     with closing(Http(Tls(cacert_text=service.ca_certificate, verify=is_verified, check_host=False))) as http:
         response = http.request("GET", schema.endpoint(url, schema.STATUS), timeout=_ANSWER_WITHIN, headers=login)
-    return schema.read_status(candidate.name, response.text)
+    return schema.read_status(member.name, response.text)
 
 
 def _has_certificate_of_ca(address: tuple[str, int], ca_certificate: str) -> bool:
@@ -138,8 +140,8 @@ class ArchiveWatch:
         self._read_inventory = partial(contents.read_inventory, ask, archive, {})
         self._clock = clock
         inventory = self._read_inventory()
-        self._initial_ends = set(inventory.files.ends)
-        archived_at = max(map(inventory.read_time, self._initial_ends), default=0.0)
+        self._initial_last_segments = set(inventory.files.ends)
+        archived_at = max(map(inventory.read_time, self._initial_last_segments), default=0.0)
         next_segment_due_in_s = archived_at + _NEXT_SEGMENT_WITHIN - clock.wall()
         self._deadline = clock.now() + min(next_segment_due_in_s, _LONGEST_WATCH)
 
@@ -147,7 +149,7 @@ class ArchiveWatch:
         """Waits for a new segment, and returns it as evidence, or None. `announce` is told the seconds of a long wait."""
         if (wait_s := self._deadline - self._clock.now()) > _LIST_EVERY:
             announce(wait_s)
-        while not (new_segments := set(self._read_inventory().files.ends) - self._initial_ends):
+        while not (new_segments := set(self._read_inventory().files.ends) - self._initial_last_segments):
             if self._clock.now() >= self._deadline:
                 return None
             self._clock.sleep(_LIST_EVERY)

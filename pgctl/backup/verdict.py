@@ -21,19 +21,21 @@ def _status_lines(reading: Reading) -> Iterator[tuple[str, str]]:
     """Yields the label and the text of each line."""
     if reading.known_cluster is not None and reading.known_cluster.settings.staging_copy:
         yield "Copy", "this is a staging copy, restored from a backup of another cluster"
-    pair = reading.cluster.settings.pair if reading.cluster is not None else None
-    if reading.cluster is not None and pair is not None and repository.location_after_promotion(reading.cluster.settings):
-        yield "Backups", f"taken by {pair.partner}; they continue from here after a promotion"
-    elif reading.cluster is not None:
-        first, second = reading.cluster.backup
-        now = reading.now.timestamp()
-        settings = reading.cluster.settings
-        is_managed = first.repository or repository.location_in_use(settings)
-        yield "Backups", _summary(first, now) if is_managed else _describe_unmanaged_backups(reading)
-        if second.repository or repository.location_in_use(settings, Ordinal.SECOND):
-            yield "Backups 2", _summary(second, now)
-        if expiring := [finding.problem for finding in checks.expiring_keys(reading.cluster, reading, _KEY_SHOWN_WITHIN)]:
-            yield "Warning", "; ".join(expiring)
+    cluster = reading.cluster
+    if cluster is None:
+        return
+    settings = cluster.settings
+    if settings.pair is not None and repository.location_after_promotion(settings):
+        yield "Backups", f"taken by {settings.pair.partner}; they continue from here after a promotion"
+        return
+    first, second = cluster.backup
+    now = reading.now.timestamp()
+    is_managed = first.repository or repository.location_in_use(settings)
+    yield "Backups", _summary(first, now) if is_managed else _describe_unmanaged_backups(reading)
+    if second.repository or repository.location_in_use(settings, Ordinal.SECOND):
+        yield "Backups 2", _summary(second, now)
+    if expiring := [finding.problem for finding in checks.expiring_keys(cluster, reading, _KEY_SHOWN_WITHIN)]:
+        yield "Warning", "; ".join(expiring)
 
 
 def _summary(state: RepositoryState, now: float) -> str:

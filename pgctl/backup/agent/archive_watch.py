@@ -17,6 +17,7 @@ from pgctl.ha.types.view import View
 from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import archive, archive_backlog, segments, timeline_history
+from pgctl.postgresql.wal.archive_backlog import Backlog
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Backoff
 
@@ -54,18 +55,20 @@ class ArchiveCompleter:
         # The backlog lists the inherited segments. Its timeline is 0 if there is none, and `missing` names a known hole.
         has_backlog = bool(backlog.timeline)
         if has_backlog and self._begin_attempt_if_due(instance):
-            is_first_attempt = self._attempts == 1 and not backlog.missing
-            remaining = archive_holes.fill(instance, backlog, is_first_attempt=is_first_attempt)
-            if remaining.missing and not backlog.missing:
-                log.error(
-                    "the WAL archive has a hole that cannot be filled: take a base backup  segment=%s", remaining.missing
-                )
-            if archive_backlog.read(instance.data_dir) == backlog:  # no other promotion meanwhile
-                archive_backlog.write(instance.data_dir, remaining)
+            self._archive_backlog(instance, backlog)
         if instance.clock.now() >= self._next_history_check_at:
             self._next_history_check_at = instance.after(_LONGEST_PAUSE)
             self._archive_history_file(instance)
         return has_backlog
+
+    def _archive_backlog(self, instance: Instance, backlog: Backlog) -> None:
+        """Tries once to archive the inherited segments, and stores the backlog that is left."""
+        is_first_attempt = self._attempts == 1 and not backlog.missing
+        remaining = archive_holes.fill(instance, backlog, is_first_attempt=is_first_attempt)
+        if remaining.missing and not backlog.missing:
+            log.error("the WAL archive has a hole that cannot be filled: take a base backup  segment=%s", remaining.missing)
+        if archive_backlog.read(instance.data_dir) == backlog:  # no other promotion meanwhile
+            archive_backlog.write(instance.data_dir, remaining)
 
     def _archive_history_file(self, instance: Instance) -> None:
         """Archives the history file of the current timeline, once for each archive_command."""
@@ -88,13 +91,14 @@ class ArchiveCompleter:
         # After a promotion the history file is to be checked at once.
         self._next_history_check_at = 0.0
         names = archive_holes.unarchived_as_primary(instance)
-        is_due = (
-            names and not archive.archives_as_standby(instance.options.parameters) and self._begin_attempt_if_due(instance)
-        )
+        if not names:
+            return False
+        is_left_to_archiver = archive.archives_as_standby(instance.options.parameters)
+        is_due = not is_left_to_archiver and self._begin_attempt_if_due(instance)
         if is_due and archive_holes.archive_segments(instance, names):
             self._attempts = 0
             self._next_attempt_at = 0.0
-        return bool(names)
+        return True
 
     def _begin_attempt_if_due(self, instance: Instance) -> bool:
         """Returns whether the next attempt is due, and then counts it. The pause after each is twice the one before."""
@@ -109,8 +113,8 @@ def task(services: SharedServices) -> Task:
     return Task(
         "WAL archive",
         partial(_complete_archive, services, ArchiveCompleter()),
-        _INTERVAL,
-        _server_condition,
+        every=_INTERVAL,
+        condition=_server_condition,
         delay=_INTERVAL,
         covered_by=("backup", "archive"),
     )

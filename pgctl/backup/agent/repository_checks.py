@@ -119,12 +119,8 @@ def _read_repository(handle: RepositoryHandle, view: ReadView, instance: Instanc
     assert history is not None
     archiver = None
     last_archived = ""
-    if handle.ordinal is Ordinal.FIRST:
-        waiting = pgbackrest.read_unarchived_files(instance)
-        findings.pending_files = {*waiting, *archive_holes.pending_segments(instance)}
-        findings.archiving_error = pgbackrest.backlog_error(instance, waiting)
-        archiver = pgbackrest.read_archiver(instance)
-        findings.archiving_error = archiver.error or findings.archiving_error
+    if handle.ordinal is Ordinal.FIRST:  # the archiver fills only the first repository; the forwarder fills the second
+        archiver = _read_archiver(instance, findings)
         last_archived = "" if archiver.error else archiver.last_archived
     else:
         findings.pending_files = forwarding.local_files(instance, history)
@@ -138,7 +134,7 @@ def _read_repository(handle: RepositoryHandle, view: ReadView, instance: Instanc
     inventory = handle.survey.read(tool.ask, findings.key_digest, archive)
     if not history_record.is_claim_current(handle, view, tool, archive, inventory.top_level_names):
         history_record.claim(handle, tool, archive)
-        inventory = handle.survey.read(tool.ask, findings.key_digest, archive)
+        inventory = handle.survey.read(tool.ask, findings.key_digest, archive)  # the claim may have added files
     if Histories(tool.ask, archive, inventory).needs_first_segment(history):
         # Until the new timeline has a segment in the archive, a restore would replay abandoned WAL.
         pgbackrest.switch_wal(instance)
@@ -150,6 +146,16 @@ def _read_repository(handle: RepositoryHandle, view: ReadView, instance: Instanc
     has_new_archiver_error = archiver is not None and archiver.error not in ("", handle.state(view).archiving_error)
     if has_new_archiver_error:  # it may only mean that a reload is under way
         findings.archiving_error = _await_reload(instance).error
+
+
+def _read_archiver(instance: Instance, findings: _Findings) -> Archiver:
+    """Returns the state of the server's archiver, and notes its pending files and its error in `findings`."""
+    unarchived = pgbackrest.read_unarchived_files(instance)
+    findings.pending_files = {*unarchived, *archive_holes.pending_segments(instance)}
+    findings.archiving_error = pgbackrest.backlog_error(instance, unarchived)
+    archiver = pgbackrest.read_archiver(instance)
+    findings.archiving_error = archiver.error or findings.archiving_error
+    return archiver
 
 
 def _await_reload(instance: Instance) -> Archiver:
@@ -190,9 +196,10 @@ class RepositoryChecker:
     def __init__(self, handle: RepositoryHandle, forwarder: Forwarder | None) -> None:
         self._handle = handle
         self._forwarder = forwarder
-        self._checked_for: object = None
+        self._check_inputs: object = None
         """The keys, the role and the timeline that the last check was made with. A change makes the next one due."""
-        self._changed_at = 0.0
+        self._inputs_changed_at = 0.0
+        """When `_check_inputs` last changed."""
         self._checked_at = 0.0
         self._asked_for_keys_at = 0.0
         self._survey_found_change = False
@@ -214,7 +221,7 @@ class RepositoryChecker:
             with suppress(StoreUnreachable, OutcomeUnknown):
                 handle.update(schedule.without_repository)
         if not was_read(view) or not self._needs_keys(view):
-            self._checked_for = None
+            self._check_inputs = None
             return None
         state = handle.state(view)
         as_primary = is_primary(view) and bool(handle.location(view))
@@ -222,11 +229,8 @@ class RepositoryChecker:
         self._start_afresh_if_changed(view, key_digest, now, as_primary=as_primary)
         has_current_keys = key_digest != "" and state.configuration in ("", key_digest)
         if not has_current_keys:
-            waited_s = now - self._changed_at
-            pause_s = min(CHECK_SOON, waited_s / 10)  # the longer the keys are missing, the less often it asks
-            if now - self._asked_for_keys_at > pause_s:
-                self._asked_for_keys_at = now
-                self._ask_for_keys(view)
+            waited_s = now - self._inputs_changed_at
+            self._ask_for_keys_if_due(view, now, waited_s)
             if waited_s < CHECK_SOON:  # the keys are on their way, so their absence is not reported yet
                 return BUSY_EVERY
         return self._check_if_due(view, now, as_primary=as_primary)
@@ -241,10 +245,10 @@ class RepositoryChecker:
         state = self._handle.state(view)
         draft = ownership.draft_record(view.cluster, view.server.timeline or 0, highest=0)
         to_record = (view.server.system_identifier, draft, state.take_over) if as_primary else None
-        checked_for = (key_digest, state.configuration, to_record)
-        if checked_for != self._checked_for:
-            self._checked_for = checked_for
-            self._changed_at = now
+        check_inputs = (key_digest, state.configuration, to_record)
+        if check_inputs != self._check_inputs:
+            self._check_inputs = check_inputs
+            self._inputs_changed_at = now
             self._checked_at = -_CHECK_EVERY  # so long ago that a check is due
             self._handle.survey.forget()
 
@@ -252,20 +256,10 @@ class RepositoryChecker:
         """Checks the repository if that is due, and else continues the survey. Returns what `tick` returns."""
         handle = self._handle
         state = handle.state(view)
-        if as_primary:
-            needs_attention = bool(state.problems) or now - self._changed_at < _NEW_FOR
-        else:
-            needs_attention = view.me in state.member_errors
         # Only the repository shows whether an unreachable partner was promoted.
         is_partner_unreachable = view.leads and bool(superseded.partner_contact(view).failure)
         symptoms = (is_partner_unreachable, *(self._read_symptoms(view) if as_primary else ()))
-        if symptoms != self._symptoms:
-            interval = _MIN_CHECK_INTERVAL
-        elif needs_attention or self._survey_found_change or any(symptoms):
-            interval = CHECK_SOON
-        else:
-            interval = _CHECK_EVERY
-        if now - self._checked_at >= interval:
+        if now - self._checked_at >= self._check_interval(view, now, symptoms, as_primary=as_primary):
             self._symptoms = symptoms
             self._survey_found_change = False
             self._checked_at = now
@@ -279,6 +273,17 @@ class RepositoryChecker:
             self._survey_found_change |= handle.survey.step(now)
         has_work_waiting = symptoms != self._symptoms or (as_primary and handle.survey.is_due(now))
         return BUSY_EVERY if has_work_waiting else None
+
+    def _check_interval(self, view: ReadView, now: float, symptoms: tuple[object, ...], *, as_primary: bool) -> float:
+        """Returns the seconds from the last check to the next, which are fewer while something is wrong or has changed."""
+        if symptoms != self._symptoms:
+            return _MIN_CHECK_INTERVAL
+        state = self._handle.state(view)
+        if as_primary:
+            needs_attention = bool(state.problems) or now - self._inputs_changed_at < _NEW_FOR
+        else:
+            needs_attention = view.me in state.member_errors
+        return CHECK_SOON if needs_attention or self._survey_found_change or any(symptoms) else _CHECK_EVERY
 
     def _read_symptoms(self, view: ReadView) -> tuple[object, ...]:
         """Returns the signs that the last check may no longer hold. When one begins or ends, the next check is due."""
@@ -294,6 +299,13 @@ class RepositoryChecker:
         return bool(view.server.archive_failure) or any(
             waiting_since < overdue_before for waiting_since in pgbackrest.read_unarchived_files(instance).values()
         )
+
+    def _ask_for_keys_if_due(self, view: ReadView, now: float, waited_s: float) -> None:
+        """Asks for the keys, but less often the longer this member has waited for them."""
+        pause_s = min(CHECK_SOON, waited_s / 10)
+        if now - self._asked_for_keys_at > pause_s:
+            self._asked_for_keys_at = now
+            self._ask_for_keys(view)
 
     def _ask_for_keys(self, view: ReadView) -> None:
         """Asks the other members for the repository's keys, the leader first, until one has sent them.

@@ -111,11 +111,13 @@ def share_keys(services: SharedServices, command: Command[RepositoryRequest]) ->
 
 
 def _read_state(services: SharedServices, ordinal: Ordinal) -> tuple[RepositoryHandle, ReadView, RepositoryState]:
+    """Reads the repository's state from the DCS, because the last view may predate a digest that was just written."""
     handle = RepositoryHandle(services, ordinal)
     view = handle.view()
     if not was_read(view):
         raise ServerError("this member cannot read the DCS", hint="Try again once `pgctl doctor` finds the DCS healthy.")
-    return handle, view, services.store.read_backup(budget=STORE_WITHIN)[0].of(ordinal)
+    backup_state, _revision = services.store.read_backup(budget=STORE_WITHIN)
+    return handle, view, backup_state.of(ordinal)
 
 
 def _require_digest(proposed: Repository, digest: str) -> None:
@@ -149,31 +151,21 @@ def _temporary_tool(instance: Instance, proposed: Repository) -> Iterator[PgBack
 def check_host(tool: PgBackRest, view: ReadView, state: RepositoryState) -> HostCheck:
     """Checks that this member can read and write the repository, and reports the state of its archiver.
 
-    The leader is checked first, and writes an empty file or stanza there, the *mark*. The other members must see that mark,
-    which proves that they reach the same repository. Each then writes a mark of its own, to prove that it can write.
+    Raises ServerError if the member cannot use the repository.
     """
-    instance = tool.instance
-    proposed = tool.repository
     identifier = view.server.system_identifier or ""
     tool.check_program(view.server.version // 10000)
-    if proposed.is_directory and not Path(proposed.location).is_dir():
-        hint = "Mount the same directory on every member, for the user who runs PostgreSQL."
-        raise ServerError(f"there is no directory {proposed.location}", hint=hint)
-    if proposed.is_directory and Path(proposed.location).resolve().is_relative_to(instance.data_dir.resolve()):
-        raise ServerError(f"{proposed.location} is inside the data directory")
-    _require_no_override(instance)
+    if tool.repository.is_directory:
+        _require_usable_directory(tool.repository.location, tool.instance.data_dir)
+    _require_no_override(tool.instance)
     archives = contents.read_archives(tool.ask)
     if view.leads and archives and not schedule.is_repository_of_cluster(view.cluster, archives[-1].identifier, identifier):
         raise contents.foreign_repository_error(f"its system identifier is {archives[-1].identifier}, and {identifier} here")
-    mark = probe.PREFIX + proposed.digest[:12]
-    if not view.leads and mark not in probe.list_marks(tool):
-        hint = "All members need the same repository: a bucket, or a directory that each of them mounts."
-        raise ServerError(f"{proposed.location} is not the same as on the leader", hint=hint)
-    probe.write_mark(tool, mark if view.leads else f"{mark}-{view.me}")
+    _prove_shared_and_writable(tool, view)
     # The repository is usable. A stopped server has no archiver to report on.
     if not view.server.running:
         return HostCheck()
-    archiver = pgbackrest.read_archiver(instance)
+    archiver = pgbackrest.read_archiver(tool.instance)
     has_foreign_archive = archiver.mode != "off" and (
         bool(archiver.library) or repository.archives_elsewhere(archiver.command)
     )
@@ -184,6 +176,28 @@ def check_host(tool: PgBackRest, view: ReadView, state: RepositoryState) -> Host
     return HostCheck(
         foreign_archive=has_foreign_archive, needs_restart=archiver.mode != "on", other_history=other_owner or ""
     )
+
+
+def _require_usable_directory(location: str, data_dir: Path) -> None:
+    """Raises ServerError unless the repository's directory exists, and lies outside the data directory."""
+    if not Path(location).is_dir():
+        hint = "Mount the same directory on every member, for the user who runs PostgreSQL."
+        raise ServerError(f"there is no directory {location}", hint=hint)
+    if Path(location).resolve().is_relative_to(data_dir.resolve()):
+        raise ServerError(f"{location} is inside the data directory")
+
+
+def _prove_shared_and_writable(tool: PgBackRest, view: ReadView) -> None:
+    """Raises ServerError unless this member reaches the same repository as the leader, and can write to it.
+
+    The leader is checked first, and writes an empty file or stanza there, the *mark*. The other members must see that mark.
+    Each then writes a mark of its own.
+    """
+    leader_mark = probe.PREFIX + tool.repository.digest[:12]
+    if not view.leads and leader_mark not in probe.list_marks(tool):
+        hint = "All members need the same repository: a bucket, or a directory that each of them mounts."
+        raise ServerError(f"{tool.repository.location} is not the same as on the leader", hint=hint)
+    probe.write_mark(tool, leader_mark if view.leads else f"{leader_mark}-{view.me}")
 
 
 def _require_no_override(instance: Instance) -> None:

@@ -59,21 +59,26 @@ class Runner:
                 history_record.guard_standby(handle, view)
         if not was_read(view) or not handle.location(view):
             return None
-        state = handle.state(view)
-        now = self._wall_time()
         with suppress(StoreUnreachable, OutcomeUnknown):  # the next tick tries again
-            # The functions of `schedule` are pure, and return the state unchanged if there is nothing to do.
-            has_stale_test_claim = schedule.release_test(state, view.me) != state
-            if has_stale_test_claim:
-                state = handle.update(lambda stored: schedule.release_test(stored, view.me))
-            self._refresh_service_copy(view)
-            if is_primary(view) and schedule.due_backup_kind(state, view.settings, now):
-                if self._has_keys(state) and self._repository_gets_wal(view):
-                    self._run_exclusively(self._back_up, view)
-                return repository_checks.BUSY_EVERY
-            is_test_due_here = schedule.begin_test(state, view.cluster, view.me, now) != state
-            if is_test_due_here and self._has_keys(state):
-                self._run_exclusively(self._test_restore, view)
+            return self._run_what_is_due(view)
+        return None
+
+    def _run_what_is_due(self, view: ReadView) -> float | None:
+        """Takes a backup or tests a restore, if one is due on this member. Returns what `tick` returns."""
+        state = self._handle.state(view)
+        now = self._wall_time()
+        # The functions of `schedule` are pure, and return the state unchanged if there is nothing to do.
+        has_stale_test_claim = schedule.release_test(state, view.me) != state
+        if has_stale_test_claim:
+            state = self._handle.update(lambda stored: schedule.release_test(stored, view.me))
+        self._refresh_service_copy(view)
+        if is_primary(view) and schedule.due_backup_kind(state, view.settings, now):
+            if self._has_keys(state) and self._repository_gets_wal(view):
+                self._run_exclusively(self._back_up, view)
+            return repository_checks.BUSY_EVERY
+        is_test_due_here = schedule.begin_test(state, view.cluster, view.me, now) != state
+        if is_test_due_here and self._has_keys(state):
+            self._run_exclusively(self._test_restore, view)
         return None
 
     def _claimed_tool(self) -> PgBackRest:
@@ -124,7 +129,7 @@ class Runner:
         return key_digest != "" and key_digest == state.configuration
 
     def _repository_gets_wal(self, view: View) -> bool:
-        """Whether the server's WAL reaches the repository, as a backup waits for that. The checks report it if not."""
+        """Returns whether the server's WAL reaches the repository. Otherwise a backup would wait for its WAL in vain."""
         now = self._services.clock.now()
         needs_restart = any(parameter.name == "archive_mode" for parameter in view.server.pending_restart)
         if now < self._archiver_check_due_at or needs_restart:
@@ -141,6 +146,7 @@ class Runner:
         return False
 
     def _back_up(self, view: ReadView) -> None:
+        """Claims the backup that is due, takes it, and publishes the result unless the backup was cut short."""
         handle = self._handle
         run = handle.update(lambda state: schedule.begin_backup(state, view.settings, view.me, self._wall_time())).running
         # By the latest state in the DCS no backup is due any more.
@@ -179,12 +185,12 @@ class Runner:
         return True
 
     def _test_restore(self, view: ReadView) -> None:
+        """Claims the restore test that is due, runs it, and publishes the result."""
         handle = self._handle
-        cluster = view.cluster
         history = view.server.history
         if history is None:
             return
-        run = handle.update(lambda state: schedule.begin_test(state, cluster, view.me, self._wall_time())).testing
+        run = handle.update(lambda state: schedule.begin_test(state, view.cluster, view.me, self._wall_time())).testing
         if run is None or run.member != view.me:
             return
 
@@ -205,18 +211,23 @@ class Runner:
         run = run._replace(ended=self._wall_time())
         was_cut_short = failure is not None and not monitor.abort_reason and monitor.instance.cancelled()
         self._clean_up()
+        self._log_end(run, "restore test")
+        self._publish_test_result(view, run, failure, was_cut_short=was_cut_short)
+
+    def _publish_test_result(self, view: ReadView, run: Run, failure: Exception | None, *, was_cut_short: bool) -> None:
+        """Writes to the DCS that the restore test has ended, or is to be repeated, or is left to another member."""
 
         def change(state: RepositoryState) -> RepositoryState:
-            # A test that was cut short is repeated. One that met a new tablespace is repeated after a backup that has it.
-            if was_cut_short or isinstance(failure, replay.NewTablespace):
-                return schedule.postpone_test(state, run, backup="" if was_cut_short else INCREMENTAL)
-            # The fault lies with this member rather than with the backup, so another member is to run the test.
-            if failure is not None and (isinstance(failure, replay.RestoreTestDeclined) or view.me in state.member_errors):
-                return schedule.decline_test(state, run, schedule.restore_testers(cluster))
+            if was_cut_short:
+                return schedule.postpone_test(state, run)
+            if isinstance(failure, replay.NewTablespace):  # the test needs a backup that has the new tablespace
+                return schedule.postpone_test(state, run, backup=INCREMENTAL)
+            is_fault_of_member = isinstance(failure, replay.RestoreTestDeclined) or view.me in state.member_errors
+            if failure is not None and is_fault_of_member:
+                return schedule.decline_test(state, run, schedule.restore_testers(view.cluster))
             return schedule.end_test(state, run)
 
-        self._log_end(run, "restore test")
-        self._retry_until_written(lambda: handle.update(change))
+        self._retry_until_written(lambda: self._handle.update(change))
 
     def _wall_time(self) -> float:
         return round(self._services.clock.wall(), 3)

@@ -37,12 +37,13 @@ def list_(context: CommandContext, cluster: str | None) -> ExitCode:
         raise runs.not_enabled_error(current_cluster)
     if not repository.location_in_use(current_cluster.settings):
         return context.print_output(_list_unmanaged_backups(context, current_cluster))
-    readings = {
-        ordinal: _read_repository(context, current_cluster, ordinal)
-        for ordinal in repository.configured_locations(current_cluster.settings.postgresql)
-    }
-    state = BackupState(*(state for state, _ in readings.values()))
-    return context.print_output(render(state, {ordinal: backups for ordinal, (_, backups) in readings.items()}))
+    states = []
+    backups_by_ordinal = {}
+    for ordinal in repository.configured_locations(current_cluster.settings.postgresql):
+        state, backups = _read_repository(context, current_cluster, ordinal)
+        states.append(state)
+        backups_by_ordinal[ordinal] = backups
+    return context.print_output(render(BackupState(*states), backups_by_ordinal))
 
 
 def _read_repository(
@@ -108,7 +109,8 @@ def render(state: BackupState, backups: Mapping[Ordinal, Sequence[Run] | None]) 
     has_unread_repository = None in backups.values()
     code_without_problems = ExitCode.UNKNOWN if has_unread_repository else ExitCode.DONE
     code = ExitCode.FAILED if problems else code_without_problems
-    return CommandOutput(tuple(blocks), _backup_table(backups[Ordinal.FIRST] or ()), value, tuple(warnings), code)
+    first_table = _backup_table(backups[Ordinal.FIRST] or ())
+    return CommandOutput(tuple(blocks), first_table, value, tuple(warnings), code)
 
 
 def _repository_json(state: RepositoryState, backups: Sequence[Run] | None) -> dict[str, object]:
@@ -142,6 +144,7 @@ def _describe_restorable(state: RepositoryState, *, was_read: bool) -> str:
 
 
 def _summary_lines(state: RepositoryState, ordinal: Ordinal, *, was_read: bool) -> Iterator[tuple[str, str]]:
+    """Yields the label and the text of each line above a repository's table of backups."""
     last_backup = state.last_backup
     test = state.last_test
     yield "Repository" if ordinal is Ordinal.FIRST else "Second repository", state.repository

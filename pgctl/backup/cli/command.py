@@ -2,8 +2,8 @@
 
 One member restores a backup and replays WAL up to the recovery target `to`. Without --only, the leader then hands over to
 that member. A cluster's only member restores beside its running server instead, and then switches to that data.
-`has_target` means that the member has recovered to `to` already, or is doing so, because an earlier run was interrupted.
-The command then requests no new recovery, and continues from there.
+If an earlier run was interrupted, the member has recovered to `to` already, or is doing so. The command is then *resumed*:
+it requests no new recovery, and continues from there.
 """
 
 from datetime import datetime
@@ -59,8 +59,8 @@ def recover(
     member = plan.select_member(current_cluster, statuses, name, to, only=only)
     if dry_run:
         permission.check(context, (member,), operations.RECOVER.path)
-    has_target = any(follow.has_recovery_target(status, to) for status in statuses if status.name == member.name)
-    recovery_plan = None if has_target else plan.make(context, current_cluster, member, to)
+    is_resumed = any(follow.has_recovery_target(status, to) for status in statuses if status.name == member.name)
+    recovery_plan = None if is_resumed else plan.make(context, current_cluster, member, to)
     if not only:
         plan.check_handover(context, current_cluster, member, to, recovery_plan.backup.size if recovery_plan else 0)
     if dry_run and recovery_plan is not None:
@@ -70,13 +70,20 @@ def recover(
     if dry_run:
         return context.print_output(forecast.render(current_cluster.scope, expected))
     context.print_message(*expected.steps, *forecast.costs(expected))
-    changes_nothing = has_target and only
+    changes_nothing = is_resumed and only
     if not force and not changes_nothing:
         question = f"Restore {member.name}?" if only else f"Recover {current_cluster.scope} to {times.to_exact_text(to)}?"
         prompt.confirm(question)
+    return _run_recovery(context, current_cluster, member, to, is_resumed=is_resumed, only=only)
+
+
+def _run_recovery(
+    context: CommandContext, current_cluster: Cluster, member: Member, to: datetime, *, is_resumed: bool, only: bool
+) -> ExitCode:
+    """Recovers the member. With `only` it stays a standby that can be read, and otherwise it becomes the leader."""
     if plan.has_only_leader(current_cluster) and not only:
-        return _recover_only_member(context, current_cluster, member, to, has_target=has_target)
-    result_text = _recover_standby(context, current_cluster, member, to, has_target=has_target, only=only)
+        return _recover_only_member(context, current_cluster, member, to, is_resumed=is_resumed)
+    result_text = _recover_standby(context, current_cluster, member, to, is_resumed=is_resumed, only=only)
     if only:
         _print_restored_member(context, current_cluster, member, to, result_text)
         return ExitCode.DONE
@@ -85,36 +92,33 @@ def recover(
 
 
 def _recover_only_member(
-    context: CommandContext, cluster: Cluster, member: Member, to: datetime, *, has_target: bool
+    context: CommandContext, cluster: Cluster, member: Member, to: datetime, *, is_resumed: bool
 ) -> ExitCode:
-    """Recovers a cluster of one member, whose agent switches to the recovered data by itself.
-
-    `has_target` means that the member has this recovery target already, so that nothing is requested.
-    """
+    """Recovers a cluster of one member, whose agent switches to the recovered data by itself."""
     resume_command = plan.resume_command(cluster.scope, member, to, only=False)
     previous_recovery_time = follow.last_recovery_time(context, member)
     # `sent_requests` is what the user is told continues if this command is interrupted.
     context.sent_requests.append(f"recovery of {member.name}, which changes over by itself and cannot be withdrawn")
-    if not has_target:
+    if not is_resumed:
         follow.request_recovery(context, member, to)
     follow.wait_for_only_member(context, member, previous_recovery_time, resume_command)
     follow.print_repository(context, cluster, member)
-    return _finish(context, cluster, member, to)
+    return _confirm_and_report(context, cluster, member, to)
 
 
 def _recover_standby(
-    context: CommandContext, cluster: Cluster, member: Member, to: datetime, *, has_target: bool, only: bool
+    context: CommandContext, cluster: Cluster, member: Member, to: datetime, *, is_resumed: bool, only: bool
 ) -> str:
-    """Requests the recovery unless the member `has_target` already, waits for it, and returns the member's last status."""
+    """Requests the recovery unless the command is resumed, waits for it, and returns the member's last status."""
     resume_command = plan.resume_command(cluster.scope, member, to, only=only)
     previous_recovery_time = follow.last_recovery_time(context, member)
-    if not has_target:
+    if not is_resumed:
         cancel = f"`pgctl reinit {cluster.scope} {member.name}` cancels it"
         context.sent_requests.append(f"recovery of {member.name}. {resume_command} continues it; {cancel}")
         follow.request_recovery(context, member, to)
     # The time of the previous recovery tells this request's result from an older one. Without a request there is nothing to
     # tell apart.
-    text = follow.wait_for_recovery(context, cluster.scope, member, to, None if has_target else previous_recovery_time)
+    text = follow.wait_for_recovery(context, cluster.scope, member, to, None if is_resumed else previous_recovery_time)
     follow.print_repository(context, cluster, member)
     return text
 
@@ -132,10 +136,10 @@ def _promote_recovered(context: CommandContext, scope: str, member: Member, to: 
     cluster = context.read_cluster(scope)  # another member may be the leader by now
     context.sent_requests[:] = [f"{member.name} becomes the leader of {scope}, with the data of {times.to_exact_text(to)}"]
     follow.hand_over(context, cluster, member, to, plan.resume_command(scope, member, to, only=False))
-    return _finish(context, cluster, member, to)
+    return _confirm_and_report(context, cluster, member, to)
 
 
-def _finish(context: CommandContext, before: Cluster, member: Member, to: datetime) -> ExitCode:
+def _confirm_and_report(context: CommandContext, before: Cluster, member: Member, to: datetime) -> ExitCode:
     """Waits until the cluster serves, and prints the result. `before` is the cluster under its former leader."""
     code = outcome.confirm(context, before)
     line = f"{before.scope} has been recovered to {times.to_exact_text(to)}, and {member.name} is the leader."

@@ -73,17 +73,14 @@ def enable(
     The command ends when the first backup is complete. With --no-wait, or without a restart that is needed, it ends earlier,
     and says so.
     """
-    patch = _retention_patch(ordinal, retention)
+    retention_patch = _retention_patch(ordinal, retention)
     new_repository = questions.read_repository(location, RepositoryOptions(**repository_options), salt=secrets.token_hex(16))
     current_cluster = context.read_cluster(cluster)
     leader = _require_primary(current_cluster)
     if ordinal is Ordinal.SECOND and not repository.location_in_use(current_cluster.settings):
         raise RequestRefused(f"{current_cluster.scope} has no first repository", hint="Leave out --second.")
     _warn_of_plain_http(context, current_cluster)
-    # Some credentials are signatures that carry their own expiry time.
-    if expiry := kinds.expiry(new_repository.options):
-        expires_at = f"{expiry:%Y-%m-%dT%H:%M:%SZ}"
-        context.warn(f"the signature expires at {expires_at}, and archiving stops then: run this command again before that")
+    _warn_of_expiry(context, new_repository)
     setup = _RepositorySetup(context, current_cluster, ordinal, new_repository)
     checks = setup.check(leader)
     has_other_archive_command = any(check.foreign_archive for check in checks.values())
@@ -93,25 +90,44 @@ def enable(
     if (other_owner := checks[leader.name].other_history) and not take_over:
         _confirm_take_over(context, other_owner)
     setup.install(leader)
+    _store_settings(context, current_cluster, ordinal, new_repository, retention_patch)
+    needs_restart = any(check.needs_restart for check in checks.values())
+    if needs_restart and not _offer_restart(context, current_cluster, checks, restart):
+        return ExitCode.DONE
+    _report_first_backup(context, current_cluster, ordinal, new_repository, wait=not no_wait)
+    return ExitCode.DONE
+
+
+def _store_settings(
+    context: CommandContext,
+    cluster: Cluster,
+    ordinal: Ordinal,
+    new_repository: Repository,
+    retention_patch: dict[str, object],
+) -> None:
+    """Writes the repository and its retention to the cluster's settings, which turns the backups on."""
+    patch = dict(retention_patch)
     if ordinal is Ordinal.FIRST:
-        patch["postgresql"] = repository.patch_to_enable(new_repository.location, current_cluster.settings.postgresql)
+        patch["postgresql"] = repository.patch_to_enable(new_repository.location, cluster.settings.postgresql)
     else:
         patch["postgresql"] = {repository.SETTINGS[ordinal]: new_repository.location}
-    settings_operations.change(context, current_cluster, patch, "backups")
+    settings_operations.change(context, cluster, patch, "backups")
     context.sent_requests[:] = ["backups, beginning with the first one: see `pgctl backup list`"]
     second = " --second" if ordinal is Ordinal.SECOND else ""
-    context.withdrawal_hint = f"`pgctl backup disable {current_cluster.scope}{second}` turns them off."
-    needs_restart = any(check.needs_restart for check in checks.values())
-    if needs_restart and not _restart_if_wanted(context, current_cluster, checks, restart):
-        return ExitCode.DONE
+    context.withdrawal_hint = f"`pgctl backup disable {cluster.scope}{second}` turns them off."
+
+
+def _report_first_backup(
+    context: CommandContext, cluster: Cluster, ordinal: Ordinal, new_repository: Repository, *, wait: bool
+) -> None:
+    """Says that backups are on, and follows the first one if `wait` is set. `cluster` was read before they were on."""
     also = "" if ordinal is Ordinal.FIRST else f", also in {new_repository.location}"
-    context.print_message(f"{current_cluster.scope} archives its WAL, and takes backups by itself{also}.")
-    if no_wait:
+    context.print_message(f"{cluster.scope} archives its WAL, and takes backups by itself{also}.")
+    if not wait:
         context.print_message("The first backup is only requested: `pgctl backup list` shows its progress and its result.")
     else:
-        earlier_runs = current_cluster.backup.of(ordinal).runs
-        context.print_message(runs.describe(runs.follow(context, current_cluster.scope, ordinal, INCREMENTAL, earlier_runs)))
-    return ExitCode.DONE
+        earlier_runs = cluster.backup.of(ordinal).runs
+        context.print_message(runs.describe(runs.follow(context, cluster.scope, ordinal, INCREMENTAL, earlier_runs)))
 
 
 def _retention_patch(ordinal: Ordinal, text: str | None) -> dict[str, object]:
@@ -226,6 +242,13 @@ def _warn_of_plain_http(context: CommandContext, cluster: Cluster) -> None:
         context.warn("the members' REST APIs have no TLS, so the repository's keys cross the network unencrypted")
 
 
+def _warn_of_expiry(context: CommandContext, new_repository: Repository) -> None:
+    """Warns if the credentials are a signature that carries its own expiry time."""
+    if expiry := kinds.expiry(new_repository.options):
+        expires_at = f"{expiry:%Y-%m-%dT%H:%M:%SZ}"
+        context.warn(f"the signature expires at {expires_at}, and archiving stops then: run this command again before that")
+
+
 def update_state(
     context: CommandContext, scope: str, ordinal: Ordinal, change: Callable[[RepositoryState], RepositoryState]
 ) -> None:
@@ -256,7 +279,7 @@ def _confirm_take_over(context: CommandContext, other_owner: str) -> None:
     prompt.confirm("That one would stop archiving, and restores would get this cluster's data. Take it over?", hint)
 
 
-def _restart_if_wanted(
+def _offer_restart(
     context: CommandContext, cluster: Cluster, checks: dict[str, HostCheck], should_restart: bool | None
 ) -> bool:
     """Restarts the servers whose archive_mode is off, if the user wants that. Returns whether they were."""

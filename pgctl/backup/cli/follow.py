@@ -113,32 +113,35 @@ def wait_for_only_member(context: CommandContext, member: Member, previous_recov
     A recovery event with another time than `previous_recovery_time` marks the end. `resume_command` is quoted in a hint.
     Raises PgctlError, OutcomeUnknown.
     """
-    answered_at = context.clock.now()  # when the agent last answered
-    busy_at = answered_at  # when the recovery could last have been running: a job was seen, or the agent did not answer
+    last_answer_at = context.clock.now()
+    idle_since = last_answer_at  # since then the agent has answered every time, and has run no job
     deadline = context.deadline(LONGEST)
     while True:
         (explanation,) = member_operations.explain(context, member)
         if (job := member_operations.describe_job(explanation)) is not None:
             context.print_progress(member.name, job)
         if explanation.answered:
-            answered_at = context.clock.now()
+            last_answer_at = context.clock.now()
         last_event = _last_recovery_event(explanation)
         if job is None and last_event is not None and last_event.at != previous_recovery_time:
-            if last_event.failed:
-                raise PgctlError(
-                    f"{member.name} is not recovered, and continues with today's data", detail=last_event.failed
-                )
+            _require_recovered(member, last_event)
             return
         if job is not None or not explanation.answered:
-            busy_at = context.clock.now()
-        if context.clock.now() - busy_at > _INTERRUPTED_AFTER:
+            idle_since = context.clock.now()
+        if context.clock.now() - idle_since > _INTERRUPTED_AFTER:
             hint = f"Its agent ended meanwhile. To try it again: {resume_command}."
             raise PgctlError(f"the recovery was cut short, and {member.name} continues with today's data", hint=hint)
-        if context.clock.now() - answered_at > jobs.NO_NEWS_TIMEOUT:
+        if context.clock.now() - last_answer_at > jobs.NO_NEWS_TIMEOUT:
             raise OutcomeUnknown(f"the agent of {member.name} has become unreachable")
         if context.clock.now() >= deadline:
             raise OutcomeUnknown(f"the wait for {member.name} timed out, and its recovery continues", detail=job or "")
         context.clock.sleep(_INTERVAL)
+
+
+def _require_recovered(member: Member, event: Event) -> None:
+    """Raises PgctlError if the event at the end of the only member's recovery reports a failure."""
+    if event.failed:
+        raise PgctlError(f"{member.name} is not recovered, and continues with today's data", detail=event.failed)
 
 
 def print_repository(context: CommandContext, cluster: Cluster, member: Member) -> None:

@@ -27,7 +27,7 @@ from pgctl.setup.cli.proxies import ProxyOptions
 from pgctl.setup.proxy import access
 from pgctl.setup.steps import File, Generate, Step
 
-_PARAMETERS = ("bootstrap", "dcs", "postgresql", "parameters")
+_INITIAL_PARAMETERS_PATH = ("bootstrap", "dcs", "postgresql", "parameters")
 PROXY_ADVICE = (
     "If the old cluster still runs, add --copy. --virtual-address, --no-pooler and --no-proxy restore it differently."
 )
@@ -88,7 +88,7 @@ class FormerService:
             self._service.settings, Destination(initial_settings, machine.memory(), self._copy)
         )
         for name, value in json_values.fields(json_values.fields(new_settings["postgresql"]).get("parameters")).items():
-            config_text = yaml_edit.put(config_text, (*_PARAMETERS, name), value)
+            config_text = yaml_edit.put(config_text, (*_INITIAL_PARAMETERS_PATH, name), value)
         return config_text if self._copy else with_accounts(config_text, self._service.accounts)
 
     def steps(self, step: Step, *, shown: bool) -> tuple[Step, ...]:
@@ -103,7 +103,7 @@ class FormerService:
         generates_ca = isinstance(step, Generate) and layout.ca_key in step.paths
         if generates_ca and stored_service and stored_service.ca_key and not self._copy:
             key = File(layout.ca_key, "(secret)" if shown else stored_service.ca_key, keep=True)
-            return key, File(layout.ca_certificate, stored_service.ca_certificate, 0o644, keep=True)
+            return key, File(layout.ca_certificate, stored_service.ca_certificate, mode=0o644, keep=True)
         return (step,)
 
     def finish(self, directory: Path, config_text: str) -> Sequence[str]:
@@ -171,22 +171,22 @@ class FormerService:
         """Returns the lines that tell the user what was restored, and what was not."""
         stored_service = self._service
         layout = hosts.LAYOUT
-        same_ca = stored_service is not None and host.text_of(layout.ca_certificate) == stored_service.ca_certificate
-        same_passwords = (
+        has_former_ca = stored_service is not None and host.text_of(layout.ca_certificate) == stored_service.ca_certificate
+        has_former_passwords = (
             stored_service is not None and not self._copy and _has_role_passwords(config_text, stored_service.accounts)
         )
         restored = ["the data", "the last settings" if stored_service else "the settings of that backup"]
         if new_settings.get("notify"):
             restored.append("the alerts")
-        if same_ca:
+        if has_former_ca:
             restored.append("the CA")
-        restored.append("all passwords" if same_passwords else "the applications' passwords")
+        restored.append("all passwords" if has_former_passwords else "the applications' passwords")
 
         settings, _ = settings_document.read(new_settings)
         not_restored = [f"the settings {', '.join(left_out)}"] if left_out else []
-        if not same_ca:
+        if not has_former_ca:
             not_restored.append(f"the CA: clients that verify the server need the new {layout.ca_certificate}")
-        if not same_passwords:
+        if not has_former_passwords:
             not_restored.append(f"the agents' passwords: the new ones are in {layout.configuration}")
         if settings.slots:
             not_restored.append("the positions of the slots: their consumers must start over")

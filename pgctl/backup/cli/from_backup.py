@@ -193,7 +193,7 @@ def find_sign_of_life(context: CommandContext, source: Repository) -> str | None
         return sign_of_life or (watch.await_sign(announce) if watch else None)
 
 
-def _require_lost(context: CommandContext, source: Repository) -> None:
+def _require_old_cluster_gone(context: CommandContext, source: Repository) -> None:
     """Raises RequestRefused if the old cluster shows a sign of life. The lack of one proves nothing, so it also asks."""
     if sign_of_life := find_sign_of_life(context, source):
         raise RequestRefused(
@@ -287,23 +287,26 @@ class FromBackup(Origin):
         self._former_service = FormerService(
             context, plan.sealed_service, self._repository.passphrase, overrides, copy=self._copy
         )
-        backup = plan.stored_backup.backup
-        major = plan.contents.archive.major
+        self._set_version_and_name(options, is_first_run=is_first_run)
+        if is_first_run and not self._copy and not self._take_over:
+            _require_old_cluster_gone(context, self._repository)
+        if self._continues_in_repository:
+            context.print_message("The new cluster continues in this repository.")
+        if is_first_run and host.free_space(options["data_dir"]) < plan.stored_backup.backup.size:
+            raise ConfigError(
+                f"the backup does not fit into {options['data_dir']}", hint="Name another disk with --data-dir."
+            )
+
+    def _set_version_and_name(self, options: dict[str, Any], *, is_first_run: bool) -> None:
+        """Puts the backup's PostgreSQL version and its cluster's name into setup's `options`. Raises UsageError."""
+        major = self._plan.contents.archive.major
         if options["version"] not in (None, major):
             raise UsageError(f"the backup is of PostgreSQL {major}", hint="Leave out --version; `pgctl upgrade` changes it.")
         if is_first_run:
             options["version"] = major
         # Without --cluster the new cluster gets the old one's name.
         if click.get_current_context().get_parameter_source("scope") is click.core.ParameterSource.DEFAULT:
-            options["scope"] = plan.stored_backup.annotations.get("cluster") or options["scope"]
-        if is_first_run and not self._copy and not self._take_over:
-            _require_lost(context, self._repository)
-        if self._continues_in_repository:
-            context.print_message("The new cluster continues in this repository.")
-        if is_first_run and host.free_space(options["data_dir"]) < backup.size:
-            raise ConfigError(
-                f"the backup does not fit into {options['data_dir']}", hint="Name another disk with --data-dir."
-            )
+            options["scope"] = self._plan.stored_backup.annotations.get("cluster") or options["scope"]
 
     def _require_same_choices(self, config_text: str) -> None:
         """Raises UsageError if an earlier run began this restore with other values of --copy and --as-of."""
@@ -336,23 +339,16 @@ class FromBackup(Origin):
         """Returns the agent's configuration with the bootstrap method, the former service, and the repository."""
         self._member = member
         method = origin.bootstrap_method(self._plan, self._directory, Path(member.data_dir), copy=self._copy)
-        text = yaml_edit.put(yaml_edit.put(text, ("bootstrap", "method"), origin.BOOTSTRAP_METHOD), _METHOD_PATH, method)
+        text = yaml_edit.put(text, ("bootstrap", "method"), origin.BOOTSTRAP_METHOD)
+        text = yaml_edit.put(text, _METHOD_PATH, method)
         text = self._former_service.configure(text)
-        # The settings that turn backups on go into the cluster's initial settings. The parameters are added one by one, so
-        # that those already there stay.
-        section = ("bootstrap", "dcs", "postgresql")
-        patch = repository.patch_to_enable(self._repository.location, {}) if self._continues_in_repository else {}
-        for name, value in json_values.fields(patch.pop("parameters", {})).items():
-            text = yaml_edit.put(text, (*section, "parameters", name), value)
-        for name, value in patch.items():
-            text = yaml_edit.put(text, (*section, name), value)
-        return text
+        return _with_backups_enabled(text, self._repository.location) if self._continues_in_repository else text
 
     def steps(self, steps: Sequence[Step], *, shown: bool) -> tuple[Step, ...]:
         """Returns the steps of `setup`, after those that write the repository's files.
 
         If the agent runs already, an earlier run's restore has failed, perhaps with other options. So the agent is reloaded
-        before the last step, which starts it.
+        before the last step, which starts it. Steps that are only `shown` by a dry run hold no secret.
         """
         server = {"pg1-path": self._member.data_dir, "pg1-port": self._member.port}
         texts = repository.render_files(self._repository, self._directory, server)
@@ -367,20 +363,13 @@ class FromBackup(Origin):
         context = self._context
         cluster = self._await_restore()
         text = host.required_text(hosts.LAYOUT.configuration)
-        # The receipt records the options with which the data were restored. An earlier run may have had other ones.
-        receipt = host.text_of(str(self._directory / origin.RECEIPT_FILE))
-        if mismatch := origin.describe_mismatch(self._plan, cluster.known_identifier, receipt):
-            hint = "Repeat the command of the first run. Or set these data aside with `pgctl leave --local`, and start over."
-            raise PgctlError("the server does not have the data that were asked for", detail=mismatch, hint=hint)
+        self._require_planned_data(cluster)
         report = self._former_service.finish(self._directory, text)
         if not self._continues_in_repository:
             shutil.rmtree(self._directory, ignore_errors=True)
         else:
             enable.update_state(context, cluster.scope, Ordinal.FIRST, self._with_claim_request)
-        # The method must go: if the data and the DCS were lost again, the agent would restore this same backup.
-        text = yaml_edit.put(yaml_edit.put(text, _METHOD_PATH, None), ("bootstrap", "method"), None)
-        host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, text)])
-        member_operations.send(context, cluster.members, core_operations.RELOAD, None)
+        _remove_bootstrap_method(context, cluster, text)
         context.print_message(*report)
         if self._copy:  # print the agent's report of the subscriptions and scheduled jobs that it has switched off
             path = f"{os.path.realpath(self._member.data_dir)}.{outside_links.REPORT_SUFFIX}"
@@ -389,6 +378,13 @@ class FromBackup(Origin):
             context.warn("the new cluster takes no backups yet: run `pgctl backup enable` with a new path and new keys")
         else:
             _await_ownership(context, cluster.scope)
+
+    def _require_planned_data(self, cluster: Cluster) -> None:
+        """Raises PgctlError if the server has other data than planned, because an earlier run had other options."""
+        receipt = host.text_of(str(self._directory / origin.RECEIPT_FILE))
+        if mismatch := origin.describe_mismatch(self._plan, cluster.known_identifier, receipt):
+            hint = "Repeat the command of the first run. Or set these data aside with `pgctl leave --local`, and start over."
+            raise PgctlError("the server does not have the data that were asked for", detail=mismatch, hint=hint)
 
     def _with_claim_request(self, state: RepositoryState) -> RepositoryState:
         """Returns the state that has the new primary take the repository over, and take a backup.
@@ -423,6 +419,29 @@ class FromBackup(Origin):
                         context.print_status(progress if "WAL" in progress else f"restoring {show_bytes(size)}")
             context.clock.sleep(Seconds(0.5))
         raise _restore_error("the agent does not answer")
+
+
+def _with_backups_enabled(config_text: str, location: str) -> str:
+    """Returns the agent's configuration with the settings that turn backups on among the cluster's initial settings."""
+    section = ("bootstrap", "dcs", "postgresql")
+    patch = repository.patch_to_enable(location, section={})
+    # The parameters are added one by one, so that those already there stay.
+    for name, value in json_values.fields(patch.pop("parameters", {})).items():
+        config_text = yaml_edit.put(config_text, (*section, "parameters", name), value)
+    for name, value in patch.items():
+        config_text = yaml_edit.put(config_text, (*section, name), value)
+    return config_text
+
+
+def _remove_bootstrap_method(context: CommandContext, cluster: Cluster, config_text: str) -> None:
+    """Removes the bootstrap method from the agent's configuration, and has the agent reload that.
+
+    Otherwise the agent would restore this same backup if the data and the DCS were lost again.
+    """
+    config_text = yaml_edit.put(config_text, _METHOD_PATH, None)
+    config_text = yaml_edit.put(config_text, ("bootstrap", "method"), None)
+    host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, config_text)])
+    member_operations.send(context, cluster.members, core_operations.RELOAD, None)
 
 
 def _await_ownership(context: CommandContext, scope: str) -> None:

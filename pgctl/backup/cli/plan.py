@@ -72,10 +72,10 @@ def select_member(
     """
     if has_only_leader(cluster) and not only and name in (None, cluster.leader_name):
         return cluster.members[0]
-    with_target = {status.name for status in statuses if follow.has_recovery_target(status, to)}
+    already_recovering = {status.name for status in statuses if follow.has_recovery_target(status, to)}
     standbys = [member for member in cluster.members if member.name != cluster.leader_name]
     # The tag nofailover rules a member out only if it is to be promoted, and does not have the target yet.
-    eligible = [member for member in standbys if member.name in with_target or only or not member.tags.nofailover]
+    eligible = [member for member in standbys if member.name in already_recovering or only or not member.tags.nofailover]
     if name is not None:
         (member,) = target.select_members(cluster, (name,))
         if member not in eligible:
@@ -92,11 +92,16 @@ def select_member(
         )
     answering = {status.name for status in statuses if status.answered}  # the DCS may still list a dead member
 
-    def rank(member: Member) -> tuple[bool, bool, bool, str]:
-        """The lowest rank is best: a member that has the target already, answers, and is no synchronous standby."""
-        return member.name not in with_target, member.name not in answering, cluster.sync.lists(member.name), member.name
+    def unsuitability(member: Member) -> tuple[bool, bool, bool, str]:
+        """Is lowest for a member that has the target already, answers, and is no synchronous standby."""
+        return (
+            member.name not in already_recovering,
+            member.name not in answering,
+            cluster.sync.lists(member.name),
+            member.name,
+        )
 
-    return min(eligible, key=rank)
+    return min(eligible, key=unsuitability)
 
 
 def has_only_leader(cluster: Cluster) -> bool:
@@ -189,22 +194,10 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
     """Returns what the recovery would do. `plan` is None if the member has that data already."""
     target_text = times.to_exact_text(to)
     leader = cluster.leader_name
-    steps = [f"{member.name} has the data of {target_text}, or is on its way there."]
-    if plan is not None:
-        size = f", {show_bytes(plan.backup.size)}" if plan.backup.size else ""
-        replaced = "beside its running server" if member.name == leader else "in place of its present data"
-        steps = [
-            f"{member.name} gets the data of {target_text} ({show_duration(plan.target_age_s)} ago), {replaced}:",
-            f"  backup  {plan.backup.label} of {_show_local_time(plan.backup.ended)}{size}, in {plan.archive}",
-            f"  WAL     about {show_bytes(plan.replay_bytes)} from the archive",
-        ]
-        # The estimate of the WAL holds only for the current timeline.
-        if plan.abandoned_timeline:
-            steps[-1] = (
-                f"  WAL     of timeline {plan.abandoned_timeline}, which served then and was left by a later recovery"
-            )
-        if plan.checked:
-            steps.append(f"  checked {plan.checked}")
+    if plan is None:
+        steps = [f"{member.name} has the data of {target_text}, or is on its way there."]
+    else:
+        steps = _describe_restore(plan, member.name, target_text, is_leader=member.name == leader)
     if only:
         steps.append(f"{cluster.scope} continues without {member.name}, which can be read from.")
         return Forecast("recovery", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
@@ -218,6 +211,23 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
     )
     loss = f"Everything that was written after {target_text} will be lost, up to the moment when {leader} stops.{lost_wal}"
     return Forecast("recovery", tuple(steps), measured_downtime(cluster.event_history, EventKind.SWITCHOVER), loss)
+
+
+def _describe_restore(plan: RecoveryPlan, name: str, target_text: str, *, is_leader: bool) -> list[str]:
+    """Returns the lines of the forecast that say from which backup and which WAL the member gets its data."""
+    size = f", {show_bytes(plan.backup.size)}" if plan.backup.size else ""
+    replaced = "beside its running server" if is_leader else "in place of its present data"
+    lines = [
+        f"{name} gets the data of {target_text} ({show_duration(plan.target_age_s)} ago), {replaced}:",
+        f"  backup  {plan.backup.label} of {_show_local_time(plan.backup.ended)}{size}, in {plan.archive}",
+    ]
+    if plan.abandoned_timeline:  # the estimate of the WAL holds only for the current timeline
+        lines.append(f"  WAL     of timeline {plan.abandoned_timeline}, which served then and was left by a later recovery")
+    else:
+        lines.append(f"  WAL     about {show_bytes(plan.replay_bytes)} from the archive")
+    if plan.checked:
+        lines.append(f"  checked {plan.checked}")
+    return lines
 
 
 def _show_local_time(seconds: float) -> str:

@@ -67,7 +67,7 @@ def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: s
 def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, earlier_runs: int) -> Run:
     """Waits for the end of a run whose number is above `earlier_runs`, and returns it. Raises PgctlError if it fails."""
     deadline = context.deadline(member_operations.LONGEST)
-    active_at = context.clock.now()
+    last_activity_at = context.clock.now()
     while True:
         cluster = context.read_cluster(scope, event_history=False)
         state = cluster.backup.of(ordinal)
@@ -75,27 +75,31 @@ def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, ear
         last_run = state.last_test if kind == RESTORE_TEST else state.last_attempt
         current_run = state.testing if kind == RESTORE_TEST else state.running
         if last_run is not None and last_run.number > earlier_runs:
-            if last_run.error:
-                hint = _failure_hint(cluster, ordinal, kind)
-                raise PgctlError(f"the {_run_name(kind)} failed on {last_run.member}", detail=last_run.error, hint=hint)
-            backup = state.last_backup
-            if last_run.label or backup is None:
-                return last_run
-            # A backup's run has no label or size. The leader has read those in the repository afterwards.
-            return last_run._replace(kind=backup.kind, label=backup.label, size=backup.size)
+            return _require_success(cluster, ordinal, kind, last_run)
         shown_run = current_run or _any_active_run(cluster)  # the requested run waits for any other
         if shown_run is not None and cluster.member(shown_run.member) is not None:
-            active_at = now
+            last_activity_at = now
             _show_progress(context, shown_run)
-        # The wait also ends if no live member has run anything for a while. The lease's ttl is added, so that a failover
-        # has time to complete.
-        if now >= deadline or now - active_at > _BEGINS_WITHIN + cluster.settings.ttl:
+        idle_limit_s = _BEGINS_WITHIN + cluster.settings.ttl  # the ttl gives a failover time to complete
+        if now >= deadline or now - last_activity_at > idle_limit_s:
             problems = "; ".join(problem.text for problem in state.problems)
             hint = "It stays requested. `pgctl backup list` shows its progress."
             raise OutcomeUnknown(
                 f"the {_run_name(kind)} has not {'ended' if current_run else 'begun'}", detail=problems, hint=hint
             )
         context.wait_for_change(cluster, context.time_left(deadline, 1.0))
+
+
+def _require_success(cluster: Cluster, ordinal: Ordinal, kind: str, run: Run) -> Run:
+    """Returns a run that has ended, with the label and size of its backup. Raises PgctlError if the run has failed."""
+    if run.error:
+        hint = _failure_hint(cluster, ordinal, kind)
+        raise PgctlError(f"the {_run_name(kind)} failed on {run.member}", detail=run.error, hint=hint)
+    backup = cluster.backup.of(ordinal).last_backup
+    if run.label or backup is None:
+        return run
+    # A backup's run has no label or size. The leader has read those in the repository afterwards.
+    return run._replace(kind=backup.kind, label=backup.label, size=backup.size)
 
 
 def _any_active_run(cluster: Cluster) -> Run | None:

@@ -92,36 +92,47 @@ def fill(instance: Instance, backlog: Backlog, *, is_first_attempt: bool) -> Bac
     held = [name for name in in_pg_wal if not status_file(instance, name, "done").exists()]
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
         tolerates_failure = is_first_attempt and bool(fetcher.command)
-        can_read_archive = bool(fetcher.command) and fetcher.history(backlog.timeline) is not None
-        if can_read_archive:
-            # The archive can be asked, so only what it lacks is archived. If it has one of the held segments, the former
-            # primary had come that far, and so had archived the earlier WAL too.
-            unarchived = _find_unarchived(fetcher, held)
-            has_earlier_wal = len(unarchived) < len(held) or not backlog.before or _is_archived(fetcher, backlog.before)
-            remaining = [name for name in unarchived if not _archive_and_verify(fetcher, name)]
-            before = "" if has_earlier_wal else backlog.before
-        elif backlog.missing or tolerates_failure:
-            # The archive cannot be asked, and a hole is known already or the archive may be readable next time. So no
-            # refusal is taken for a duplicate, and each refused segment stays held.
-            remaining = [name for name in held if not _try_archiving(instance, name)]
-            before = backlog.before
-        else:
-            # The archive cannot be asked, so the answers of archive_command are the only evidence.
-            refused = [name for name in held if not _try_archiving(instance, name)]
-            # The refusals before the first success are taken for duplicates. Only they have the same index in both lists.
-            remaining = [name for index, name in enumerate(refused) if name != held[index]]
-            before = ""
+        remaining, lacking_before = _archive_held(fetcher, backlog, held, tolerates_failure=tolerates_failure)
     if not archive_command(instance):  # an archive_library, which only the archiver can call
         # The `.ready` segments are now queued for the archiver, and must not be marked as done below.
         held = [name for name in held if not status_file(instance, name, "ready").exists()]
-    missing = remaining[-1] if remaining else before
+    missing = remaining[-1] if remaining else lacking_before
     if missing and not tolerates_failure and _has_backup_after(instance, missing):  # the hole no longer matters
         remaining = []
-        before = ""
+        lacking_before = ""
         missing = ""
     for name in set(held) - set(remaining):
         _mark_done(instance, name)
-    return Backlog(backlog.timeline, held=tuple(remaining), before=before, missing="" if tolerates_failure else missing)
+    return Backlog(
+        backlog.timeline, held=tuple(remaining), before=lacking_before, missing="" if tolerates_failure else missing
+    )
+
+
+def _archive_held(
+    fetcher: Fetcher, backlog: Backlog, held: Sequence[str], *, tolerates_failure: bool
+) -> tuple[list[str], str]:
+    """Archives the `held` segments, and returns what the archive may still lack.
+
+    The first result has the segments that stay held. The second is `backlog.before` if that may be missing, or else empty.
+    """
+    instance = fetcher.instance
+    can_read_archive = bool(fetcher.command) and fetcher.history(backlog.timeline) is not None
+    if can_read_archive:
+        # Only what the archive lacks is archived. If it has one of the held segments, the former primary had come that far,
+        # and so had archived the earlier WAL too.
+        unarchived = _find_unarchived(fetcher, held)
+        has_earlier_wal = len(unarchived) < len(held) or not backlog.before or _is_archived(fetcher, backlog.before)
+        remaining = [name for name in unarchived if not _archive_and_verify(fetcher, name)]
+        return remaining, ("" if has_earlier_wal else backlog.before)
+
+    # The archive cannot be read, so the answers of archive_command are the only evidence.
+    refused = [name for name in held if not _try_archiving(instance, name)]
+    if backlog.missing or tolerates_failure:
+        # A hole is known already, or the archive may be readable next time. So no refusal is taken for a duplicate.
+        return refused, backlog.before
+    # The refusals before the first success are taken for duplicates. Only they have the same index in both lists.
+    refused_after_success = [name for index, name in enumerate(refused) if name != held[index]]
+    return refused_after_success, ""
 
 
 def _find_unarchived(fetcher: Fetcher, held: Sequence[str]) -> list[str]:
@@ -184,11 +195,8 @@ def _has_backup_after(instance: Instance, segment: str) -> bool:
     starts = [wal.number(path.name) for path in instance.wal_dir.glob("*.backup") if segments.is_name(path.name[:24])]
     with suppress(ServerError):
         our_identifiers = ("", controldata.identifier(instance))
-        starts += [
-            wal.needed_by(backup)[0]
-            for backup in base_backup.read_backups(instance)[1]
-            if backup.identifier in our_identifiers
-        ]
+        _source, backups = base_backup.read_backups(instance)
+        starts += [wal.needed_by(backup)[0] for backup in backups if backup.identifier in our_identifiers]
     return max(starts, default=0) > wal.number(segment)
 
 

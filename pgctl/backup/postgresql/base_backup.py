@@ -44,7 +44,7 @@ _ASK_WITHIN = Seconds(60.0)
 _ARCHIVED_WITHIN = Seconds(60.0)
 _COMMITTED_WITHIN = Seconds(5.0)
 _POLL_INTERVAL = Seconds(0.2)
-_ARCHIVER = """
+_ARCHIVER_SQL = """
 SELECT current_setting('archive_mode') <> 'off', coalesce(left(last_archived_wal, 24) >= %s, false), last_archived_time
 FROM pg_stat_archiver
 """
@@ -95,7 +95,8 @@ def read_backups(instance: Instance, source: Source | None = None) -> tuple[Sour
 def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry_run: bool = False) -> Restore:
     """Chooses the backup in `source` or the first archive, and checks it and the WAL up to the target. Raises NotBegun.
 
-    A backup whose restore verifies it is read beforehand only in a `dry_run`.
+    The backup's files are verified here too, unless its program does that during the restore. A `dry_run` restores nothing,
+    so it always verifies them.
     """
     try:
         instance.progress("looking for a backup")
@@ -144,7 +145,7 @@ def _try_commit_on_leader(instance: Instance, leader: Upstream) -> None:
 
 def choose(instance: Instance, goal: Goal, source: Source, backups: Sequence[Backup], history: TimelineHistory) -> Backup:
     """Returns the backup that the recovery begins with. Raises ServerError if none is old enough."""
-    cluster_backups = _of_this_cluster(instance, backups)
+    cluster_backups = _backups_of_this_cluster(instance, backups)
     backup = catalog.choose(cluster_backups, goal.to, history)
     if backup is None:
         raise ServerError(
@@ -166,14 +167,14 @@ def find_history(instance: Instance, goal: Goal, backups: Sequence[Backup], sour
             return local if is_known_locally or not fetcher.command else fetcher.history(timeline)
 
         history = served.history_at_target(
-            goal._replace(current_history=current_history), _of_this_cluster(instance, backups), history_of
+            goal._replace(current_history=current_history), _backups_of_this_cluster(instance, backups), history_of
         )
     if history is None:
         raise ServerError(f"the archive lacks the history file of the timeline that served at {goal.to}")
     return history
 
 
-def _of_this_cluster(instance: Instance, backups: Sequence[Backup]) -> list[Backup]:
+def _backups_of_this_cluster(instance: Instance, backups: Sequence[Backup]) -> list[Backup]:
     """Returns the backups with the local system identifier. If either identifier is unknown, a backup counts."""
     identifier = controldata.identifier(instance)
     return [backup for backup in backups if backup.identifier in ("", identifier) or not identifier]
@@ -219,7 +220,8 @@ def _require_disk_space(data_dir: Path, backup: Backup) -> None:
     if disk is None:
         return
     usable = disk.free - clone_plan.reserved_bytes(disk.total)
-    if backup.size > usable and backup.size > usable + files.size_of(data_dir):
+    fits_beside_present_data = backup.size <= usable
+    if not fits_beside_present_data and backup.size > usable + files.size_of(data_dir):
         raise ServerError(
             f'the backup does not fit on the disk of "{data_dir}"',
             detail=f"it has {show_bytes(backup.size)}, and {show_bytes(disk.free)} are free",
@@ -258,7 +260,7 @@ def _await_archiving(instance: Instance, leader: Upstream, to: datetime) -> None
         segment = _switch_wal(conn, deadline)
         previously_archived_at = None
         while True:
-            is_archiving, is_archived, last_archived_at = conn.row(_ARCHIVER, (segment,), deadline)
+            is_archiving, is_archived, last_archived_at = conn.row(_ARCHIVER_SQL, (segment,), deadline)
             if is_archived:
                 return
             if not is_archiving:

@@ -1,7 +1,8 @@
 """Has a running standby replay the WAL that the repositories have beyond its own, before an emergency promotion.
 
-PostgreSQL would wait for a restore_command that hangs, and would not say what it has left. So the agent lists the
-repositories once, fetches segment after segment, and offers each in a directory from which restore_command only moves it.
+PostgreSQL would wait for a restore_command that hangs, and would not say which WAL it has skipped. So the agent lists the
+repositories once, and fetches the segments itself. It *offers* each to the server in a local directory, from which
+restore_command only has to move it. An *omission* is a sentence for the operator about WAL that was not replayed.
 """
 
 import logging
@@ -16,6 +17,7 @@ from typing import NamedTuple
 from pgctl.backup import contents, continuation, continuity, inventory
 from pgctl.backup.continuation import Continuation
 from pgctl.backup.continuity import Wal
+from pgctl.backup.inventory import AskPgBackRest
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.wal_files import WalFiles
 from pgctl.model.features.backups import Ordinal
@@ -101,10 +103,11 @@ def run(
 
 
 def _describe(before: Positions, after: Positions, omissions: list[str]) -> str:
+    """Returns the report on how much WAL the server has replayed between two positions, and on what was omitted."""
     replayed_bytes = lsns.lag(after.lsn or Lsn(0), before.lsn or Lsn(0))
     if not replayed_bytes:
         return " ".join(omissions) or "The backup repository has no later WAL."
-    last_commit = json_values.timestamp(after.replay_timestamp)[0]
+    last_commit, _parse_error = json_values.timestamp(after.replay_timestamp)
     until = "" if last_commit is None else f", up to a commit of {show_moment(last_commit)}"
     remarks = " ".join(omissions) or "Nothing was left there."
     return f"{show_bytes(replayed_bytes)} of WAL were replayed from the backup repository{until}. {remarks}"
@@ -128,13 +131,28 @@ def _list_all(
 
 
 def _list_repository(instance: Instance, ordinal: Ordinal, is_later: Callable[[int], bool]) -> _Listing:
-    """Lists one repository. It gets more time for that once it has answered a small request. Raises ServerError."""
+    """Lists the WAL of one repository, and reads the histories of the timelines that pass `is_later`. Raises ServerError."""
     tool = PgBackRest.of(instance, ordinal)
-    inventory.list_names(lambda words, _: tool.ask(words, SILENT_AFTER), "archive")
+    _require_prompt_answer(tool)
     archive = tool.read_current()
-    archived = contents.read_inventory(lambda words, _: tool.ask(words), archive).files
-    names = sorted(name for name in archived.histories if is_later(int(name[:8], 16)))
+    archived = contents.read_inventory(_ask_within(tool, contents.ANSWER_WITHIN), archive).files
+    names = sorted(name for name in archived.histories if is_later(_timeline_in(name)))
     return _Listing(tool, archived, tuple(contents.read_history(tool.ask, archive, name) for name in names))
+
+
+def _require_prompt_answer(tool: PgBackRest) -> None:
+    """Raises ServerError unless the repository answers a small request soon, so that a dead one delays no promotion."""
+    inventory.list_names(_ask_within(tool, SILENT_AFTER), "archive")
+
+
+def _ask_within(tool: PgBackRest, timeout_s: float) -> AskPgBackRest:
+    """Returns a function that runs pgBackRest with this timeout, in place of the long one that listings ask for."""
+    return lambda arguments, _requested_timeout_s: tool.ask(arguments, timeout_s)
+
+
+def _timeline_in(file_name: str) -> int:
+    """Returns the timeline of a segment or history file, whose name begins with it in 8 hex digits."""
+    return int(file_name[:8], 16)
 
 
 def _replay(instance: Instance, to_replay: Continuation, tools: list[PgBackRest]) -> list[str]:
@@ -152,9 +170,10 @@ def _replay(instance: Instance, to_replay: Continuation, tools: list[PgBackRest]
                     f"The WAL from {name} to {to_replay.files[-1]} was left, because it could not be fetched: {error}."
                 )
                 break
-            _write_histories(instance, to_replay.wal.history, int(name[:8], 16))
+            _write_histories(instance, to_replay.wal.history, _timeline_in(name))
             segment = (incoming / name).rename(offer_directory / name.removesuffix(".partial"))
-            _await_server(instance, conn, segment, Lsn((to_replay.wal.number(name) + 1) * to_replay.wal.segment_size))
+            end_lsn = Lsn((to_replay.wal.number(name) + 1) * to_replay.wal.segment_size)
+            _await_server(instance, conn, segment, end_lsn)
         _await_server(instance, conn)
     return omissions
 
@@ -179,20 +198,35 @@ def _fetch_from_any(tools: list[PgBackRest], path: Path) -> ServerError | None:
 def _fetch(tool: PgBackRest, path: Path) -> None:
     """Fetches the WAL file that `path` names, and gives up when the download stops growing. Raises ServerError."""
     instance = tool.instance
-    size = 0
-    deadline = instance.after(SILENT_AFTER)
+    download = _DownloadWatch(instance, path.parent)
 
-    def cancelled() -> bool:
-        nonlocal size, deadline
-        with suppress(FileNotFoundError):
-            if (current_size := sum(entry.stat().st_size for entry in path.parent.iterdir())) != size:
-                size = current_size
-                deadline = instance.after(SILENT_AFTER)
-        if instance.clock.now() >= deadline:
-            raise ServerError("the repository does not answer", detail=f"not within {show_duration(SILENT_AFTER)}")
+    def poll() -> bool:
+        download.require_progress()
         return instance.cancelled()
 
-    replace(tool, instance=replace(instance, cancelled=cancelled)).fetch_wal(path.name, path)
+    # `cancelled` is the only callback that is called regularly while pgBackRest runs, so the download is watched from there.
+    watched_tool = replace(tool, instance=replace(instance, cancelled=poll))
+    watched_tool.fetch_wal(path.name, path)
+
+
+class _DownloadWatch:
+    """Notices that a download has stalled, by the total size of the files in its directory."""
+
+    def __init__(self, instance: Instance, directory: Path) -> None:
+        self._instance = instance
+        self._directory = directory
+        self._size = 0
+        self._deadline = instance.after(SILENT_AFTER)
+
+    def require_progress(self) -> None:
+        """Raises ServerError if the size has not changed for SILENT_AFTER seconds."""
+        with suppress(FileNotFoundError):
+            size = sum(entry.stat().st_size for entry in self._directory.iterdir())
+            if size != self._size:
+                self._size = size
+                self._deadline = self._instance.after(SILENT_AFTER)
+        if self._instance.clock.now() >= self._deadline:
+            raise ServerError("the repository does not answer", detail=f"not within {show_duration(SILENT_AFTER)}")
 
 
 def _write_histories(instance: Instance, history: TimelineHistory, timeline: int) -> None:
@@ -201,11 +235,13 @@ def _write_histories(instance: Instance, history: TimelineHistory, timeline: int
     for ancestor in timelines.lineage(history):
         if current_timeline < ancestor.timeline <= timeline:
             files.write(instance.wal_dir / continuity.history_name(ancestor.timeline), timelines.show(ancestor))
-    reserved_timelines.write_files(instance, reserved_timelines.missing_files(instance, current_timeline, timeline), ())
+    # PostgreSQL stops looking for later timelines at the first number without a file, so skipped numbers get a placeholder.
+    placeholders = reserved_timelines.missing_files(instance, current_timeline, timeline)
+    reserved_timelines.write_files(instance, placeholders, to_archive=())
 
 
-def _await_server(instance: Instance, conn: Connection, segment: Path | None = None, end: int = 0) -> None:
-    """Waits until the server has taken the offered `segment`, or has replayed up to the LSN `end`.
+def _await_server(instance: Instance, conn: Connection, segment: Path | None = None, end_lsn: int = 0) -> None:
+    """Waits until the server has taken the offered `segment`, or has replayed up to `end_lsn`.
 
     Without a segment it waits until the server has replayed all that it has.
 
@@ -215,7 +251,7 @@ def _await_server(instance: Instance, conn: Connection, segment: Path | None = N
     deadline = instance.after(_STALLED_AFTER)
     while segment is None or segment.exists():
         position, waits_for_wal = conn.row(_REPLAY_STATUS_SQL, None, instance.after(_STALLED_AFTER))
-        is_done = waits_for_wal if segment is None else position >= end
+        is_done = waits_for_wal if segment is None else position >= end_lsn
         if is_done:
             return
         if instance.cancelled():

@@ -105,7 +105,7 @@ class Forwarding:
         It reads three places: the second repository, pg_wal, and the first repository. It queues each file that the second
         repository needs and lacks, and that one of the other two places has.
         """
-        self._second = second
+        self._second_repository = second
         self._instance = second.instance
         self._history = history
         self._wal = _wal_of_history(self._instance, history)
@@ -119,7 +119,7 @@ class Forwarding:
         # pg_wal is read before the first repository, so a segment that moves there meanwhile is seen in one of them.
         local = WalFiles.of(local_files(self._instance, history))
         oldest = oldest_needed(archive, second_inventory.files, local)
-        self._first: PgBackRest | None = None
+        self._first_repository: PgBackRest | None = None
         """The first repository, while it can be read."""
         first_inventory = self._read_first(identifier, read_inventory)
         # `oldest` is empty while no segment is complete. Then only the history files are queued.
@@ -134,38 +134,46 @@ class Forwarding:
     def _read_first(self, identifier: str, read_inventory: ReadInventory) -> Inventory | None:
         """Returns what the first repository has of these data; None if it cannot be read, which the checks report.
 
-        If it can be read, this also sets `self._first`, from which files are fetched later.
+        If it can be read, this also sets `self._first_repository`, from which files are fetched later.
         """
         with suppress(ServerError):
             first = PgBackRest.of(self._instance, Ordinal.FIRST)
             archive = first.read_current()
             if archive.identifier == identifier:
                 inventory = read_inventory(Ordinal.FIRST, first, archive)
-                self._first = first
+                self._first_repository = first
                 return inventory
         return None
 
     def forward(self) -> Iterator[int]:
         """Forwards all that is complete by now. Yields before each file how many are left. Raises ServerError."""
-        # With a small pg_wal a segment can be archived and recycled between two calls, and so is never seen there.
-        complete = self._wal.numbers(local_files(self._instance, self._history)) or self._read_recycled()
-        if complete and (self._newest_number is None or complete[-1] > self._newest_number):
-            begin = complete[0] if self._newest_number is None else self._newest_number + 1
-            self._queue += map(self._wal.name, range(begin, complete[-1] + 1))
-            self._newest_number = complete[-1]
+        self._queue_completed_segments()
         queue = self._queue
         self._queue = []
         for index, name in enumerate(queue):
             yield len(queue) - index
-            with files.writing(self._spool_dir):
+            self._forward_file(name)
+
+    def _queue_completed_segments(self) -> None:
+        """Queues the segments that the server has completed after the last one that was queued."""
+        # With a small pg_wal a segment can be archived and recycled between two calls, and so is never seen there.
+        complete = self._wal.numbers(local_files(self._instance, self._history)) or self._read_recycled()
+        if complete and (self._newest_number is None or complete[-1] > self._newest_number):
+            first_number = complete[0] if self._newest_number is None else self._newest_number + 1
+            self._queue += map(self._wal.name, range(first_number, complete[-1] + 1))
+            self._newest_number = complete[-1]
+
+    def _forward_file(self, name: str) -> None:
+        """Copies a file into the spool directory, from pg_wal or else from the first repository, and archives it."""
+        with files.writing(self._spool_dir):
+            shutil.rmtree(self._spool_dir, ignore_errors=True)
+            self._spool_dir.mkdir(mode=0o700)
+            try:
+                path = self._spool_dir / name
+                if self._copy_local(name, path) or self._fetch_from_first(name, path):
+                    self._second_repository.push_wal(path)
+            finally:
                 shutil.rmtree(self._spool_dir, ignore_errors=True)
-                self._spool_dir.mkdir(mode=0o700)
-                try:
-                    path = self._spool_dir / name
-                    if self._copy_local(name, path) or self._fetch_from_first(name, path):
-                        self._second.push_wal(path)
-                finally:
-                    shutil.rmtree(self._spool_dir, ignore_errors=True)
 
     def _read_recycled(self) -> Sequence[int]:
         """Returns the segments that have left pg_wal since the comparison. Raises ServerError."""
@@ -196,17 +204,17 @@ class Forwarding:
 
         A file that cannot be had is left out, so that later WAL is not held up. The checks then call for a backup.
         """
-        if self._first is None:
+        if self._first_repository is None:
             return False
         try:
-            self._first.fetch_wal(name, path)
+            self._first_repository.fetch_wal(name, path)
         except ServerError as error:
             if self._instance.cancelled():
                 raise
             log.warning("the second repository does not get %s from the first one: %s", name, error)
             try:
-                self._first.read_current()
+                self._first_repository.read_current()
             except ServerError:
-                self._first = None  # each further file would wait for it
+                self._first_repository = None  # each further file would wait for it
             return False
         return True

@@ -48,7 +48,7 @@ _REPORT_FRACTION_AFTER = 60.0
 """After so many seconds within one percent, its fraction is reported. A large backup would otherwise count as stuck."""
 _PROGRESS_LINE = re.compile(r" (?:backup|restore|match|checksum resumed) file .* (\d+)(\.\d+)?%\)")
 """Matches a line such as `DETAIL: backup file base/5/1259 (112KB, 42.17%)`. The groups are `42` and `.17`."""
-_ARCHIVER = """
+_ARCHIVER_SQL = """
 SELECT current_setting('archive_mode'), reset_val, coalesce(current_setting('archive_library', true), ''),
   coalesce((SELECT left(last_archived_wal, 24) FROM pg_stat_archiver WHERE last_archived_wal ~ '^[0-9A-F]{24}$'), '')
 FROM pg_settings WHERE name = 'archive_command'
@@ -90,12 +90,12 @@ class CopyProgress:
     def read_line(self, line: str) -> None:
         if match := _PROGRESS_LINE.search(line):
             percent, fraction = match.groups("")
-            is_new = percent != self._percent
+            is_new_percent = percent != self._percent
             now = self._instance.clock.now()
-            if now - self._reported_at >= (_REPORT_EVERY if is_new else _REPORT_FRACTION_AFTER):
+            if now - self._reported_at >= (_REPORT_EVERY if is_new_percent else _REPORT_FRACTION_AFTER):
                 self._percent = percent
                 self._reported_at = now
-                self._instance.progress(f"copying: {percent}{'' if is_new else fraction}%")
+                self._instance.progress(f"copying: {percent}{'' if is_new_percent else fraction}%")
 
 
 @dataclass(frozen=True)
@@ -152,7 +152,8 @@ class PgBackRest:
             files.write(mark, "")
         else:
             files.remove_if_there(mark)
-        replace(self, repository=_read_keys_in(self.directory) or self.repository).write_files()  # new keys may have come
+        latest_keys = _read_keys_in(self.directory) or self.repository  # new keys may have come meanwhile
+        replace(self, repository=latest_keys).write_files()
 
     def _require_writable(self) -> None:
         if self.is_read_only():
@@ -172,8 +173,9 @@ class PgBackRest:
 
     def check_program(self, major: int) -> None:
         """Raises unless pgBackRest is installed, and knows this repository and this major version of PostgreSQL."""
-        installed = self._run(["pgbackrest", "version"], contents.ANSWER_WITHIN)[-1].rpartition(" ")[2]
-        self.repository.require_program(installed, major)
+        last_line = self._run(["pgbackrest", "version"], contents.ANSWER_WITHIN)[-1]  # such as "pgBackRest 2.45"
+        _, _, installed_version = last_line.rpartition(" ")
+        self.repository.require_program(installed_version, major)
 
     def ask(self, arguments: Sequence[str], seconds: float = contents.ANSWER_WITHIN) -> Sequence[str]:
         """Runs a short command on the repository, and returns the lines of its output."""
@@ -197,7 +199,7 @@ class PgBackRest:
         """
         self._require_writable()
         self._run_with_login(
-            [f"--lock-path={self.directory.absolute()}/stanza-lock", command], 2 * contents.ANSWER_WITHIN, None
+            [f"--lock-path={self.directory.absolute()}/stanza-lock", command], seconds=2 * contents.ANSWER_WITHIN
         )
 
     def back_up(self, kind: str, retention: float) -> None:
@@ -213,21 +215,25 @@ class PgBackRest:
         tool = self
         if "archive-timeout" not in self.repository.options:
             arguments.append(wal_wait.OPTION)
-            tool = self._awaiting_wal()
+            tool = self._with_wal_watch()
         tool._run_with_login(
-            [*arguments, "--log-level-console=detail", "backup"], None, self.scratch, low_priority(self.instance)
+            [*arguments, "--log-level-console=detail", "backup"],
+            seconds=None,
+            cwd=self.scratch,
+            prefix=low_priority(self.instance),
         )
 
-    def _awaiting_wal(self) -> "PgBackRest":
+    def _with_wal_watch(self) -> "PgBackRest":
         """Returns a tool whose backup fails when it waits for WAL that does not come."""
         wait = WalWait(self.instance.clock, lambda: contents.read_inventory(self.ask, self.read_current()))
 
-        def cancelled() -> bool:
+        def poll() -> bool:
+            """Raises if the backup is stuck, and otherwise returns whether it is cancelled. It is called regularly."""
             if segment := wait.stuck_at():
                 raise self._error_from_output([f"WAL segment {segment} was not archived, and the archive makes no progress"])
             return self.instance.cancelled()
 
-        return replace(self, instance=replace(self.instance, cancelled=cancelled), on_line=wait.read_line)
+        return replace(self, instance=replace(self.instance, cancelled=poll), on_line=wait.read_line)
 
     def annotate(self, label: str, name: str, value: str) -> None:
         """Sets an annotation of a backup, or removes it if `value` is empty. It fails while a backup runs on this host."""
@@ -263,13 +269,14 @@ class PgBackRest:
             *options,
             "--log-level-console=detail",
         ]
-        self._run([*prefix, *repository.base_command(self.directory), *arguments, "restore"], None, self.scratch)
+        self._run([*prefix, *repository.base_command(self.directory), *arguments, "restore"], seconds=None, cwd=self.scratch)
         auto_conf = data_dir / "postgresql.auto.conf"
-        files.write(auto_conf, config_text.without_settings(files.read_text(auto_conf) or "", parameters.RECOVERY)[0])
+        text, _ = config_text.without_settings(files.read_text(auto_conf) or "", parameters.RECOVERY)
+        files.write(auto_conf, text)
         files.remove_if_there(data_dir / "standby.signal")
 
     def _run_with_login(
-        self, arguments: Sequence[str], seconds: float | None, cwd: Path | None, prefix: Sequence[str] = ()
+        self, arguments: Sequence[str], *, seconds: float | None, cwd: Path | None = None, prefix: Sequence[str] = ()
     ) -> None:
         """Runs a command that logs in to the server, as the agent does."""
         instance = self.instance
@@ -374,7 +381,7 @@ def read_archiver(instance: Instance) -> Archiver:
     """Returns the state of the local server's archiver. Raises ServerError."""
     deadline = instance.after(_SQL_WITHIN)
     with connection.local(instance, "backup", deadline) as conn:
-        return Archiver(*conn.row(_ARCHIVER, None, deadline))
+        return Archiver(*conn.row(_ARCHIVER_SQL, None, deadline))
 
 
 def switch_wal(instance: Instance) -> None:

@@ -105,6 +105,16 @@ def _prepare_for_recovery(instance: Instance, plan: Restore, staged: Path) -> No
     if not commands.get("restore_command"):
         commands["restore_command"] = plan.restore_command
     staged.chmod(staged.stat().st_mode & 0o750)  # PostgreSQL refuses a data directory with wider permissions
+    _write_recovery_target(plan, staged, commands)
+    for mark in (files.unfinished_marker(staged), staged / "recovery.signal"):
+        files.write(mark, "")
+    files.remove_if_there(staged / "standby.signal")
+    (staged / "log" / instance.start_log.name).unlink(missing_ok=True)
+    settings_copy.remove(staged)
+
+
+def _write_recovery_target(plan: Restore, staged: Path, commands: dict[str, str]) -> None:
+    """Writes where the recovery stops, the history of the timeline that it follows, and its `commands`."""
     stop_lsn = plan.wal.stop
     timeline = plan.wal.timeline
     history = TimelineHistory(timeline, tuple(switch for switch in plan.history.switches if switch.timeline < timeline))
@@ -113,11 +123,6 @@ def _prepare_for_recovery(instance: Instance, plan: Restore, staged: Path) -> No
     if history.switches:  # PostgreSQL reads it here if the archive lacks it
         files.write(staged / "pg_wal" / continuity.history_name(history.timeline), timelines.show(history))
     recovery_target.write(staged, plan.to, commands | target)
-    for mark in (files.unfinished_marker(staged), staged / "recovery.signal"):
-        files.write(mark, "")
-    files.remove_if_there(staged / "standby.signal")
-    (staged / "log" / instance.start_log.name).unlink(missing_ok=True)
-    settings_copy.remove(staged)
 
 
 def replay(instance: Instance, conf: ServerConfig, timeline: int, server_options: tuple[str, ...] = ()) -> set[str]:
@@ -129,7 +134,8 @@ def replay(instance: Instance, conf: ServerConfig, timeline: int, server_options
     recovery_signal = instance.data_dir / "recovery.signal"
     target_timeline = recovery.get("recovery_target_timeline", "")
     control = controldata.read(instance)
-    # Only the end of the recovery begins a timeline. The signal is also gone after a start as a standby.
+    # A missing recovery.signal does not prove that the recovery has ended, because a start as a standby removes it too.
+    # Only a checkpoint on a later timeline than the target's proves that.
     is_short_of_target = (
         target_timeline.isdigit() and control is not None and control.checkpoint_timeline <= int(target_timeline)
     )
@@ -182,5 +188,6 @@ def _take_recovery_commands(staged: Path, data_dir: Path) -> dict[str, str]:
     """
     path = staged / "postgresql.auto.conf"
     settings = own_file.values(path)
-    files.write(path, config_text.without_settings(files.read_text(path) or "", parameters.RECOVERY)[0])
+    text, _ = config_text.without_settings(files.read_text(path) or "", parameters.RECOVERY)
+    files.write(path, text)
     return {name: settings[name].replace(str(staged), str(data_dir)) for name in _RECOVERY_COMMANDS if name in settings}

@@ -135,6 +135,7 @@ def _report_segment(restored: Instance) -> None:
 
 
 def _recovery_error(tool: PgBackRest) -> ServerError:
+    """Returns the error for a replay that has failed, with the cause from the log of the restored server."""
     logged = tool.repository.redact(files.read_text(tool.scratch / "server.log") or "")
     return ServerError("the restored server did not recover", detail=quoting.failure_summary(logged.splitlines()))
 
@@ -167,22 +168,10 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
             f"the backup {backup.label} has pages with wrong checksums", detail="the primary's data is damaged"
         )
     tool.make_scratch()
-    total, _, free = shutil.disk_usage(tool.scratch)
-    # The test needs space for the backup and for the WAL that it replays, and leaves a reserve for the member's server.
-    reserve = min(total // 10, 5 * _GB)
-    for_wal = min(backup.size, _GB)
-    needed_bytes = backup.size + for_wal + reserve
-    if free < needed_bytes:
-        raise RestoreTestDeclined(f"it needs {show_bytes(needed_bytes)} of disk space, and {show_bytes(free)} are free")
+    reserve_bytes = _require_disk_space(tool, backup)
     _await_position(instance, max(listing.start_lsn_of(last_segment), backup.end_lsn))
     current_tablespaces = set(os.listdir(instance.data_dir / "pg_tblspc"))
-
-    def cancelled() -> bool:
-        if shutil.disk_usage(tool.directory).free < reserve // 2:
-            raise RestoreTestDeclined("the disk was about to fill")
-        return instance.cancelled()
-
-    tool = replace(tool, instance=replace(instance, cancelled=cancelled))
+    tool = _with_disk_watch(tool, min_free_bytes=reserve_bytes // 2)
     low_priority = pgbackrest.low_priority(instance)
     tool.restore(backup.label, data_dir, f"--tablespace-map-all={tool.scratch / 'tablespaces'}", prefix=low_priority)
     if current_tablespaces - set(os.listdir(data_dir / "pg_tblspc")):
@@ -194,6 +183,32 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
     instance.progress("checking the databases")
     _check_databases(restored)
     return backup
+
+
+def _require_disk_space(tool: PgBackRest, backup: Backup) -> int:
+    """Raises RestoreTestDeclined unless the disk has space for the backup, for the WAL to replay, and for a reserve.
+
+    Returns the size of that reserve in bytes. It is left for the member's own server.
+    """
+    total, _, free = shutil.disk_usage(tool.scratch)
+    reserve_bytes = min(total // 10, 5 * _GB)
+    wal_bytes = min(backup.size, _GB)
+    needed_bytes = backup.size + wal_bytes + reserve_bytes
+    if free < needed_bytes:
+        raise RestoreTestDeclined(f"it needs {show_bytes(needed_bytes)} of disk space, and {show_bytes(free)} are free")
+    return reserve_bytes
+
+
+def _with_disk_watch(tool: PgBackRest, *, min_free_bytes: int) -> PgBackRest:
+    """Returns a copy of the tool whose commands end with RestoreTestDeclined if less than so much disk space is free."""
+
+    def poll() -> bool:
+        if shutil.disk_usage(tool.directory).free < min_free_bytes:
+            raise RestoreTestDeclined("the disk was about to fill")
+        return tool.instance.cancelled()
+
+    # `cancelled` is called regularly while a command runs.
+    return replace(tool, instance=replace(tool.instance, cancelled=poll))
 
 
 def _await_restorable_history(tool: PgBackRest, read_history: Callable[[], TimelineHistory]) -> TimelineHistory:
@@ -296,9 +311,11 @@ def clone(instance: Instance, source: Upstream | None) -> None:
 
 
 def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
-    deadline = instance.after(_KEYS_WITHIN)
-    while pgbackrest.read_keys(instance, ordinal) is None and instance.clock.now() < deadline and not instance.cancelled():
-        instance.clock.sleep(_POLL_INTERVAL)
+    """Fills the data directory from one repository, so that the standby can stream the rest from `source`.
+
+    The backup is restored into a staging directory, and the archived WAL is replayed there. Raises ServerError.
+    """
+    _await_keys(instance, ordinal)
     tool = replace(PgBackRest.of(instance, ordinal), scratch_name="clone")
     archive = tool.read_current()
     history = timeline_history.remote(instance, source, archive.identifier, instance.after(_TIMEOUT))
@@ -326,9 +343,16 @@ def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
             tool.clear_scratch()
 
 
+def _await_keys(instance: Instance, ordinal: Ordinal) -> None:
+    """Waits a short time for the repository's keys, which a new member gets from the other members."""
+    deadline = instance.after(_KEYS_WITHIN)
+    while pgbackrest.read_keys(instance, ordinal) is None and instance.clock.now() < deadline and not instance.cancelled():
+        instance.clock.sleep(_POLL_INTERVAL)
+
+
 def _require_no_gap_to_source(instance: Instance, source: Upstream, listing: Contents) -> None:
     """Raises ServerError unless the source still has the WAL that follows the archive's."""
-    last_segment = _last_backup_and_segment(listing)[1]
+    _, last_segment = _last_backup_and_segment(listing)
     if int(last_segment[:8], 16) != listing.history.timeline:
         raise ServerError(f"the archive has no WAL of timeline {listing.history.timeline} yet")
     # The name of the source's oldest segment, without its timeline.

@@ -33,7 +33,9 @@ _TRANSACTION_END = re.compile(
     r".*? (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6}) "
 )
 """Matches pg_waldump's line for the end of a transaction. The groups are its length, LSN, kind and time."""
-_NO_RECORD = "could not find a valid record"
+_LSN_PATTERN = r"\b[0-9A-F]{1,8}/[0-9A-F]{1,8}\b"
+"""Matches an LSN, such as 0/3000028."""
+_NO_RECORD_ERROR = "could not find a valid record"
 
 
 class CheckedWal(NamedTuple):
@@ -101,8 +103,8 @@ def check(
                 _segment_path(fetcher, wal, number).unlink()
             first_on_disk = next_segment - 1
         is_consistent = next_segment >= needed.stop
-        # A missing or bad segment matters only if it is still needed. Otherwise the loop goes on, or ends by itself.
-        if not problem or (search.first_later_lsn and is_consistent):
+        has_all_needed_wal = bool(search.first_later_lsn) and is_consistent
+        if not problem or has_all_needed_wal:  # a missing or bad segment matters only if it is still needed
             continue
         if not has_asked_leader:
             archive_newest()
@@ -112,6 +114,12 @@ def check(
             break
         else:
             raise _target_unreachable(problem, search, consistent=is_consistent)
+    return _stopping_point(search, wal, backup)
+
+
+def _stopping_point(search: TargetSearch, wal: Wal, backup: Backup) -> CheckedWal:
+    """Returns where a recovery from the backup stops: after the last transaction that the finished search has accepted."""
+    needed = wal.needed_by(backup)
     stop_lsn = lsns.parse(search.last_lsn or "0/0")
     end_of_last_record = waldump.end_of_record(stop_lsn, search.last_length, wal.segment_size, _WAL_PAGE_SIZE)
     last_segment = max(needed[-1], (end_of_last_record - 1) // wal.segment_size)
@@ -164,10 +172,10 @@ def _scan_segments(fetcher: Fetcher, wal: Wal, numbers: range, search: TargetSea
     result = instance.run(command, deadline, variables={"TZ": "UTC"}, on_line=search.read, cancelled=instance.cancelled)
     errors = "; ".join(line for line in result.lines if line.startswith("pg_waldump"))
     # A huge record can span all these segments, so that none begins in them.
-    within_one_record = _NO_RECORD in errors and numbers.start > needed.start
+    within_one_record = _NO_RECORD_ERROR in errors and numbers.start > needed.start
     if result.ok or within_one_record:
         return
-    positions = re.findall(r"\b[0-9A-F]{1,8}/[0-9A-F]{1,8}\b", errors)
+    positions = re.findall(_LSN_PATTERN, errors)
     damaged_segment = lsns.parse(positions[-1]) // wal.segment_size if positions else numbers.start
     # Damage is harmless only after the target has been passed, and after the WAL that makes the backup consistent.
     if not search.first_later_lsn or damaged_segment < needed.stop:

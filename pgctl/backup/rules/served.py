@@ -49,8 +49,12 @@ def served_timelines(cluster: Cluster) -> tuple[ServedTimeline, ...]:
     # A line of `/history` says when a timeline ended, which is when the next one began.
     timeline_starts = [(line.timeline + 1, line.timestamp) for line in cluster.history.lines]
     timeline_starts += [(event.timeline, event.at) for event in events if event.timeline]
-    times = ((timeline, json_values.timestamp(text)[0]) for timeline, text in timeline_starts)
-    return tuple(ServedTimeline(timeline, at.timestamp()) for timeline, at in times if at is not None)
+    served = []
+    for timeline, time_text in timeline_starts:
+        began_at, _parse_error = json_values.timestamp(time_text)
+        if began_at is not None:
+            served.append(ServedTimeline(timeline, began_at.timestamp()))
+    return tuple(served)
 
 
 def leader_upstream(view: ReadView) -> Upstream | None:

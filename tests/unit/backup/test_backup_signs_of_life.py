@@ -143,4 +143,4 @@ def test_the_proxies_hosts_are_asked_if_an_earlier_release_has_stored_no_members
     monkeypatch.setattr(service, "dump", lambda _: json.dumps(earlier))
     stored = service.unseal(service.seal(None, "x"), "x")
     assert stored == Service(earlier["settings"], {})
-    assert [each.address.api_url for each in signs_of_life._candidates(stored)] == ["https://127.0.0.1:8008"]
+    assert [each.address.api_url for each in signs_of_life._stored_members(stored)] == ["https://127.0.0.1:8008"]

@@ -48,24 +48,12 @@ class Directory(Source):
             return tuple(backup for backup_dir in sorted(self.path.iterdir()) for backup in _read_backup(backup_dir))
 
     def restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
+        """Returns the commands that unpack, copy or combine the backup into `data_dir`. Raises ServerError."""
         backup_dir = self.path / backup.label
         tar_files = sorted(backup_dir.glob("*.tar*"))
+        _require_no_tablespaces(backup_dir, tar_files)
         if tar_files:
-            tablespaces = [path for path in tar_files if path.name.partition(".")[0] not in ("base", "pg_wal")]
-        else:
-            tablespaces = list((backup_dir / "pg_tblspc").glob("*"))
-        if tablespaces:
-            raise ServerError(
-                f'the backup "{backup_dir}" has tablespaces',
-                detail=", ".join(path.name for path in tablespaces),
-                hint="Restore it by hand: only pgBackRest and Barman know where to put them.",
-            )
-        if tar_files:
-            tar_by_name = {path.name.partition(".")[0]: path for path in tar_files}
-            destinations = {"base": data_dir, "pg_wal": data_dir / "pg_wal"}
-            return tuple(
-                _unpack(tar_by_name[name], destination) for name, destination in destinations.items() if name in tar_by_name
-            )
+            return _unpack_all(tar_files, data_dir)
         with self._reading():
             chain = incremental.chain(backup_dir, files.read_text(backup_dir / incremental.MANIFEST) or "")
         if not chain:
@@ -96,6 +84,29 @@ class Directory(Source):
 
     def _reading(self) -> AbstractContextManager[None]:
         return explained(f'could not read the backups in "{self.path}"')
+
+
+def _require_no_tablespaces(backup_dir: Path, tar_files: Sequence[Path]) -> None:
+    """Raises ServerError if the backup has tablespaces. In tar format each has a file besides base.tar and pg_wal.tar."""
+    if tar_files:
+        tablespaces = [path for path in tar_files if path.name.partition(".")[0] not in ("base", "pg_wal")]
+    else:
+        tablespaces = list((backup_dir / "pg_tblspc").glob("*"))
+    if tablespaces:
+        raise ServerError(
+            f'the backup "{backup_dir}" has tablespaces',
+            detail=", ".join(path.name for path in tablespaces),
+            hint="Restore it by hand: only pgBackRest and Barman know where to put them.",
+        )
+
+
+def _unpack_all(tar_files: Sequence[Path], data_dir: Path) -> tuple[Sequence[str], ...]:
+    """Returns the commands that unpack the data, and then the WAL if the backup includes that."""
+    tar_by_name = {path.name.partition(".")[0]: path for path in tar_files}
+    destinations = {"base": data_dir, "pg_wal": data_dir / "pg_wal"}
+    return tuple(
+        _unpack(tar_by_name[name], destination) for name, destination in destinations.items() if name in tar_by_name
+    )
 
 
 def _unpack(tar_file: Path, destination: Path) -> Sequence[str]:

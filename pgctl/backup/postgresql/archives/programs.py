@@ -84,7 +84,7 @@ def _split_options(words: list[str], subcommands: Collection[str], flags: Collec
 # --- pgBackRest -------------------------------------------------------------------------------------------------------
 
 _PGBACKREST_FLAGS = frozenset({"delta", "no-delta", "force", "link-all", "no-link-all", "archive-async", "no-online"})
-_PGBACKREST_GENERAL = ("stanza", "config", "repo", "log-path", "lock-path", "log-level")
+_PGBACKREST_GENERAL_OPTIONS = ("stanza", "config", "repo", "log-path", "lock-path", "log-level")
 """Prefixes of the options that every pgBackRest command accepts."""
 _PGBACKREST_BAD_OPTION = 31
 _PGBACKREST_UNREADABLE = 99
@@ -107,7 +107,7 @@ class PgBackRest(Source):
 
     @property
     def _program(self) -> list[str]:
-        general = (option for option in self.command.options if option.lstrip("-").startswith(_PGBACKREST_GENERAL))
+        general = (option for option in self.command.options if option.lstrip("-").startswith(_PGBACKREST_GENERAL_OPTIONS))
         return [*self.command.program, *general]
 
     @property
@@ -162,17 +162,18 @@ def _repository_errors(stanza: Mapping[str, object]) -> Iterator[str]:
 
 
 def _backups_of_stanza(stanza: Mapping[str, object]) -> Iterator[Backup]:
+    """Yields the backups of one stanza in the output of `pgbackrest info`, except incomplete and damaged ones."""
     identifiers = {row.get("id"): json_values.integer(row.get("system-id")) for row in json_values.rows(stanza.get("db"))}
     for row in json_values.rows(stanza.get("backup")):
-        part = {key: json_values.fields(row.get(key)) for key in ("archive", "database", "info", "lsn", "timestamp")}
+        sections = {key: json_values.fields(row.get(key)) for key in ("archive", "database", "info", "lsn", "timestamp")}
         label = json_values.text(row.get("label"))
-        segment = json_values.text(part["archive"].get("stop"))
-        end = json_values.text(part["lsn"].get("stop"))
-        ended = json_values.integer(part["timestamp"].get("stop"))
+        segment = json_values.text(sections["archive"].get("stop"))
+        end = json_values.text(sections["lsn"].get("stop"))
+        ended = json_values.integer(sections["timestamp"].get("stop"))
         if label and segment and end and ended and not json_values.flag(row.get("error")):
-            identifier = identifiers.get(part["database"].get("id"))
-            size = json_values.number(part["info"].get("size"))
-            start = lsns.parse(json_values.text(part["lsn"].get("start")) or "0/0")
+            identifier = identifiers.get(sections["database"].get("id"))
+            size = json_values.number(sections["info"].get("size"))
+            start = lsns.parse(json_values.text(sections["lsn"].get("start")) or "0/0")
             yield Backup(
                 label=label,
                 ended=ended + 1,  # pgBackRest reports whole seconds
@@ -190,7 +191,7 @@ _BARMAN_FLAGS = frozenset({
     "q", "quiet", "d", "debug", "exclusive", "target-immediate", "standby-mode", "no-retry", "get-wal", "no-get-wal",
     "network-compression", "no-network-compression",
 })  # fmt: skip
-_BARMAN_GENERAL = frozenset({"c", "config"})
+_BARMAN_GENERAL_OPTIONS = frozenset({"c", "config"})
 _BARMAN_OVERRIDDEN = frozenset({
     "target-tli", "target-time", "target-xid", "target-lsn", "target-name", "target-immediate", "target-action", "exclusive",
     "standby-mode", "get-wal", "no-get-wal",
@@ -233,12 +234,12 @@ class Barman(Source):
         )
 
     def restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
-        options = self.command.options_except(_BARMAN_OVERRIDDEN | _BARMAN_GENERAL)
+        options = self.command.options_except(_BARMAN_OVERRIDDEN | _BARMAN_GENERAL_OPTIONS)
         return ([*self._program, "recover", *options, "--get-wal", self.server, backup.label, str(data_dir)],)
 
     @property
     def _program(self) -> list[str]:
-        return [*self.command.program, *self.command.options_in(_BARMAN_GENERAL)]
+        return [*self.command.program, *self.command.options_in(_BARMAN_GENERAL_OPTIONS)]
 
     def _ask(self, ask: AskProgram, *words: str) -> object:
         """Runs a command of Barman, and returns the part of its JSON output about this server. Raises ServerError."""
@@ -259,13 +260,15 @@ def barman(section: Mapping[str, object]) -> Barman | None:
 
 
 def _read_barman_backup(label: str, answer: object) -> Iterator[Backup]:
+    """Yields the backup that the output of `barman show-backup` describes, unless its end is unknown."""
     attributes = json_values.fields(answer)
     base = json_values.fields(attributes.get("base_backup_information"))
     end = json_values.text(base.get("end_lsn"))
     ended = json_values.integer(base.get("end_time_timestamp"))
     if end and ended:
+        # Barman reports cluster_size_bytes from 3.11 on, and disk_usage_bytes before. The first that is known counts.
         sizes = (attributes.get("cluster_size_bytes"), base.get("disk_usage_bytes"), base.get("backup_size_bytes"))
-        size = next(filter(None, map(json_values.integer, sizes)), 0)  # the first is there from 3.11 on, the second before
+        size = next(filter(None, map(json_values.integer, sizes)), 0)
         timeline = json_values.number(base.get("timeline"))
         identifier = str(attributes.get("system_id") or "")
         start = lsns.parse(json_values.text(base.get("begin_lsn")) or "0/0")

@@ -63,8 +63,16 @@ def own_repositories(options: Options, data_dir: Path) -> list[OwnRepository]:
     for ordinal, directory in directories.items():
         program, *words = repository.base_command(directory)
         fallback_directory = next((other for other in directories.values() if other != directory), None)
-        command = programs.Command((program,), tuple(words), ("restore",))
-        repositories.append(OwnRepository(command, ordinal, locations[ordinal], directory, fallback_directory))
+        command = programs.Command(program=(program,), options=tuple(words), arguments=("restore",))
+        repositories.append(
+            OwnRepository(
+                command=command,
+                ordinal=ordinal,
+                location=locations[ordinal],
+                directory=directory,
+                fallback_directory=fallback_directory,
+            )
+        )
     return repositories
 
 
