@@ -111,20 +111,26 @@ def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
         return None if job.source is None or job.source.remote else "it is the leader"
 
     copies_from_leader = job.source is not None and (job.source.name == leader or job.source.remote)
-    if _is_listed_in_sync(view):
-        # A listed member keeps its data, except in strict mode if the leader has no other standby to list instead.
-        # Another replica method may restore an old backup, which lacks WAL that this member has confirmed.
-        copies_live_data = isinstance(job, Rewind) or job.conf.create_replica_methods == _BASE_BACKUP
-        keeps_confirmed_wal = copies_from_leader and copies_live_data
-        is_never_released = sync_release.irreplaceable(view.cluster, view.me)
-        if not (is_never_released and keeps_confirmed_wal):
-            return f"{leader} has not released it from synchronous replication, so it may be the only other copy"
+    if _is_listed_in_sync(view) and not _may_replace_listed_data(view, job, copies_from_leader=copies_from_leader):
+        return f"{leader} has not released it from synchronous replication, so it may be the only other copy"
     if view.may_join_sync:
         return f"{leader} may be making it a synchronous standby"
     leader_has_answered = view.upstream_history is not None
     if not copies_from_leader and not leader_has_answered:
         return f"{leader} does not answer, so no other member is known to have its commits"
     return None
+
+
+def _may_replace_listed_data(view: ReadView, job: Rebuild | Rewind, *, copies_from_leader: bool) -> bool:
+    """Returns whether the job may replace or rewind the data although `/sync` lists this member.
+
+    That is allowed only in strict mode, if the leader has no other standby to list instead. The job must then copy the
+    leader's live data, because another replica method may restore an old backup that lacks WAL which this member confirmed.
+    """
+    copies_live_data = isinstance(job, Rewind) or job.conf.create_replica_methods == _BASE_BACKUP
+    keeps_confirmed_wal = copies_from_leader and copies_live_data
+    is_never_released = sync_release.irreplaceable(view.cluster, view.me)
+    return is_never_released and keeps_confirmed_wal
 
 
 def may_be_in_sync_names(sync_names: str | None, member: str) -> bool:

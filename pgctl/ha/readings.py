@@ -43,6 +43,9 @@ from pgctl.model.wal.lsns import Lsn
 STALLED_FOR = 15.0
 """Seconds without any WAL, after which a standby checks whether its next WAL still exists."""
 
+_UNKNOWN_POSITION = Lsn(0)
+"""This stands for the WAL position of a standby that is still starting."""
+
 _FORMER_LEADER_GRACE = 0.1
 """An election without synchronous replication waits this many seconds more for the former leader than for the others.
 
@@ -112,14 +115,14 @@ def _election_question(view: ReadView) -> AskPeers:
     former_leader = view.recall(Vacancy).former_leader
     former_leader_key = view.cluster.member(former_leader) if former_leader else None
     # A former leader may be gone if its member key is missing, or still says primary. Otherwise it may be recovering.
-    may_recover = former_leader_key is not None and not membership.is_leading(former_leader_key)
+    former_leader_may_recover = former_leader_key is not None and not membership.is_leading(former_leader_key)
     # Its answer can also end a wait for its primary to stop: after the DCS has lost its lock, or after a pause.
-    may_write = (
+    former_leader_may_write = (
         vacancy.former_leader_may_write(view)
         or vacancy.former_leader_may_be_unfenced(view)
         or early_loss.time_to_wait(view) > 0
     )
-    answer_matters = may_recover or may_write or failsafe.leader_to_ask(view)
+    answer_matters = former_leader_may_recover or former_leader_may_write or failsafe.leader_to_ask(view)
     if former_leader and not answer_matters:
         grace = 0.0 if view.cluster.synchronous else _FORMER_LEADER_GRACE
         return AskPeers(candidates.electorate(view), optional=frozenset({former_leader}), grace=grace)
@@ -159,7 +162,7 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
         return None
     situation_now = situation(view)
     if view.leads:
-        return _remote_history(view, situation_now)
+        return _remote_history_question(view, situation_now)
     if situation_now is Situation.RESTING and view.cluster.leader is None:
         # In a pause a primary may return without the leader lock, so the standby compares itself with its last upstream.
         former_upstream = reset_guard.upstream_without_lock(view)
@@ -169,17 +172,22 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     # Only a server that has the role of a leader shows which timeline the cluster continues on.
     if upstream is None or leader is None or leader.role not in (Role.PRIMARY, Role.PROMOTED, Role.STANDBY_LEADER):
         return None
-    may_be_reinitialized = situation_now in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING, Situation.RESTORED)
-    awaits_reinit = may_be_reinitialized and job_facts.reinit_requested(view)
-    restarts_in_pause = situation_now is Situation.RESTING and job_facts.restart_requested(view)
-    awaits_start = restarts_in_pause and view.server.phase is Phase.DOWN
-    is_recovering = situation_now is Situation.FOLLOW and _recovers_as_standby(view)
-    if awaits_reinit or awaits_start or is_recovering or situation_now is Situation.DOWN:
+    if _awaits_start_or_reinit(view, situation_now):
         return ReadUpstreamHistory(upstream)
     # A running standby that replays the leader's stream has not diverged, so only one without that stream asks.
     is_standby = situation_now in (Situation.FOLLOW, Situation.RESTING) and view.server.phase is Phase.STANDBY
     lacks_stream = is_standby and not _replays_stream(view, leader.timeline)
     return ReadUpstreamHistory(upstream, view.server.replay_lsn) if lacks_stream else None
+
+
+def _awaits_start_or_reinit(view: ReadView, situation_now: Situation) -> bool:
+    """Returns whether the server is down, is starting as a standby, or is about to be started or reinitialized."""
+    may_be_reinitialized = situation_now in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING, Situation.RESTORED)
+    awaits_reinit = may_be_reinitialized and job_facts.reinit_requested(view)
+    restarts_in_pause = situation_now is Situation.RESTING and job_facts.restart_requested(view)
+    awaits_start = restarts_in_pause and view.server.phase is Phase.DOWN
+    is_recovering = situation_now is Situation.FOLLOW and _recovers_as_standby(view)
+    return awaits_reinit or awaits_start or is_recovering or situation_now is Situation.DOWN
 
 
 def _replays_stream(view: View, timeline: int | None) -> bool:
@@ -203,16 +211,16 @@ def missing_wal(view: View) -> FindMissingWal | None:
         return None
     situation_now = situation(view)
     lsn = view.server.lsn
-    leader = remote_primary.upstream(view) if situation_now is Situation.STANDBY_LEAD else upstreams.leader_upstream(view)
+    upstream = remote_primary.upstream(view) if situation_now is Situation.STANDBY_LEAD else upstreams.leader_upstream(view)
     follows = situation_now in (Situation.FOLLOW, Situation.STANDBY_LEAD)
     may_have_diverged = follows and divergence.has_diverged(view) is not False  # None means unknown
     if not follows or may_have_diverged or view.host.tags.nostream:
         return None
-    if leader is not None and _recovers_as_standby(view):
-        return FindMissingWal(leader, Lsn(0))  # 0 stands for the unknown position of a standby that is starting
-    if leader is None or lsn is None or view.since(view.recall(Progress).stalled_since) < STALLED_FOR:
+    if upstream is not None and _recovers_as_standby(view):
+        return FindMissingWal(upstream, _UNKNOWN_POSITION)
+    if upstream is None or lsn is None or view.since(view.recall(Progress).stalled_since) < STALLED_FOR:
         return None
-    return FindMissingWal(leader, lsn)
+    return FindMissingWal(upstream, lsn)
 
 
 def _recovers_as_standby(view: ReadView) -> bool:
@@ -249,7 +257,7 @@ def activity(view: View) -> ReadActivity | None:
     return ReadActivity() if would_switch_over else None
 
 
-def _remote_history(view: ReadView, situation_now: Situation) -> ReadUpstreamHistory | None:
+def _remote_history_question(view: ReadView, situation_now: Situation) -> ReadUpstreamHistory | None:
     """Returns the question for the remote primary's timeline history, if this leader's may differ from it.
 
     The leader of a standby cluster asks it before it starts a former primary, after a failed start, and without a stream.

@@ -97,7 +97,7 @@ def _after_failure(view: View, retries: Retries, ended: JobState) -> Retries:
     if ended.not_begun:
         return _after_failure_to_begin(view, retries, ended)
     failures = retries.start_failures + 1
-    retry_at = Instant(view.now + _wait_after(view, job, failures))
+    retry_at = Instant(view.now + _retry_delay(view, job, failures))
     retries = retries._replace(not_begun=0, last_failure=ended.message, start_failures=failures, retry_at=retry_at)
     if isinstance(job, Rewind):
         return retries._replace(rewind_failures=retries.rewind_failures + 1, rewind_failed_at=view.now)
@@ -119,7 +119,7 @@ def _after_failure_to_begin(view: View, retries: Retries, ended: JobState) -> Re
     return retries._replace(not_begun=retries.not_begun + 1, last_failure=ended.message, retry_at=retry_at)
 
 
-def _wait_after(view: View, job: Job, failures: int) -> float:
+def _retry_delay(view: View, job: Job, failures: int) -> float:
     """Returns the seconds until the next attempt, which double with each failure."""
     longest = LONGEST_WAIT_OF_STANDBY if view.another_leads and isinstance(job, StartStandby) else LONGEST_WAIT
     first_wait = 2.0 if isinstance(job, Rewind) else 0.5  # a rewind has few attempts, which must outlast a brief outage

@@ -23,6 +23,7 @@ from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import View
 from pgctl.model.server.server_state import Phase
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failsafe import HandoverReport
 
 
@@ -65,19 +66,27 @@ def situation(view: View) -> Situation:
     if cluster_facts.detached(view):
         return Situation.RESTORED
     if cluster is None:
-        is_stopped_for_candidate = view.recall(HandoverReport).is_under_way and view.server.phase is Phase.DOWN
-        return Situation.RESIGNING if is_stopped_for_candidate and view.lease.seconds_left(view.now) > 0 else Situation.CUT
+        return _situation_without_dcs(view)
     is_leader = cluster.leader_name == view.me
     if cluster_facts.paused(view):
         return Situation.PAUSED if is_leader else Situation.RESTING
     if cluster_facts.foreign_data(view):
-        return Situation.ALIEN if cluster_facts.alien_data(view) else Situation.UPGRADE
+        return Situation.ALIEN if cluster_facts.is_data_of_unrelated_cluster(view) else Situation.UPGRADE
     if backup_facts.to_be_recovered(view):
         return Situation.BACKUP
     if view.server.phase is Phase.EMPTY:
         return Situation.EMPTY
     if not view.server.running:
         return Situation.LAME if is_leader else Situation.DOWN
+    return _situation_of_running_server(view, cluster, is_leader=is_leader)
+
+
+def _situation_without_dcs(view: View) -> Situation:
+    is_stopped_for_candidate = view.recall(HandoverReport).is_under_way and view.server.phase is Phase.DOWN
+    return Situation.RESIGNING if is_stopped_for_candidate and view.lease.seconds_left(view.now) > 0 else Situation.CUT
+
+
+def _situation_of_running_server(view: View, cluster: Cluster, *, is_leader: bool) -> Situation:
     if cluster.leader is None:
         return Situation.RACE if cluster.known_identifier else Situation.UNRECORDED
     if not is_leader:

@@ -103,18 +103,22 @@ def wait_for_operator(view: ReadView) -> Plan:
         why = "no base backup can be taken"
     else:
         why = server_facts.rebuild_allowed.why_not(view)
-    scope = view.cluster.scope
-    problem = "its data has diverged from the leader's"
-    if view.missing_wal:
-        problem = f"it waits for WAL that neither the leader nor an archive has, {view.missing_wal}"
-    message = f"{problem} ({why}); to reinitialize it, run `pgctl reinit {scope} {view.me}`"
-    if divergence.upstream_was_reset(view):
-        message = _choice_after_reset(view)
+    message = _message_for_operator(view, why)
     view_with_message = replace(view, memory=view.memory._replace(needs_operator=message))
     # A standby that only lacks WAL, or is held back after pg_resetwal, still has its configuration kept up to date.
     needs_conf = view.missing_wal or divergence.upstream_was_reset(view)
     plan = reconcile.standby_routine(view_with_message) if needs_conf else reconcile.publish_only(view_with_message)
     return replace(plan, wake_in=waiting.SOON, wake_on_members=True, reason=why, alarm=True)
+
+
+def _message_for_operator(view: ReadView, why_not_rebuilt: str) -> str:
+    """Returns what is wrong with the data here, why the agent does not replace it, and what an operator can do."""
+    if divergence.upstream_was_reset(view):
+        return _choice_after_reset(view)
+    problem = "its data has diverged from the leader's"
+    if view.missing_wal:
+        problem = f"it waits for WAL that neither the leader nor an archive has, {view.missing_wal}"
+    return f"{problem} ({why_not_rebuilt}); to reinitialize it, run `pgctl reinit {view.cluster.scope} {view.me}`"
 
 
 def _choice_after_reset(view: ReadView) -> str:

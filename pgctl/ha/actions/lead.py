@@ -13,7 +13,6 @@ from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.actions import sync as sync_actions
 from pgctl.ha.failover import awaited, failover_requests, failsafe, giving_way, takeover
 from pgctl.ha.failover.crash_recovery import Downtime
-from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
@@ -38,7 +37,7 @@ def acquire_lock(view: ReadView) -> Plan:
     failed is forgotten.
     """
     acquire = HoldLease(reconcile.election_revisions(view), writable=view.server.phase is Phase.PRIMARY)
-    return Plan((acquire,), view.memory._replace(fence_armed=None).put(Handover()), wake_in=0.0)
+    return Plan((acquire,), view.memory._replace(fence_armed=None).put(failover_requests.NO_HANDOVER), wake_in=0.0)
 
 
 def take_over(view: ReadView) -> Plan:
@@ -75,7 +74,7 @@ def _acquire_and_promote(view: ReadView) -> Plan:
     slot_plan = slot_changes.plan(view, leading=True)
     new_slots = SlotPlan(create=slot_plan.create, notes=logical_slots.promotion_warnings(view))
     slot_effects: reconcile.Effects = (SetSlots(new_slots),) if new_slots != SlotPlan() else ()
-    memory = view.memory._replace(fence_armed=None).put(Handover(), wanted_slots.retained(view))
+    memory = view.memory._replace(fence_armed=None).put(failover_requests.NO_HANDOVER, wanted_slots.retained(view))
     acquire = HoldLease(reconcile.election_revisions(view))
     if view.settings.synchronous:
         plan = sync_actions.take_over_with_sync(view, acquire, memory)
@@ -105,14 +104,19 @@ def reclaim(view: ReadView) -> Plan:
         return replace(waiting.wait_soon(view), reason="once the DCS has renewed the lease")
     is_standby_leader = view.server.phase is Phase.STANDBY and remote_primary.standby_cluster(view) is not None
     writable = view.server.phase is Phase.PRIMARY
-    claim = ReclaimLease(view.cluster.revision("leader"), arm=not is_standby_leader, writable=writable)
-    return Plan((claim,), view.memory._replace(fence_armed=None), wake_in=0.0)
+    reclaim_lease = ReclaimLease(view.cluster.revision("leader"), arm=not is_standby_leader, writable=writable)
+    return Plan((reclaim_lease,), view.memory._replace(fence_armed=None), wake_in=0.0)
 
 
 def release(view: ReadView) -> Plan:
     """Releases the leader lock. The server is stopped, or never was a primary of this cluster."""
     effects = (ReleaseLease(view.cluster.revision("leader")), *reconcile.set_fence(view, armed=False))
-    return Plan(effects, view.memory.put(Handover()), wake_in=waiting.SOON, reason=view.recall(Retries).last_failure)
+    return Plan(
+        effects,
+        view.memory.put(failover_requests.NO_HANDOVER),
+        wake_in=waiting.SOON,
+        reason=view.recall(Retries).last_failure,
+    )
 
 
 def close_failover_request(view: ReadView) -> Plan:
@@ -125,7 +129,7 @@ def close_failover_request(view: ReadView) -> Plan:
 def lead(view: ReadView) -> Plan:
     """Keeps the cluster's keys and the primary in order, and wakes when a scheduled request is due."""
     plan = reconcile.leader_routine(view)
-    # Both 0 (no request is still to become due) and None (no wish of the plan) mean no earlier cycle.
+    # The first is 0 if no request is scheduled, and the second is None if `loop_wait` is soon enough. Both are left out.
     waits = [wait for wait in (failover_requests.seconds_until_due(view), plan.wake_in) if wait]
     return replace(plan, wake_in=min(waits, default=None))
 

@@ -1,4 +1,7 @@
-"""In a paused cluster these actions disarm the fence, keep the leader key correct, and leave the server alone."""
+"""In a paused cluster these actions disarm the fence, keep the leader key correct, and leave the server alone.
+
+The names of actions are published with the rules. In them `leave` is short for "leave the server alone".
+"""
 
 from dataclasses import replace
 
@@ -10,7 +13,6 @@ from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates, failover_requests, switchover
-from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.replication import divergence
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import RefuseRequest, ReleaseLease
@@ -19,9 +21,9 @@ from pgctl.ha.types.view import ReadView, View, was_read
 
 
 def leave(view: ReadView) -> Plan:
-    """Leaves the server running or stopped as it is, disarms the fence, and keeps the leader key and the member key.
+    """Leaves the server alone, running or stopped. It disarms the fence, and updates the leader key and the member key.
 
-    It still points a standby at a new leader, and applies changed settings.
+    A running server still gets changed settings, and a standby is still pointed at a new leader.
     """
     if server_facts.holds_lock(view) and server_facts.primary(view):
         return reconcile.leader_routine(view)
@@ -29,13 +31,22 @@ def leave(view: ReadView) -> Plan:
         return standby_cluster_actions.keep(view)
     if not server_facts.standby(view):
         return Plan((*reconcile.set_fence(view, armed=False), *reconcile.publish_member(view)))
+    return _maintain_standby(view)
+
+
+def _maintain_standby(view: ReadView) -> Plan:
+    """Keeps a standby following its upstream, unless pg_resetwal was run there.
+
+    WAL from such an upstream could damage the only complete copy of the data. So the standby waits for an operator if the
+    leader is known to have been reset, and does not connect to an upstream that has yet to be checked (`reset_guard`).
+    """
     if divergence.upstream_was_reset(view) and view.another_leads:
         return data_actions.wait_for_operator(view)
     plan = reconcile.standby_routine(view)
-    withheld_upstream = reset_guard.standby_conf(view).withheld
-    if withheld_upstream is None:
+    unchecked_upstream = reset_guard.standby_conf(view).withheld
+    if unchecked_upstream is None:
         return plan
-    reason = f"it connects to {withheld_upstream.name} once that server has answered"
+    reason = f"it connects to {unchecked_upstream.name} once that server has answered"
     return replace(plan, wake_in=waiting.SOON, wake_on_members=True, reason=reason)
 
 
@@ -47,14 +58,19 @@ def leave_soon(view: ReadView) -> Plan:
 def wait_ineligible(view: ReadView) -> Plan:
     """Reports why this member may not take over on the request, and asks again in a moment.
 
-    Clients wait meanwhile, and a vote may be missing only because its member has not yet seen the leader go.
+    The next cycle comes soon, because the cluster accepts no writes meanwhile, and the blocker may pass: a member gives its
+    vote only after it has noticed that the leader is gone.
     """
     blocker = candidates.own_blocker_on_request(view)
     return replace(leave_soon(view), reason=f"it {blocker.text}" if blocker else "")
 
 
 def start_again(view: View) -> Plan:
-    """Starts a server that serves no clients, on request. Only the leader's former primary starts as a primary."""
+    """Starts a server that serves no clients, on request.
+
+    The server starts as a primary only if this member holds the leader lock, the cluster is not a standby cluster, and the
+    server last ran as a primary. Otherwise it starts as a standby.
+    """
     may_be_primary = server_facts.holds_lock(view) and not cluster_facts.standby_cluster(view)
     as_primary = may_be_primary and divergence.was_primary(view.server.control)
     plan = server_jobs.restart_as(view, primary=as_primary, at_once=True)
@@ -71,10 +87,11 @@ def refuse_request(view: View) -> Plan:
 def close_failover_request(view: ReadView) -> Plan:
     """Closes the request of a switchover that would lose data, and leaves the server stopped.
 
-    Outside a pause the server would be started again. Here an operator who accepts the loss requests a failover.
+    Outside a pause the agent would start the server again. In a pause the operator chooses between starting it, and
+    requesting a failover that accepts the loss.
     """
     why = switchover.why_failed(view)
-    return Plan(failover_requests.close(view, why), view.memory.put(Handover()), wake_in=0.0, reason=why)
+    return Plan(failover_requests.close(view, why), view.memory.put(failover_requests.NO_HANDOVER), wake_in=0.0, reason=why)
 
 
 def release(view: ReadView) -> Plan:

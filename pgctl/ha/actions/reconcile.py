@@ -79,8 +79,8 @@ def set_fence(view: View, *, armed: bool) -> Effects:
 
 def arm_fence(view: View) -> Effects:
     """Arms the fence of a leader whose server is a primary, or starts as one. A pause may have left the fence disarmed."""
-    writable = view.server.phase is Phase.PRIMARY or job_facts.starting_as_primary(view)
-    leave_disarmed = view.settings.pause or view.lease.seconds_left(view.now) <= 0 or not writable
+    is_or_starts_as_primary = view.server.phase is Phase.PRIMARY or job_facts.starting_as_primary(view)
+    leave_disarmed = view.settings.pause or view.lease.seconds_left(view.now) <= 0 or not is_or_starts_as_primary
     return () if leave_disarmed else set_fence(view, armed=True)
 
 
@@ -94,11 +94,11 @@ def write_conf(view: View, conf: ServerConfig, *, again: bool = False) -> Effect
     is_current = view.memory.conf == conf and not again and not _may_need_other_password(view, conf)
     recovers_backup = bool(view.server.to_recover)  # the operator's recovery settings must be left alone
     is_down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)
-    would_misconfigure_primary = conf.standby and _opens_as_primary(view)
+    would_misconfigure_primary = conf.standby and _is_primary_in_crash_recovery(view)
     return () if is_current or recovers_backup or is_down or would_misconfigure_primary else (WriteConf(conf),)
 
 
-def _opens_as_primary(view: View) -> bool:
+def _is_primary_in_crash_recovery(view: View) -> bool:
     """Returns whether a primary is in crash recovery. With a standby's configuration its commits would wait for nobody."""
     was_primary = view.memory.conf is not None and not view.memory.conf.standby
     return was_primary and view.server.phase is Phase.STARTING and not view.server.standby_signal
@@ -139,22 +139,26 @@ def leader_routine(view: ReadView) -> Plan:
     expects_change = sync_step.pending or sync_step.awaits or expects_standby or first_checkpoint.is_outstanding(view)
     # Commits wait for a lost synchronous standby, so it must be noticed quickly: by probes if all is calm, else by cycles.
     probes_suffice = synchronous and not expects_change and writes_only_positions(effects)
-    wake_in: float | None = None
-    if sync_step.pending:
-        wake_in = next_step.SOON
-    elif expects_standby:
-        wake_in = _WHILE_AWAITING_STANDBY
-    elif synchronous and not probes_suffice:
-        wake_in = WATCH_EVERY
     return Plan(
         effects,
         memory,
-        wake_in=wake_in,
+        wake_in=_leader_cycle_delay(
+            sync_step, expects_standby=bool(expects_standby), watches_by_cycles=synchronous and not probes_suffice
+        ),
         reason=sync_step.reason,
         wake_on_members=synchronous,
         alarm=sync_step.alarm,
         watch_server=probes_suffice,
     )
+
+
+def _leader_cycle_delay(sync_step: next_step.SyncStep, *, expects_standby: bool, watches_by_cycles: bool) -> float | None:
+    """Returns the seconds until the leader's next cycle, or None if `loop_wait` is soon enough."""
+    if sync_step.pending:
+        return next_step.SOON
+    if expects_standby:
+        return _WHILE_AWAITING_STANDBY
+    return WATCH_EVERY if watches_by_cycles else None
 
 
 def report_as_leader(view: ReadView, role: str) -> tuple[Effects, Memory]:

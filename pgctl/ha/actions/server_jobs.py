@@ -10,7 +10,6 @@ from pgctl.ha import reset_guard
 from pgctl.ha.actions import reconcile, waiting
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.failover import failover_requests, failsafe, switchover
-from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync import release as sync_release
@@ -99,7 +98,7 @@ def start_primary(view: View) -> Plan:
         close_request = failover_requests.close(view, f"{switchover.why_failed(view)}, so {view.me} stays the primary")
     preparation = (*reconcile.set_fence(view, armed=True), *next_step.rewrite_sync(view), *close_request)
     job = StartPrimary(conf=upstreams.primary_conf(view), timeout=start_job_timeout(view))
-    return Plan((*preparation, StartJob(job)), view.memory.put(Handover()))
+    return Plan((*preparation, StartJob(job)), view.memory.put(failover_requests.NO_HANDOVER))
 
 
 def restart(view: View) -> Plan:

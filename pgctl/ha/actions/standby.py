@@ -37,7 +37,8 @@ def wait_ineligible(view: ReadView) -> Plan:
     plan = reconcile.standby_routine(view)
     leaderless_for = view.since(view.recall(Vacancy).since)
     upstream_is_gone = leaderless_for > view.settings.ttl and view.server.replication_state != "streaming"
-    needs_conf = upstream_is_gone and view.memory.conf is None
+    has_written_no_conf = view.memory.conf is None
+    needs_conf = upstream_is_gone and has_written_no_conf
     conf_write = reconcile.write_conf(view, upstreams.standby_conf(view)) if needs_conf else ()
     return reconcile.extend_plan(plan, *conf_write, reason=f"it {blocker.text}" if blocker else "", wake_in=waiting.SOON)
 
@@ -48,9 +49,10 @@ def wait_for_rivals(view: ReadView) -> Plan:
     sync = view.cluster.sync
     standing = candidates.standing(view)
     reason = f"{rivals} should take over instead" if rivals else f"{max(0, standing.votes)} of {sync.quorum} votes"
-    if not rivals and (missing := ", ".join(standing.missing_voters)):
-        reason = f"the DCS has lost its keys, and {missing} may have synchronous commits that are missing here"
-        hint = f"start {missing}, or accept the loss with: pgctl failover --candidate {view.me}"
+    missing_voters = ", ".join(standing.missing_voters)
+    if missing_voters and not rivals:
+        reason = f"the DCS has lost its keys, and {missing_voters} may have synchronous commits that are missing here"
+        hint = f"start {missing_voters}, or accept the loss with: pgctl failover --candidate {view.me}"
         view = replace(view, memory=view.memory._replace(needs_operator=f"{reason}; {hint}"))
     return replace(reconcile.standby_routine(view), reason=reason, wake_in=waiting.SOON)
 

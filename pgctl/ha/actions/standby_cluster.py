@@ -104,9 +104,9 @@ def clone_remote(view: View) -> Plan:
 def give_up(view: ReadView) -> Plan:
     """Releases the leader lock for a switchover. The server keeps streaming until it gets another upstream."""
     candidate = takeover.chosen_candidate(view)
-    status = WriteStatus(member_key.status(view))
+    status_write = WriteStatus(member_key.status(view))
     release = ReleaseLease(view.cluster.revision("leader"))
-    return Plan((status, release), view.memory.put(Handover(candidate)), wake_in=0.0, reason=f"for {candidate}")
+    return Plan((status_write, release), view.memory.put(Handover(candidate)), wake_in=0.0, reason=f"for {candidate}")
 
 
 def close_failover_request(view: ReadView) -> Plan:
@@ -135,6 +135,7 @@ def _describe_missing_wal(view: View) -> str | None:
 
 
 def _why_not_streaming(view: View) -> str:
+    """Returns why the remote primary sends no WAL, as far as that is known, and what an operator can do."""
     history = view.upstream_history
     if view.missing_wal:
         return (
@@ -167,7 +168,9 @@ def keep(view: ReadView) -> Plan:
         *clear_sync,
         *report_effects,
     )
-    return Plan(effects, memory.put(Handover()), wake_in=failover_requests.seconds_until_due(view) or None)
+    return Plan(
+        effects, memory.put(failover_requests.NO_HANDOVER), wake_in=failover_requests.seconds_until_due(view) or None
+    )
 
 
 def _drop_abandoned_timelines(view: ReadView) -> reconcile.Effects:

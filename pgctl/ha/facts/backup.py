@@ -30,7 +30,7 @@ def _has_target(view: View) -> bool:
     return view.server.to_recover is not None and view.server.to_recover.target is not None
 
 
-def _show_members(view: ReadView) -> str:
+def _show_members_that_go_first(view: ReadView) -> str:
     names = ", ".join(_members_that_go_first(view)) or "a member that is still to start"
     return f"{names} may have newer data, and the recovery has no target"
 
@@ -43,7 +43,11 @@ def restored(view: View) -> bool:
     return bool(view.server.to_recover)
 
 
-@fact("no other member should take over instead", "another member may be meant to take over instead", _show_members)
+@fact(
+    "no other member should take over instead",
+    "another member may be meant to take over instead",
+    _show_members_that_go_first,
+)
 def meant_to_lead(view: ReadView) -> bool:
     """A recovery target shows that an operator wants a point-in-time recovery of the whole cluster.
 
@@ -64,7 +68,7 @@ def meant_to_lead(view: ReadView) -> bool:
     "no member that `/sync` leaves out goes before the restored data",
 )
 def outlived(view: ReadView) -> bool:
-    """The other member has two ttl to take over, once `/sync` names it."""
+    """Holds for two ttl after the members in `/sync` should have taken over, if another member could take over instead."""
     is_other_members_turn = 0 < _takeover_overdue_by(view) <= 2 * view.settings.ttl
     if not is_other_members_turn or _has_target(view) or not view.cluster.synchronous:
         return False
@@ -119,9 +123,9 @@ def _members_that_go_first(view: ReadView) -> list[str]:
 def _synchronous_members(view: ReadView) -> set[str]:
     """Returns the other members in `/sync`, except those without data."""
     sync = view.cluster.sync if view.cluster.synchronous else SyncState()
-    empty = {member.name for member in view.cluster.members if member.role == Role.UNINITIALIZED}
+    without_data = {member.name for member in view.cluster.members if member.role == Role.UNINITIALIZED}
     names = {name for name in (sync.leader, *sync.standbys) if name and name.lower() != view.me.lower()}
-    return names - empty
+    return names - without_data
 
 
 @fact("the recovery has not begun, or was interrupted", "the server is recovering", server_facts.show_phase)

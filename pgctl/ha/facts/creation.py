@@ -42,8 +42,10 @@ def observe(view: View) -> Creation:
         return creation._replace(bootstrap_lock_seen=None)
     revision = cluster.revision("initialize")
     seen = creation.bootstrap_lock_seen
-    if seen is not None and seen[0] == revision:
-        return creation
+    if seen is not None:
+        seen_revision, _ = seen
+        if seen_revision == revision:
+            return creation
     # The lock has a new revision. If this member had seen an earlier one, the lock is another member's now.
     return creation._replace(bootstrap_lock_seen=(revision, view.now), bootstrapping=creation.bootstrapping and seen is None)
 
@@ -96,8 +98,8 @@ def _show_bootstrapping_members(view: ReadView) -> str:
         return ", ".join(f"{member.name} {state_phrase(member.state)}" for member in members)
     _, first_seen_at = seen
     waited = show_duration(view.now - first_seen_at)
-    patience = show_duration(2 * view.settings.ttl)
-    return f"no member has worked on it for {waited}, of {patience} to wait"
+    time_limit = show_duration(2 * view.settings.ttl)
+    return f"no member has worked on it for {waited}, of {time_limit} to wait"
 
 
 @fact("no member has begun to create this cluster", "this cluster was created, or is being created", _show_initialize)
@@ -107,19 +109,19 @@ def never_initialized(view: ReadView) -> bool:
 
 @fact("this cluster has been created", "this cluster has not been created yet", _show_initialize)
 def initialized(view: ReadView) -> bool:
-    """`initialize` holds its identifier."""
+    """Holds if the key `initialize` has the cluster's system identifier."""
     return view.cluster.known_identifier is not None
 
 
 @fact("the agent ended while it created the cluster", "no bootstrap was interrupted here")
 def bootstrap_unfinished(view: ReadView) -> bool:
-    """Its data has no roles yet, and no other member has made the cluster meanwhile."""
+    """Holds if the bootstrap here has not created the roles yet, and no other member has created the cluster meanwhile."""
     return view.server.unfinished and server_facts.leaderless(view) and not initialized(view)
 
 
 @fact("another member has data", "no other member has data")
 def data_elsewhere(view: ReadView) -> bool:
-    """A DCS that lost everything looks like that of a new cluster; members that run show the difference."""
+    """A DCS that has lost all keys looks like that of a new cluster. A member that reports data shows that it is not new."""
     return bool(_members_with_data(view))
 
 
@@ -149,8 +151,8 @@ def bootstrap_abandoned(view: ReadView) -> bool:
     if lock_seen is None:
         return False
     _, first_seen_at = lock_seen
-    waited = view.now - first_seen_at > 2 * view.settings.ttl
-    return bootstrap_under_way(view) and waited and not _bootstrapping_members(view)
+    wait_is_over = view.now - first_seen_at > 2 * view.settings.ttl
+    return bootstrap_under_way(view) and wait_is_over and not _bootstrapping_members(view)
 
 
 def _bootstrapping_members(view: ReadView) -> list[Member]:

@@ -44,7 +44,7 @@ def bootstrapping(view: View) -> bool:
 @fact("the job affects only this member's data", "the job must not be interrupted")
 def job_interruptible(view: View) -> bool:
     job = view.job.job if view.job else None
-    return job is not None and not isinstance(job, Bootstrap | Promote) and not server_facts.may_lead(view)
+    return job is not None and not isinstance(job, Bootstrap | Promote) and not server_facts.is_leader_by_dcs_or_lease(view)
 
 
 @fact("a forced reinitialize is requested", "no forced reinitialize is requested")
@@ -79,7 +79,7 @@ def was_primary(view: View) -> bool:
     return divergence.was_primary(view.server.control) and not view.server.standby_signal
 
 
-def _why_in_doubt(view: View) -> str | None:
+def _why_data_must_not_start(view: View) -> str | None:
     """Returns why a restart must not start the data here as it is, or None if it may."""
     if backup_facts.to_be_recovered(view):
         return "a backup was restored here, and a restart would drop its recovery"
@@ -91,18 +91,22 @@ def _why_in_doubt(view: View) -> str | None:
         return "its data is stale, and lacks WAL that it wrote as the leader"
     if not was_read(view) or not view.cluster.synchronous:
         return None  # if the DCS was not read, `_why_impossible_without_dcs` refuses the start of a primary
-    unheard = ", ".join(peer.name for peer in awaited.members(view))
-    return f"its data may be stale, and {unheard} has not reported how much WAL it has" if unheard else None
+    unreported_members = ", ".join(peer.name for peer in awaited.members(view))
+    if not unreported_members:
+        return None
+    return f"its data may be stale, and {unreported_members} has not reported how much WAL it has"
 
 
-@fact("the data here must not be started as it is", "nothing speaks against a start of the data here", _why_in_doubt)
+@fact(
+    "the data here must not be started as it is", "nothing speaks against a start of the data here", _why_data_must_not_start
+)
 def data_in_doubt(view: View) -> bool:
-    return _why_in_doubt(view) is not None
+    return _why_data_must_not_start(view) is not None
 
 
 def why_impossible(view: View) -> str | None:
     """Returns why a requested restart or reinitialization is impossible, and what to do. Returns None if it may work."""
-    if restart_requested(view) and (doubt := _why_in_doubt(view)):
+    if restart_requested(view) and (doubt := _why_data_must_not_start(view)):
         return f"{doubt}; after `pgctl resume` the members find out which of them is to be the leader"
     if not was_read(view):
         return _why_impossible_without_dcs(view)
@@ -121,10 +125,13 @@ def why_impossible(view: View) -> str | None:
 
 
 def _why_impossible_without_dcs(view: View) -> str | None:
-    """Only the start of a primary is refused. Other requests are carried out now, or once the DCS is back."""
-    would_lead = view.server.phase is Phase.PRIMARY or was_primary(view)
+    """Returns why a restart is refused while the DCS cannot be read: it would start a primary without a lease.
+
+    Any other request gets None, because it is carried out now, or once the DCS is back.
+    """
+    would_start_as_primary = view.server.phase is Phase.PRIMARY or was_primary(view)
     has_lease = view.lease.seconds_left(view.now) > 0
-    if not isinstance(view.member_request, RestartRequest) or not would_lead or has_lease:
+    if not isinstance(view.member_request, RestartRequest) or not would_start_as_primary or has_lease:
         return None
     return "it would start as a primary, and the DCS, which knows whether there is another leader, cannot be read"
 

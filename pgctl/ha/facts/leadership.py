@@ -257,11 +257,11 @@ def members_unaware(view: View) -> bool:
     _show_blockers,
 )
 def promotion_overdue(view: ReadView) -> bool:
-    promoting = view.job is None or view.job.ended or isinstance(view.job.job, Promote)
-    nothing_to_replay = {peer.name for peer in view.peers or () if not replay.backlog_steps(peer.lsn, peer.replayed)}
-    return (
-        promoting and crash_recovery.is_promotion_overdue(view) and bool(nothing_to_replay.intersection(_candidates(view)))
-    )
+    no_other_job_runs = view.job is None or view.job.ended or isinstance(view.job.job, Promote)
+    members_without_backlog = {peer.name for peer in view.peers or () if not replay.backlog_steps(peer.lsn, peer.replayed)}
+    if not no_other_job_runs or not crash_recovery.is_promotion_overdue(view):
+        return False
+    return bool(members_without_backlog.intersection(_candidates(view)))
 
 
 @fact(
@@ -308,6 +308,7 @@ def recovery_too_slow(view: ReadView) -> bool:
 
 
 def _candidates(view: ReadView) -> tuple[str, ...]:
+    """Returns the members that could take over now, or else those that could once this member has named them in `/sync`."""
     return takeover.outcome(view).candidates or takeover.substitutes(view)
 
 
@@ -327,10 +328,10 @@ def server_stuck(view: ReadView) -> bool:
 
 @fact("`/sync` names another leader", "`/sync` names no other leader, or a failover accepts the loss")
 def sync_names_another_leader(view: ReadView) -> bool:
-    """A failover to this member by name accepts the loss of what it lacks; nothing else overrides `/sync`."""
+    """Only a requested failover to this member overrides `/sync`: the operator accepts the loss of commits that it lacks."""
     request = view.cluster.failover_request
-    forced = request is not None and not request.switchover and asked_to_lead(view)
-    return view.cluster.sync.active and not sync_promotion.sync_is_own(view) and not forced
+    failover_accepts_loss = request is not None and not request.switchover and asked_to_lead(view)
+    return view.cluster.sync.active and not sync_promotion.sync_is_own(view) and not failover_accepts_loss
 
 
 @fact("another member was promoted meanwhile", "no other member was promoted meanwhile", _show_timelines)

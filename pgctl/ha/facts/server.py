@@ -26,15 +26,15 @@ from pgctl.model.settings.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.model.stored import membership
 from pgctl.primitives.units import Backoff, show_duration
 
-MAX_REBUILDS = 3
+MAX_FAILED_REBUILDS = 3
 """After so many failed reinitializations in a row, each further attempt waits longer and longer."""
-MAX_REWINDS = 3
+MAX_USELESS_REWINDS = 3
 """If so many rewinds in a row succeed and the data still diverges, another one will not help."""
-REWIND_ATTEMPTS = 3
+MAX_FAILED_REWINDS = 3
 """A rewind must fail so many times in a row before a clone takes its place, which costs far more."""
-_MUST_END_FOR = 5.0
+_UNFIT_SERVER_GRACE = 5.0
 """A server is ended only after it has seemed unfit to run for this many seconds, because one probe can be wrong."""
-_AFTER_USELESS_CLONES = Backoff(10.0, 6 * 3600.0)
+_USELESS_CLONE_BACKOFF = Backoff(10.0, 6 * 3600.0)
 """The waits between clones that have not helped.
 
 The second clone is a base backup of the leader. Any later one would be the same, and helps only if the cause passes.
@@ -42,7 +42,7 @@ The second clone is a base backup of the leader. Any later one would be the same
 
 # --- details that explain why a fact does not hold --------------------------------------------------------------------
 
-_PHASES = {
+_PHASE_DESCRIPTIONS = {
     Phase.PRIMARY: "it runs as a primary",
     Phase.STANDBY: "it runs as a standby",
     Phase.DOWN: "it does not run",
@@ -55,7 +55,7 @@ _PHASES = {
 
 
 def show_phase(view: View) -> str:
-    return _PHASES[view.server.phase]
+    return _PHASE_DESCRIPTIONS[view.server.phase]
 
 
 def show_leader(view: View) -> str:
@@ -109,9 +109,9 @@ def _why_no_rewind(view: View) -> str | None:
         return divergence.AFTER_RESET
     if superseded.may_have_abandoned_commits(view):
         return "the data may have commits that the promoted partner never received, so it is set aside"
-    if retries.rewind_failures >= REWIND_ATTEMPTS and not rewind_due(view):
+    if retries.rewind_failures >= MAX_FAILED_REWINDS and not rewind_due(view):
         return f"it failed: {_show_last_failure(view)}"
-    if retries.rewinds >= MAX_REWINDS:
+    if retries.rewinds >= MAX_USELESS_REWINDS:
         return f"it succeeded {retries.rewinds} times, and the data has still diverged"
     return None if view.server.can_rewind else "it is switched off, or the data has neither checksums nor wal_log_hints"
 
@@ -128,14 +128,16 @@ def _why_no_rebuild(view: View) -> str | None:
     if not retries.rewind_failures and not view.server.replace_diverged:
         return "remove_data_directory_on_diverged_timelines is off"
     # A standby that misses WAL again right after a clone is not cloned over and over.
-    if view.missing_wal and view.since(retries.cloned_at) < _AFTER_USELESS_CLONES.after(retries.clones - 1):
+    if view.missing_wal and view.since(retries.cloned_at) < _USELESS_CLONE_BACKOFF.after(retries.clones - 1):
         return f"{retries.clones} clones in a row have not helped, and the next is made later"
-    if retries.rebuilds < MAX_REBUILDS or view.since(retries.rebuild_failed_at) > _wait_after(retries.rebuilds):
+    if retries.rebuilds < MAX_FAILED_REBUILDS:
+        return None
+    if view.since(retries.rebuild_failed_at) > _repair_retry_delay(retries.rebuilds):
         return None
     return f"that has failed {retries.rebuilds} times, and is tried again later: {_show_last_failure(view)}"
 
 
-def _wait_after(failures: int) -> float:
+def _repair_retry_delay(failures: int) -> float:
     """Returns the seconds until a failing repair is tried again. The cause may be on the source, and may pass."""
     return Backoff(10.0, 600.0).after(failures)
 
@@ -200,8 +202,12 @@ def nearly_stopped(view: View) -> bool:
     show_ending,
 )
 def overdue_to_end(view: View) -> bool:
-    """After a manual smart shutdown a server may wait for an old session forever. The others may commit in vain."""
-    limit = view.settings.stop_timeout if view.server.phase is Phase.STOPPING else _MUST_END_FOR
+    """Holds once a server that should not be running has outlasted its time limit.
+
+    For example, after a manual smart shutdown the server refuses new clients, but may wait for an old session forever. And
+    the sessions of a deposed primary may make commits that the cluster will not keep.
+    """
+    limit = view.settings.stop_timeout if view.server.phase is Phase.STOPPING else _UNFIT_SERVER_GRACE
     return view.since(view.recall(Progress).ending_since) > limit
 
 
@@ -258,7 +264,7 @@ def holds_lock(view: View) -> bool:
     return view.leads
 
 
-def may_lead(view: View) -> bool:
+def is_leader_by_dcs_or_lease(view: View) -> bool:
     """Returns whether the DCS names this member as the leader. If the DCS cannot be read, the lease decides."""
     return view.leads if was_read(view) else view.lease.held
 
@@ -295,7 +301,7 @@ def lease_lost(view: View) -> bool:
 
 @fact("the lease is about to end", "the lease is not about to end", show_lease)
 def lease_nearly_out(view: View) -> bool:
-    """The lease has just enough time left for a clean shutdown."""
+    """Holds once less than two of the fence's margins are left, which is the time that a clean shutdown needs."""
     return view.lease.seconds_left(view.now) < 2 * view.margin
 
 
@@ -338,22 +344,25 @@ def replay_blocked(view: View) -> bool:
 
 def commits_need_replay(view: ReadView) -> bool:
     """Returns whether commits wait in strict mode until this standby streams, which it does only after all its replay."""
-    strict = view.settings.synchronous and view.settings.synchronous_mode_strict
+    is_strict = view.settings.synchronous and view.settings.synchronous_mode_strict
     confirming_members = [
         member
         for member in view.cluster.members
         if membership.is_streaming(member) and sync_eligibility.may_confirm(view.cluster, member)
     ]
-    streams = view.server.replication_state == "streaming"
-    is_needed = sync_eligibility.may_confirm(view.cluster, view.host) and all(
-        member.name == view.me for member in confirming_members
-    )
-    return strict and not streams and is_needed
+    is_streaming = view.server.replication_state == "streaming"
+    no_other_member_confirms = all(member.name == view.me for member in confirming_members)
+    only_this_member_can_confirm = sync_eligibility.may_confirm(view.cluster, view.host) and no_other_member_confirms
+    return is_strict and not is_streaming and only_this_member_can_confirm
 
 
 @fact("this standby must stop", "nothing asks this standby to stop")
 def about_to_stop(view: ReadView) -> bool:
-    """A reinitialization does not count: the gate `irreversible` asks for its release, and has no time limit."""
+    """Holds if a request or a pending restart is about to stop this standby, which should first leave `/sync`.
+
+    A reinitialization does not count, because it must wait without a time limit until the leader has removed this member
+    from `/sync`. The gate `irreversible` sees to that.
+    """
     stop_requested = view.member_request is not None and not isinstance(view.member_request, ReinitRequest)
     restart_needed = (replay_needs_restart(view) or slots_need_restart(view)) and not failed_recently(view)
     return view.server.phase is Phase.STANDBY and (stop_requested or restart_needed)
@@ -364,7 +373,10 @@ def about_to_stop(view: ReadView) -> bool:
 
 @fact("the standby here may have stale data of the last primary", "the server is not a standby that may have stale data")
 def unverified_standby(view: ReadView) -> bool:
-    """This holds only while the leader lock names this member and is not on this agent's lease."""
+    """Holds if the leader lock names this member, but its server is a standby that may have lost WAL as the primary.
+
+    Once the lock is known to be on this agent's lease, the fact no longer holds.
+    """
     starts_as_standby = view.server.phase is Phase.STARTING and view.server.standby_signal
     is_ordinary_standby = (standby(view) or starts_as_standby) and not view.server.to_recover
     return is_ordinary_standby and lease_unconfirmed(view) and own_data.may_have_lost_wal(view)
@@ -386,16 +398,17 @@ def recovery_decides(view: View) -> bool:
 
 @fact("pg_rewind can be used", "pg_rewind cannot be used", _why_no_rewind)
 def rewindable(view: View) -> bool:
+    """Holds while pg_rewind is the first choice for the repair: it is allowed, and has not proven useless."""
     return _why_no_rewind(view) is None
 
 
 @fact("pg_rewind can be used, or tried again by now", "pg_rewind cannot be used now", _why_no_rewind)
 def rewind_due(view: View) -> bool:
-    """Where nothing else helps, a failed rewind is tried again after longer and longer waits."""
+    """Holds if pg_rewind may be tried as a last resort, however often it has failed. Each failure lengthens the wait."""
     retries = view.recall(Retries)
-    is_due = view.now - retries.rewind_failed_at > _wait_after(retries.rewind_failures)
-    must_be_kept = superseded.may_have_abandoned_commits(view) or divergence.upstream_was_reset(view)
-    return view.server.can_rewind and is_due and not must_be_kept
+    wait_is_over = view.now - retries.rewind_failed_at > _repair_retry_delay(retries.rewind_failures)
+    data_must_be_kept = superseded.may_have_abandoned_commits(view) or divergence.upstream_was_reset(view)
+    return view.server.can_rewind and wait_is_over and not data_must_be_kept
 
 
 @fact("this member may be reinitialized", "this member may not be reinitialized", _why_no_rebuild)

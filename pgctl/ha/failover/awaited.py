@@ -64,9 +64,10 @@ def members(view: ReadView) -> tuple[PeerStatus, ...]:
     """Returns the members for which this one still waits, because they may have more WAL."""
     if view.peers is None:
         return ()
-    asked = {peer.name.lower() for peer in view.peers} | {view.me.lower()}
+    asked_names = {peer.name.lower() for peer in view.peers} | {view.me.lower()}
     # A synchronous standby without a member key could not be asked. It counts as unreachable.
-    unasked = (PeerStatus(name, reachable=False) for name in view.cluster.sync.standbys if name.lower() not in asked)
+    unasked_names = (name for name in view.cluster.sync.standbys if name.lower() not in asked_names)
+    unasked = (PeerStatus(name, reachable=False) for name in unasked_names)
     return tuple(peer for peer in (*view.peers, *unasked) if _must_wait_for(view, peer))
 
 
@@ -95,12 +96,12 @@ def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
         return _has_newer_data(view, peer)
     # With synchronous replication, only a former primary whose data is in doubt waits, and only for a silent standby.
     if view.cluster.synchronous:
-        return _no_current_member_answers(view) and _is_sync_standby_without_position(view, peer)
+        return _may_be_stale_and_all_peers_lag(view) and _is_sync_standby_without_position(view, peer)
     # With asynchronous replication, a candidate waits for the recovering peers that the election finds ahead of it.
     return not view.leads and peer in candidates.standing(view).awaited
 
 
-def _no_current_member_answers(view: ReadView) -> bool:
+def _may_be_stale_and_all_peers_lag(view: ReadView) -> bool:
     """Returns whether the data here may be stale, and no peer has the leader's last WAL position, as in `/status`."""
     last_known_lsn = max(view.cluster.status.optime, 1)  # at least 1, so that a peer without a position always lacks it
     return own_data.may_have_lost_wal(view) and all(peer.lacks(last_known_lsn) for peer in view.peers or ())

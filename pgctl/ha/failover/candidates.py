@@ -51,10 +51,10 @@ def electorate(view: ReadView) -> tuple[tuple[str, str], ...]:
     failsafe_members = view.cluster.failsafe_members
     urls = dict(failsafe_members)
     urls |= {name: member.api_url for name, member in members_by_name.items() if member.api_url}
-    skipped: set[str] = {name for name, member in members_by_name.items() if not _must_be_asked(view, member)}
+    not_asked: set[str] = {name for name, member in members_by_name.items() if not _must_be_asked(view, member)}
     if view.me not in failsafe_members:
-        skipped -= set(failsafe_members)  # all of them must answer before this member may take over
-    return tuple((name, url) for name, url in sorted(urls.items()) if name != view.me and name not in skipped)
+        not_asked -= set(failsafe_members)  # all of them must answer before this member may take over
+    return tuple((name, url) for name, url in sorted(urls.items()) if name != view.me and name not in not_asked)
 
 
 def _must_be_asked(view: ReadView, member: Member) -> bool:
@@ -65,9 +65,9 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
     """
     request = view.cluster.failover_request
     is_requested = request is not None and request.candidate == member.name
-    is_at_recovery_target = is_requested and request is not None and request.restored_to
+    is_requested_after_pitr = is_requested and request is not None and request.restored_to
     # A former leader whose lock has vanished early can end the wait for its lease by its answer.
-    if is_at_recovery_target or member.name == early_loss.former_leader_to_ask(view):
+    if is_requested_after_pitr or member.name == early_loss.former_leader_to_ask(view):
         return True
     if failsafe.leader_to_ask(view) is not None:  # this member judges the candidates for that leader
         return True
@@ -195,8 +195,8 @@ def own_blocker_on_request(view: ReadView) -> Blocker | None:
         # Further WAL on other members was never acknowledged, is given up on purpose, or is also on the remote primary.
         return None
     with_more_wal = (peer for peer in view.peers or () if peer.position > (view.server.lsn or 0))
-    ahead = ", ".join(peer.name for peer in with_more_wal if election.worth_waiting_for(election_for(view), peer))
-    return Blocker(Reason.LAG, f"is behind {ahead}, and no WAL may be lost") if ahead else None
+    members_ahead = ", ".join(peer.name for peer in with_more_wal if election.worth_waiting_for(election_for(view), peer))
+    return Blocker(Reason.LAG, f"is behind {members_ahead}, and no WAL may be lost") if members_ahead else None
 
 
 def own_blocker_for_any_data(view: ReadView) -> Blocker | None:

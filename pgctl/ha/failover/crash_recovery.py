@@ -87,10 +87,10 @@ def observe(view: View) -> Downtime:
             since=None,
             giving_way=downtime.giving_way and phase is not Phase.PRIMARY,
         )
-    return _while_not_up(view, downtime, awaits_promotion=awaits_promotion)
+    return _observe_while_not_up(view, downtime, awaits_promotion=awaits_promotion)
 
 
-def _while_not_up(view: View, downtime: Downtime, *, awaits_promotion: bool) -> Downtime:
+def _observe_while_not_up(view: View, downtime: Downtime, *, awaits_promotion: bool) -> Downtime:
     """Returns the memory of a leader whose server is down, starts, or awaits its promotion. A new crash is added."""
     job = view.job
     stopped_by_job = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, StartPrimary | Promote)
@@ -99,8 +99,9 @@ def _while_not_up(view: View, downtime: Downtime, *, awaits_promotion: bool) -> 
         crashes = (*crashes, view.now)
     if downtime.since is None:  # the downtime begins, and only now does pg_control show how the server went down
         control = view.server.control
-        is_unclean = control is not None and divergence.was_primary(control) and not control.cleanly_stopped
-        downtime = downtime._replace(needs_recovery=is_unclean and not stopped_by_job and not view.server.standby_signal)
+        primary_stopped_uncleanly = control is not None and divergence.was_primary(control) and not control.cleanly_stopped
+        needs_recovery = primary_stopped_uncleanly and not stopped_by_job and not view.server.standby_signal
+        downtime = downtime._replace(needs_recovery=needs_recovery)
     return downtime._replace(primary_up=False, since=view.began(downtime.since), crashes=crashes)
 
 

@@ -34,6 +34,10 @@ class Handover(NamedTuple):
     """Since this time the stopped leader waits for a member to report that it has all WAL."""
 
 
+NO_HANDOVER = Handover()
+"""An action stores this in the memory to forget a handover that has ended or failed."""
+
+
 def observe(view: View) -> DueRequest:
     """Returns the memory of the due request for this cycle. A request that was written again counts as a new one."""
     last = view.recall(DueRequest)
@@ -48,7 +52,7 @@ def observe(view: View) -> DueRequest:
 def observe_handover(view: View) -> Handover:
     """Returns the memory of the handover. It ends when another member is the leader, or the server could not be stopped."""
     stop_failed = view.ended is not None and isinstance(view.ended.job, Stop) and not view.ended.ok
-    return Handover() if view.another_leads or stop_failed else view.recall(Handover)
+    return NO_HANDOVER if view.another_leads or stop_failed else view.recall(Handover)
 
 
 def is_handing_over(view: View) -> bool:

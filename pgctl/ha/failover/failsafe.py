@@ -104,13 +104,13 @@ def observe(view: View) -> Topology:
     return last._replace(stored=cluster.failsafe or None, unconfirmed={})
 
 
-def after_failure(before: Topology, after: Topology) -> Topology:
-    """Returns what is known of `/failsafe` if a cycle that was to change it from `before` to `after` was interrupted."""
+def after_failure(before: Topology, planned: Topology) -> Topology:
+    """Returns what is known of `/failsafe` if a cycle that was to change it from `before` to `planned` was cut short."""
     unconfirmed = dict(before.unconfirmed)
-    write_was_planned = after.stored is not before.stored
+    write_was_planned = planned.stored is not before.stored
     if write_was_planned:
-        unconfirmed.update(after.stored or {})
-    return Topology(stored=before.stored, unconfirmed=unconfirmed, written_upon=after.written_upon)
+        unconfirmed.update(planned.stored or {})
+    return Topology(stored=before.stored, unconfirmed=unconfirmed, written_upon=planned.written_upon)
 
 
 def topology_to_write(view: ReadView) -> dict[str, str]:
@@ -192,12 +192,12 @@ def is_topology_void(view: ReadView) -> bool:
         return False
     listed = view.cluster.failsafe_members.keys()
     # A peer reports `failsafe` if it leads by promises or has made one, and `unbound` if it is sure that it has made none.
-    free_standbys = {
+    unbound_standbys = {
         peer.name: peer for peer in view.peers or () if peer.has_probed and not peer.primary and peer.failsafe is not True
     }
-    all_are_free = listed <= free_standbys.keys()
-    one_is_sure = any(peer.unbound is True for name, peer in free_standbys.items() if name in listed)
-    return all_are_free or one_is_sure
+    all_are_unbound = listed <= unbound_standbys.keys()
+    one_is_surely_unbound = any(peer.unbound is True for name, peer in unbound_standbys.items() if name in listed)
+    return all_are_unbound or one_is_surely_unbound
 
 
 def is_surely_unbound(view: View, promise: Promise | None, now: Instant) -> bool:

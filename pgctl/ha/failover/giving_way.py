@@ -39,7 +39,7 @@ def failover_is_better(view: ReadView) -> bool:
         return False
     # A `hazard`, such as a missing library, would make the winner a bad primary.
     is_ready = not winner.hazard and crash_recovery.replays_sooner(view, winner)
-    return is_ready and _former_primary_is_back(view) and not _crashes_follow_primary(view)
+    return is_ready and _former_primary_is_back(view) and not _crashes_on_several_members(view)
 
 
 def is_recovery_overdue(view: ReadView) -> bool:
@@ -79,8 +79,10 @@ def _start_timeout(view: ReadView) -> float:
 
 def _winner(view: ReadView) -> PeerStatus | None:
     """Returns the member that would win the election if this one released the leader lock."""
-    best_candidate = takeover.outcome(view).candidates[:1]
-    return next((peer for peer in view.peers or () if peer.name in best_candidate), None)
+    candidates = takeover.outcome(view).candidates  # best first
+    if not candidates:
+        return None
+    return next((peer for peer in view.peers or () if peer.name == candidates[0]), None)
 
 
 def _failover_does_harm(view: ReadView) -> bool:
@@ -88,8 +90,8 @@ def _failover_does_harm(view: ReadView) -> bool:
     winner = _winner(view)
     if winner is None:
         return False
-    primary = view.recall(LastPrimary).report
-    losses = promotion_losses.of_failover(primary, winner, keeps_commits=takeover.outcome(view).lossless)
+    primary_report = view.recall(LastPrimary).report
+    losses = promotion_losses.of_failover(primary_report, winner, keeps_commits=takeover.outcome(view).lossless)
     return any(loss.survives_crash_recovery for loss in losses) or not _can_commit_without_this_member(view, winner)
 
 
@@ -113,9 +115,9 @@ def _can_commit_without_this_member(view: ReadView, winner: PeerStatus) -> bool:
 
 def _former_primary_is_back(view: ReadView) -> bool:
     """Returns whether the member that this one replaced in a failover has followed it since, or has left the cluster."""
-    kinds = LEADER_CHANGES - {EventKind.LEAD}
+    promotion_kinds = LEADER_CHANGES - {EventKind.LEAD}
     newest_first = reversed(view.cluster.event_history.events)
-    last_change = next((event for event in newest_first if event.what in kinds and not event.failed), None)
+    last_change = next((event for event in newest_first if event.what in promotion_kinds and not event.failed), None)
     if last_change is None or last_change.what != EventKind.FAILOVER:
         return True
     former_primary = last_change.source
@@ -124,7 +126,7 @@ def _former_primary_is_back(view: ReadView) -> bool:
     return all(member.name != former_primary for member in membership.with_silent(view.cluster))
 
 
-def _crashes_follow_primary(view: ReadView) -> bool:
+def _crashes_on_several_members(view: ReadView) -> bool:
     """Returns whether backends have lately crashed both here and on an earlier primary. A failover would not help."""
     other_crashed_members = view.cluster.backend_crash_counts(view.wall).keys() - {view.me}
     return bool(other_crashed_members) and view.recall(BackendCrashes).times > 0
@@ -136,4 +138,4 @@ def _should_stay_despite_crashes(view: ReadView) -> bool:
     Without synchronous replication any failover may lose commits, and the operator has accepted that.
     """
     is_harmful = view.settings.synchronous and view.recall(BackendCrashes).times > 0 and _failover_does_harm(view)
-    return is_harmful or _crashes_follow_primary(view)
+    return is_harmful or _crashes_on_several_members(view)

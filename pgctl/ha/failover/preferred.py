@@ -126,5 +126,5 @@ def _attempts_within_a_day(view: ReadView) -> int:
     events = view.cluster.event_history.events
     kinds = (EventKind.SWITCHOVER, EventKind.UNFULFILLED)
     attempts = [event for event in events if event.by == REQUESTED_BY and event.what in kinds]
-    times = (json_values.timestamp(event.at)[0] for event in attempts)
-    return sum(at is not None and view.wall - at.timestamp() < _DAY for at in times)
+    parsed_times = (json_values.timestamp(event.at) for event in attempts)
+    return sum(at is not None and view.wall - at.timestamp() < _DAY for at, _ in parsed_times)

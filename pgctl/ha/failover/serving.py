@@ -55,8 +55,8 @@ def observe(view: View) -> Serving:
     if server.lsn not in (None, serving.lsn):
         serving = serving._replace(lsn=server.lsn, moved_at=view.now)
     waits_for_disk = server.waits_for_disk and not server.problem  # without a session it is only the last known value
-    job_runs_server = view.busy and view.running is not None and not isinstance(view.running.job, Stop)
-    is_silent = server.phase is Phase.HUNG and not server.lost_data and not job_runs_server
+    job_owns_server = view.busy and view.running is not None and not isinstance(view.running.job, Stop)
+    is_silent = server.phase is Phase.HUNG and not server.lost_data and not job_owns_server
     return serving._replace(
         waiting_since=view.began(serving.waiting_since) if waits_for_disk else None,
         silent_since=view.began(serving.silent_since) if is_silent else None,
@@ -155,7 +155,6 @@ def why_no_restart(view: View) -> str | None:
 
 def recent_failovers(view: ReadView) -> int:
     """Returns how often the event history shows that a leader has lately given way because its server did not serve."""
-    times = (
-        json_values.timestamp(event.at)[0] for event in view.cluster.event_history.events if event.rule == FAILOVER_RULE
-    )
-    return sum(at is not None and view.wall - at.timestamp() < RECENT_WINDOW for at in times)
+    failovers = (event for event in view.cluster.event_history.events if event.rule == FAILOVER_RULE)
+    parsed_times = (json_values.timestamp(event.at) for event in failovers)
+    return sum(at is not None and view.wall - at.timestamp() < RECENT_WINDOW for at, _ in parsed_times)

@@ -93,23 +93,23 @@ def is_candidate_catching_up(view: ReadView, request: FailoverRequest) -> bool:
     wait.
     """
     due_since = view.recall(DueRequest).since
-    later_election = election.after_waiting(_election(view, request))
-    if due_since is None or view.now - due_since > _catch_up_timeout(view, request, later_election):
+    election_after_waiting = election.after_waiting(_election(view, request))
+    if due_since is None or view.now - due_since > _catch_up_timeout(view, request, election_after_waiting):
         return False
     if view.server.phase is not Phase.PRIMARY or eligible_members(view, request):
         return False
-    return bool(election.eligible(later_election, view.peers or (), Assume.CATCHES_UP))
+    return bool(election.eligible(election_after_waiting, view.peers or (), Assume.CATCHES_UP))
 
 
-def _catch_up_timeout(view: ReadView, request: FailoverRequest, later_election: Election) -> float:
+def _catch_up_timeout(view: ReadView, request: FailoverRequest, election_after_waiting: Election) -> float:
     """Returns the seconds for which the leader waits for a candidate.
 
-    An agent that exits waits up to a TTL longer, if that alone makes a member eligible (`later_election`). Within a TTL a
+    An agent that exits waits up to a TTL longer, if that alone makes a member eligible. Within a TTL a
     failsafe promise ends, and so does the key of a lost member that keeps another from becoming synchronous.
     """
     if _is_being_made_synchronous(view, request):
         return SYNCHRONOUS_WITHIN
-    if request.by == BY_AGENT_EXIT and election.eligible(later_election, view.peers or ()):
+    if request.by == BY_AGENT_EXIT and election.eligible(election_after_waiting, view.peers or ()):
         return min(view.settings.ttl + election.CATCH_UP_WITHIN, SYNCHRONOUS_WITHIN)
     return election.CATCH_UP_WITHIN
 
@@ -136,6 +136,13 @@ def refusal(view: ReadView) -> str | None:
         return f"its time cannot be read: {request.schedule_error}"
     if failover_requests.seconds_until_due(view) > 0:  # members come and go, and leaders change, until it is due
         return None
+    if (reason := _why_request_is_invalid(view, request)) is not None:
+        return reason
+    return _why_no_candidate(view, request)
+
+
+def _why_request_is_invalid(view: ReadView, request: FailoverRequest) -> str | None:
+    """Returns why the due request must be refused whatever the members' status is, or None."""
     if request.leader and request.leader != view.me:
         return f"it names {request.leader} as leader, and the leader is {view.me}"
     if request.candidate == view.me:
@@ -150,6 +157,11 @@ def refusal(view: ReadView) -> str | None:
         return "in pause it must name a candidate"
     if request.site is not None:  # a rule before this one has named a candidate if there was any
         return f"the site {request.site} has no standby"
+    return None
+
+
+def _why_no_candidate(view: ReadView, request: FailoverRequest) -> str | None:
+    """Returns why no member can take over on the request. Returns None if one can, may soon, or none was asked yet."""
     if view.peers is None or eligible_members(view, request) or is_candidate_catching_up(view, request):
         return None
     if _is_being_made_synchronous(view, request):
@@ -177,7 +189,7 @@ def substitutes(view: ReadView) -> tuple[str, ...]:
     local_end = own_data.wal_end(view)
     if local_end is None or not view.settings.synchronous or not view.cluster.sync.leads(view.me):
         return ()
-    wal_ends = _eligible_but_for_sync(view)
+    wal_ends = _wal_ends_of_possible_substitutes(view)
     if own_data.has_lost_own_wal(view):
         return _most_advanced({name: end for name, end in wal_ends.items() if end > local_end})
     if view.leads and _is_not_promoted_yet(view):
@@ -189,10 +201,10 @@ def substitutes(view: ReadView) -> tuple[str, ...]:
 
 def substitutes_for_backup(view: ReadView) -> tuple[str, ...]:
     """Returns the members that this one would name in `/sync`, because its own data is a restored backup."""
-    return _most_advanced(_eligible_but_for_sync(view))
+    return _most_advanced(_wal_ends_of_possible_substitutes(view))
 
 
-def _eligible_but_for_sync(view: ReadView) -> dict[str, WalEnd]:
+def _wal_ends_of_possible_substitutes(view: ReadView) -> dict[str, WalEnd]:
     """Returns the members that would be eligible if `/sync` named them, each with the end of its WAL.
 
     The callers compare that with the data here, and not with the last leader's position.

@@ -57,9 +57,9 @@ def _evidence_of_lost_wal(view: ReadView) -> str | None:
     known_end = _known_end_of_primary_wal(view, local_end)
     if local_end >= known_end:
         return None
-    ends = f"its WAL ends at {lsns.show(local_end.lsn)} on timeline {local_end.timeline}"
-    before = f"and went to {lsns.show(known_end.lsn)} on timeline {known_end.timeline} before"
-    return f"has stale data: {ends}, {before}"
+    present_end = f"its WAL ends at {lsns.show(local_end.lsn)} on timeline {local_end.timeline}"
+    former_end = f"and went to {lsns.show(known_end.lsn)} on timeline {known_end.timeline} before"
+    return f"has stale data: {present_end}, {former_end}"
 
 
 def status(view: View) -> PeerStatus:

@@ -215,10 +215,11 @@ def _choose_upstream(view: View) -> Upstream | None:
 def primary_conf(view: View) -> ServerConfig:
     """Returns the configuration that this member's server should have as the primary."""
     conf = _base_conf(view, standby=False, sync_names=next_step.names_at_start(view))
-    return _with_slot_settings(view, conf, None)
+    return _with_slot_settings(view, conf, leader=None)
 
 
 def _with_slot_settings(view: View, conf: ServerConfig, leader: Upstream | None) -> ServerConfig:
+    """Returns `conf` with the settings for logical slots, by the last reading of the DCS. Without one it is unchanged."""
     last_read_view = as_last_read(view)
     return conf if last_read_view is None else logical_slots.with_slot_settings(last_read_view, conf, leader)
 

@@ -48,7 +48,7 @@ def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) ->
     if start_callback is not None:  # it comes from `on_agent_start`
         # For a standby leader the next cycle calls on_role_change too.
         change_due = start_callback.role == STANDBY_LEADER
-        return (), memory.put(Notified(start_callback.role, _server_run(view), change_due=change_due))
+        return (), memory.put(Notified(start_callback.role, _postmaster_identity(view), change_due=change_due))
     releases_lock = any(isinstance(effect, ReleaseLease) for effect in effects)
     role = _role(view, releases_lock=releases_lock)
     # `on_agent_start` makes the first call, and needs the DCS for that. Only a replica without the DCS gets it from here.
@@ -57,7 +57,7 @@ def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) ->
         return (), memory
     if not role:
         return _changes_after_stop(view, memory, releases_lock=releases_lock)
-    current = Notified(role, _server_run(view))
+    current = Notified(role, _postmaster_identity(view))
     if current == notified:
         return (), memory
     return (RunCallback(_callback_name(view, notified, role), role),), memory.put(current)
@@ -115,7 +115,7 @@ def _callback_name(view: View, notified: Notified, role: str) -> str:
     return "on_restart" if view.job is not None and isinstance(view.job.job, Restart | CopySlots) else "on_start"
 
 
-def _server_run(view: View) -> tuple[int, float]:
+def _postmaster_identity(view: View) -> tuple[int, float]:
     """Returns what tells one run of the server from the next: the postmaster's process ID and start time."""
     postmaster = view.server.postmaster
     return (postmaster.pid, postmaster.started) if postmaster is not None else (0, 0.0)

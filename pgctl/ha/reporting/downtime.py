@@ -62,6 +62,7 @@ class Commits(NamedTuple):
 
 
 def observe_commits(view: View) -> Commits:
+    """Returns the memory of the replayed commits, updated with the last commit that this standby reports."""
     previous = view.recall(Commits)
     replayed, _ = json_values.timestamp(view.server.replay_timestamp)
     if replayed is None:
@@ -162,20 +163,14 @@ def _outage_so_far(view: View) -> Outage:
     """
     remembered = view.recall(Outage)
     job = view.job
-    server = view.server
     was_primary = remembered.served or remembered.failed_probe  # the stop of a standby refuses no writes
     stopped_at = job.writes_refused_at if job is not None and was_primary else None
     first_refused_at = view.now if remembered.refused_since is None else remembered.refused_since
     outage_began_during_job = job is not None and first_refused_at >= job.started
     if stopped_at is not None and remembered.served and outage_began_during_job:
         return Outage(accepted_at=stopped_at, refused_since=stopped_at)
-    is_no_primary = server.phase not in (Phase.PRIMARY, Phase.HUNG)
-    # Without the DCS, the server here says something about the cluster only if it was the primary.
-    is_known_down = is_no_primary and (view.cluster is not None or remembered.served)
-    seen_down_at = server_seen_at(view) if is_known_down else None
-    promotion_began_at = job.started if job is not None and isinstance(job.job, Promote) else None
     # A beginning that is remembered stays. Otherwise the earliest sign counts: a stop, a promotion, or this cycle's probe.
-    refused_since = remembered.refused_since or stopped_at or promotion_began_at or seen_down_at
+    refused_since = remembered.refused_since or stopped_at or _first_sign_of_outage(view, remembered)
     if refused_since is None or view.another_leads:
         return remembered
     accepted_at = remembered.accepted_at
@@ -184,6 +179,17 @@ def _outage_so_far(view: View) -> Outage:
     if accepted_at is not None:
         refused_since = max(refused_since, accepted_at)  # the outage cannot have begun before an accepted write
     return remembered._replace(accepted_at=accepted_at, refused_since=refused_since)
+
+
+def _first_sign_of_outage(view: View, remembered: Outage) -> Instant | None:
+    """Returns when this member's promotion began, or else when this cycle found no primary here. None means no sign."""
+    job = view.job
+    is_no_primary = view.server.phase not in (Phase.PRIMARY, Phase.HUNG)
+    # Without the DCS, the server here says something about the cluster only if it was the primary.
+    is_known_down = is_no_primary and (view.cluster is not None or remembered.served)
+    seen_down_at = server_seen_at(view) if is_known_down else None
+    promotion_began_at = job.started if job is not None and isinstance(job.job, Promote) else None
+    return promotion_began_at or seen_down_at
 
 
 def _last_write_accepted_at(view: View, outage: Outage, refused_since: Instant) -> Instant | None:

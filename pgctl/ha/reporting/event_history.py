@@ -166,7 +166,7 @@ def _first_event(view: View, promotions: list[Event]) -> Event:
         return promotions[0]
     timeline = view.server.timeline or 0
     why = "the event history begins here"
-    return Event(own_events.stamp(view), EventKind.RECORDED, view.me, target=view.me, timeline=timeline, why=why)
+    return Event(own_events.event_time(view), EventKind.RECORDED, view.me, target=view.me, timeline=timeline, why=why)
 
 
 def _missed_leader_changes(cluster: Cluster, last_timeline: int) -> list[Event]:
@@ -195,7 +195,7 @@ def _timeline_change(view: View, cluster: Cluster) -> Event | None:
         why = f"as PostgreSQL {cluster.upgrade.to} continues from there"
     else:
         return None
-    return Event(own_events.stamp(view), EventKind.TIMELINE, view.me, timeline=view.server.timeline or 0, why=why)
+    return Event(own_events.event_time(view), EventKind.TIMELINE, view.me, timeline=view.server.timeline or 0, why=why)
 
 
 def _noticed_leader_change(view: View, cluster: Cluster) -> Event:
@@ -210,7 +210,7 @@ def _noticed_leader_change(view: View, cluster: Cluster) -> Event:
     else:
         kind = EventKind.FAILOVER
     return Event(
-        at=own_events.stamp(view, downtime.server_seen_at(view)),
+        at=own_events.event_time(view, downtime.server_seen_at(view)),
         what=kind,
         member=view.me,
         source=reported.leader,
@@ -225,7 +225,7 @@ def _extend_upgrade_downtime(view: View, event: Event) -> Event:
     """Extends a live upgrade's downtime up to now. Writes begin in this cycle, and not with the leader lock."""
     if event.what != EventKind.UPGRADE or event.refused is None or event.refused.max_s is not None:
         return event
-    now = own_events.stamp(view)
+    now = own_events.event_time(view)
     since_lock = max(0.0, _seconds_between(event.at, now) or 0.0)
     return event._replace(at=now, refused=WriteDowntime(round(event.refused.min_s + since_lock, 3), None))
 
@@ -248,7 +248,7 @@ def _pause_events(view: View, cluster: Cluster) -> list[Event]:
     if view.settings.pause == cluster.event_history.reported.pause:
         return []
     what = EventKind.PAUSE if view.settings.pause else EventKind.RESUME
-    return [Event(own_events.stamp(view), what)]
+    return [Event(own_events.event_time(view), what)]
 
 
 def _settings_events(view: View, cluster: Cluster, settings_digest: str) -> list[Event]:
@@ -257,29 +257,30 @@ def _settings_events(view: View, cluster: Cluster, settings_digest: str) -> list
         return []
     former_settings = _recorded_settings(view, cluster)
     names = "" if former_settings is None else settings_events.changed_names(former_settings, cluster.config or {})
-    return [Event(own_events.stamp(view), EventKind.SETTINGS, by=_settings_author(view, cluster), why=names)]
+    return [Event(own_events.event_time(view), EventKind.SETTINGS, by=_settings_author(view, cluster), why=names)]
 
 
 def _membership_events(view: View, cluster: Cluster) -> list[Event]:
     """Returns an event for each member that has joined or gone."""
     present = {view.me, *(member.name for member in cluster.members)}
     recorded = cluster.event_history.reported.members.keys()
-    joined = [Event(own_events.stamp(view), EventKind.JOINED, name) for name in sorted(present - recorded)]
-    return joined + [Event(own_events.stamp(view), EventKind.GONE, name) for name in sorted(recorded - present)]
+    joined = [Event(own_events.event_time(view), EventKind.JOINED, name) for name in sorted(present - recorded)]
+    return joined + [Event(own_events.event_time(view), EventKind.GONE, name) for name in sorted(recorded - present)]
 
 
 def _member_events(view: View, cluster: Cluster) -> list[Event]:
     """Returns the members' own events that the history lacks, except those that `_leadership_events` covers."""
     stored = cluster.event_history
     recorded = _recorded_keys(cluster)
-    covered = _own_promotions(view, recorded) if _leader_or_timeline_changed(view, cluster) else []
+    own_promotions = _own_promotions(view, recorded) if _leader_or_timeline_changed(view, cluster) else []
     missing: list[Event] = []
     for name, recent in _all_member_events(view, cluster):
         times = [event.at for event in recent]
         last_reported_at = stored.reported.members.get(name)
         # The events after the last one that the history covers are new. If the member no longer lists that one, all may be.
         unreported = recent[times.index(last_reported_at) + 1 :] if last_reported_at in times else recent
-        missing += [event for event in unreported if (name, event.at, event.what) not in recorded and event not in covered]
+        unrecorded = [event for event in unreported if (name, event.at, event.what) not in recorded]
+        missing += [event for event in unrecorded if event not in own_promotions]
     return missing
 
 
@@ -347,23 +348,33 @@ def _narrowed_downtime(event: Event, earlier: tuple[Event, ...]) -> WriteDowntim
     seconds_since_stop = None if stop is None else _seconds_between(stop.at, event.at)
     if stop is None or seconds_since_stop is None:
         return refused
-    is_automatic_start = event.what not in LEADER_CHANGES and not event.by
-    if is_automatic_start and stop.rule != events.AT_AGENT_EXIT:
-        return refused  # the agent may have started the server since, and been killed before it could record that
+    if _may_have_run_since_stop(event, stop):
+        return refused
     standby_wait = event.waited or WriteDowntime(0.0, 0.0)
-    since_stop = downtime.plus_standby_wait(WriteDowntime(seconds_since_stop, seconds_since_stop), standby_wait)
+    downtime_since_stop = downtime.plus_standby_wait(WriteDowntime(seconds_since_stop, seconds_since_stop), standby_wait)
     max_s = refused.min_s + _MAX_STOP_AGE if refused.max_s is None else refused.max_s
-    stop_fits_bounds = refused.min_s - MAX_CLOCK_DRIFT_S <= since_stop.min_s <= max_s + MAX_CLOCK_DRIFT_S
+    stop_fits_bounds = refused.min_s - MAX_CLOCK_DRIFT_S <= downtime_since_stop.min_s <= max_s + MAX_CLOCK_DRIFT_S
     if not stop_fits_bounds:
         return refused  # that stop did not begin this downtime
-    was_demoted_by_agent = stop.what == EventKind.DEMOTION and not stop.noticed
-    was_requested = event.what == EventKind.SWITCHOVER or bool(stop.by)
-    if event.what == EventKind.UPGRADE or (was_demoted_by_agent and was_requested):
-        return since_stop
+    if _was_handed_over(event, stop):
+        return downtime_since_stop
     if stop.timeline and event.timeline and event.timeline > stop.timeline + 1:
         return refused  # a promotion may lie between, whose event was lost with its host
-    min_s_by_stop = min(since_stop.min_s, max_s)
+    min_s_by_stop = min(downtime_since_stop.min_s, max_s)
     return refused._replace(min_s=max(refused.min_s, min_s_by_stop))
+
+
+def _may_have_run_since_stop(event: Event, stop: Event) -> bool:
+    """Returns whether an agent may have started the server between both events, and been killed before it recorded that."""
+    is_automatic_start = event.what not in LEADER_CHANGES and not event.by
+    return is_automatic_start and stop.rule != events.AT_AGENT_EXIT
+
+
+def _was_handed_over(event: Event, stop: Event) -> bool:
+    """Returns whether the former primary was stopped on purpose, for an upgrade or on request, and so served until then."""
+    was_demoted_by_agent = stop.what == EventKind.DEMOTION and not stop.noticed
+    was_requested = event.what == EventKind.SWITCHOVER or bool(stop.by)
+    return event.what == EventKind.UPGRADE or (was_demoted_by_agent and was_requested)
 
 
 def _preceding_stop(event: Event, earlier: tuple[Event, ...]) -> Event | None:

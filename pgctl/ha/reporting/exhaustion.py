@@ -14,6 +14,7 @@ MAX_SAMPLES = 31
 """This many samples are kept, which span half an hour."""
 MIN_SAMPLES = 11
 """A forecast needs this many samples."""
+_DEFAULT_MAX_WAL_BYTES = 1024**3
 LOW_FREE_SHARE = 0.05
 LOW_FREE_BYTES = 1024**3
 """A file system with less free space than both limits is nearly full."""
@@ -32,6 +33,7 @@ class FreeSpace(NamedTuple):
 
 
 def observe(view: View) -> FreeSpace:
+    """Returns the samples of the free disk space, with a new one if SAMPLE_INTERVAL has passed since the last."""
     previous = view.recall(FreeSpace)
     disk = view.server.disk
     if disk is None:
@@ -57,7 +59,7 @@ def _max_wal_size(view: View) -> int:
     try:
         return parse_bytes(f"{text}MB" if text.isdigit() else text)
     except ValueError:
-        return 1024**3
+        return _DEFAULT_MAX_WAL_BYTES
 
 
 def seconds_until_full(view: View, *, wal: bool) -> float | None:
@@ -71,17 +73,17 @@ def seconds_until_full(view: View, *, wal: bool) -> float | None:
     if disk is None or len(samples) < MIN_SAMPLES:
         return None
 
-    def free(space: DiskSpace) -> int:
+    def free_bytes(space: DiskSpace) -> int:
         return space.wal_free if wal else space.free
 
     def bytes_per_second(earlier: tuple[Instant, DiskSpace], later: tuple[Instant, DiskSpace]) -> float:
         earlier_at, earlier_space = earlier
         later_at, later_space = later
-        return (free(earlier_space) - free(later_space)) / (later_at - earlier_at)
+        return (free_bytes(earlier_space) - free_bytes(later_space)) / (later_at - earlier_at)
 
     middle = samples[len(samples) // 2]
     rate = min(bytes_per_second(samples[0], middle), bytes_per_second(middle, samples[-1]))
-    return free(disk) / rate if rate > 0 else None
+    return free_bytes(disk) / rate if rate > 0 else None
 
 
 def wraparound_problem(view: View) -> str | None:

@@ -75,7 +75,8 @@ def observe(view: View) -> LeaderLoss:
     """
     loss = view.recall(LeaderLoss)
     cluster = view.cluster
-    if cluster is None or (view.job is not None and view.leads):
+    is_taking_over = view.job is not None and view.leads
+    if cluster is None or is_taking_over:
         return loss  # nothing new is known, or this member is being promoted and the event needs the evidence
     if view.server.phase is not Phase.STANDBY or (view.leads and view.settings.standby_cluster is not None):
         return LeaderLoss()  # a server that is no standby, or is the standby leader, has no leader to lose
@@ -171,12 +172,20 @@ def _no_writes_since(view: View, loss: LeaderLoss, commits: downtime.Commits) ->
         return Instant(max(host_lost_at, last_commit_at or host_lost_at))
     if view.settings.fast_failover:
         return loss.silent_since  # the lock may be free before any renewal was missed, so only the probes count
-    commits_were_steady = commits.acknowledged == commits.last  # the last commit did not end a silence
-    if last_commit_at is not None and commits_were_steady and loss.stream_ended_at is None:
-        arrived_promptly = view.began(loss.arrived_at) - last_commit_at <= view.settings.loop_wait + downtime.QUIET_AFTER
-        lasted_until_last_renewal = last_commit_at >= loss.noticed_at - _LAST_RENEWAL_TTLS * ttl
-        if arrived_promptly and lasted_until_last_renewal:
-            return Instant(last_commit_at + downtime.QUIET_AFTER)
+    if last_commit_at is not None and _committed_until_lost(view, loss, commits, last_commit_at, loss.noticed_at):
+        return Instant(last_commit_at + downtime.QUIET_AFTER)
     renewal_missed_at = loss.noticed_at - _RENEWAL_MISSED_TTLS * ttl
     times = (renewal_missed_at, loss.stream_ended_at, loss.arrived_at)
     return Instant(max(time for time in times if time is not None))
+
+
+def _committed_until_lost(
+    view: View, loss: LeaderLoss, commits: downtime.Commits, last_commit_at: float, lock_free_at: Instant
+) -> bool:
+    """Returns whether commits came steadily until the leader's last lease renewal, and the stream has stayed open."""
+    commits_were_steady = commits.acknowledged == commits.last  # the last commit did not end a silence
+    if not commits_were_steady or loss.stream_ended_at is not None:
+        return False
+    arrived_promptly = view.began(loss.arrived_at) - last_commit_at <= view.settings.loop_wait + downtime.QUIET_AFTER
+    lasted_until_last_renewal = last_commit_at >= lock_free_at - _LAST_RENEWAL_TTLS * view.settings.ttl
+    return arrived_promptly and lasted_until_last_renewal

@@ -53,13 +53,13 @@ def problems(view: View) -> tuple[str, ...]:
 def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
     """Returns the text of each problem of this member, with its kind, in the order in which they are shown."""
     failure = _failure(view)
-    rejected = (
+    rejected_parameter_problems = (
         f"the server cannot take {parameter}; {parameter.consequence}" for parameter in view.server.rejected_parameters
     )
     name_error = sync_eligibility.name_error(view.host) if view.settings.synchronous else None
     hint = "to rename it, stop its agent, change `name`, and start it again"
     name_problem = None if name_error is None else f"its name {name_error}; {hint}"
-    candidates = (
+    possible_problems = (
         (serving.problem(view), ProblemKind.NOT_SERVING),
         (exhaustion.wraparound_problem(view), ProblemKind.WRAPAROUND),
         (exhaustion.disk_problem(view), ProblemKind.FULL_DISK),
@@ -77,9 +77,9 @@ def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
         (outdated_dcs.describe(view), ProblemKind.OUTDATED_DCS),
         *((text, ProblemKind.LOST_SLOT) for text in lost_slots.problems(view)),
         *((text, ProblemKind.UNREADY_SLOT) for text in logical_slots.problems(view)),
-        *((text, ProblemKind.REJECTED_PARAMETER) for text in rejected),
+        *((text, ProblemKind.REJECTED_PARAMETER) for text in rejected_parameter_problems),
     )
-    return {text: kind for text, kind in candidates if text}
+    return {text: kind for text, kind in possible_problems if text}
 
 
 def _failure(view: View) -> str:
@@ -155,8 +155,8 @@ def state(view: View) -> State:
         return State.START_FAILED
     control = view.server.control
     # After a clean shutdown pg_control has another state than these.
-    killed = control is not None and control.state in ("in production", "in archive recovery")
-    return State.CRASHED if killed and not view.settings.pause else State.STOPPED
+    was_killed = control is not None and control.state in ("in production", "in archive recovery")
+    return State.CRASHED if was_killed and not view.settings.pause else State.STOPPED
 
 
 def _state_during_job(view: View, running: JobState) -> State | None:

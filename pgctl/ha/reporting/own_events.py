@@ -106,7 +106,7 @@ def observe(view: View) -> OwnEvents:
         events = events._replace(recent_events=own_key.recent_events)
     if events.acquiring:
         *earlier, lock_event = events.recent_events
-        events = events._replace(recent_events=(*earlier, lock_event._replace(at=stamp(view))), acquiring=False)
+        events = events._replace(recent_events=(*earlier, lock_event._replace(at=event_time(view))), acquiring=False)
     if events.held is not None:
         events = _update_held_event(view, events, events.held)
     for event in view.ended_requests:
@@ -136,10 +136,8 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
     if last_stop is None or last_stop.writes_refused_at is None:
         return events
     what = EventKind.DEMOTION if events.runs_as is Phase.PRIMARY else EventKind.STOP
-    return _with_event(
-        events,
-        Event(stamp(view, last_stop.writes_refused_at), what, view.me, timeline=view.server.timeline, rule=AT_AGENT_EXIT),
-    )
+    stopped_at = event_time(view, last_stop.writes_refused_at)
+    return _with_event(events, Event(stopped_at, what, view.me, timeline=view.server.timeline, rule=AT_AGENT_EXIT))
 
 
 def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
@@ -158,12 +156,12 @@ def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
     lease_ran_out = was_primary and not view.settings.pause and view.lease.seconds_left(seen_at) <= view.margin
     if lease_ran_out or (server.control is not None and server.control.cleanly_stopped):
         what = EventKind.DEMOTION if was_primary else EventKind.STOP
-        event = Event(stamp(view, seen_at), what, view.me, timeline=server.timeline)
+        event = Event(event_time(view, seen_at), what, view.me, timeline=server.timeline)
         events = _with_event(events, event._replace(rule=AFTER_LEASE if lease_ran_out else "", noticed=True))
     return events._replace(runs_as=None)
 
 
-def stamp(view: View, at: Instant | None = None) -> str:
+def event_time(view: View, at: Instant | None = None) -> str:
     """Returns the time `at`, or else the present, as an event's timestamp: UTC in ISO 8601, with milliseconds."""
     return event_model.stamp(view.wall - view.since(at))
 
@@ -174,23 +172,30 @@ def record_effects(view: View, rule: str, effects: tuple[Request[Answer], ...], 
     A job opens an event, which is recorded when the job ends. An effect that acts at once is recorded now.
     """
     events = view.recall(OwnEvents)
-    job = next((effect.job for effect in effects if isinstance(effect, StartJob) and effect.job.event), None)
-    if write := next((effect for effect in effects if isinstance(effect, WriteConfig)), None):
-        events = events._replace(written_settings=write.document)
+    if config_write := next((effect for effect in effects if isinstance(effect, WriteConfig)), None):
+        events = events._replace(written_settings=config_write.document)
     closed = next((effect for effect in effects if isinstance(effect, CloseFailoverRequest)), None)
     if closed is not None and was_read(view):
         events = _record_unfulfilled_request(view, events, closed, rule)
     if any(isinstance(effect, KillServer) for effect in effects):
         return _record_kill(view, events, rule, why)
-    if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == EventKind.UPGRADE:
-        return events  # the upgrade's event stays open until the new version serves
-    if job is not None and job.event is not None:
-        reason = job.why if isinstance(job, Rebuild) else why
-        event = _event_at_job_start(view, job, job.event)._replace(rule=rule, why=reason)
-        return events._replace(open_event=OpenEvent(event, view.now))
+    job = next((effect.job for effect in effects if isinstance(effect, StartJob) and effect.job.event), None)
+    if job is not None:
+        return _open_job_event(view, events, job, rule, why)
     if was_read(view) and any(isinstance(effect, HoldLease) for effect in effects):
         return _record_acquired_lock(view, events, rule, why)
     return events
+
+
+def _open_job_event(view: View, events: OwnEvents, job: Job, rule: str, why: str) -> OwnEvents:
+    """Opens the event of a job that is being started. The job must be of a kind that has an event."""
+    assert job.event is not None
+    upgrade_event_is_open = events.open_event is not None and events.open_event.event.what == EventKind.UPGRADE
+    if isinstance(job, StartPrimary) and upgrade_event_is_open:
+        return events  # the upgrade's event stays open until the new version serves
+    reason = job.why if isinstance(job, Rebuild) else why
+    event = _event_at_job_start(view, job, job.event)._replace(rule=rule, why=reason)
+    return events._replace(open_event=OpenEvent(event, view.now))
 
 
 def _record_unfulfilled_request(view: ReadView, events: OwnEvents, closed: CloseFailoverRequest, rule: str) -> OwnEvents:
@@ -200,14 +205,14 @@ def _record_unfulfilled_request(view: ReadView, events: OwnEvents, closed: Close
         return events
     request = closed.request
     target = request.candidate or ""
-    event = Event(stamp(view), EventKind.UNFULFILLED, view.me, target=target, rule=rule, by=request.by, why=reason)
+    event = Event(event_time(view), EventKind.UNFULFILLED, view.me, target=target, rule=rule, by=request.by, why=reason)
     return _with_event(events, event)
 
 
 def _record_kill(view: View, events: OwnEvents, rule: str, why: str) -> OwnEvents:
     """Records that the server is being killed. That is a demotion if it is the leader's primary, and otherwise a stop."""
     what = EventKind.DEMOTION if view.leads and view.server.phase in (Phase.PRIMARY, Phase.HUNG) else EventKind.STOP
-    at = stamp(view, downtime.server_seen_at(view))
+    at = event_time(view, downtime.server_seen_at(view))
     event = Event(at, what, view.me, timeline=view.server.timeline, rule=rule, why=why)
     return _with_event(events._replace(runs_as=None), event)
 
@@ -215,7 +220,7 @@ def _record_kill(view: View, events: OwnEvents, rule: str, why: str) -> OwnEvent
 def _record_acquired_lock(view: ReadView, events: OwnEvents, rule: str, why: str) -> OwnEvents:
     """Records that this member acquires the leader lock without a job."""
     event = Event(
-        at=stamp(view),
+        at=event_time(view),
         what=EventKind.LEAD,
         member=view.me,
         source=view.recall(Vacancy).former_leader or "",
@@ -247,13 +252,13 @@ def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None
 
 def _as_upgrade_event(view: ReadView, lock_event: Event) -> Event:
     """Returns the event of acquiring the leader lock, turned into the upgrade's event if it completes a live upgrade."""
-    plan = view.cluster.upgrade
-    if (plan.method, plan.step, plan.new_primary) != (LIVE, Step.UPGRADED, view.me):
+    upgrade = view.cluster.upgrade
+    if (upgrade.method, upgrade.step, upgrade.new_primary) != (LIVE, Step.UPGRADED, view.me):
         return lock_event
-    why = f"{'back ' if plan.is_rollback else ''}to PostgreSQL {plan.to}"
+    why = f"{'back ' if upgrade.is_rollback else ''}to PostgreSQL {upgrade.to}"
     refused = WriteDowntime(round(view.since(view.recall(Vacancy).since), 3), None)
-    former_leader = lock_event.source or plan.leader  # an agent that started after the handover has seen no leader
-    return lock_event._replace(what=EventKind.UPGRADE, source=former_leader, by=plan.by, why=why, refused=refused)
+    former_leader = lock_event.source or upgrade.leader  # an agent that started after the handover has seen no leader
+    return lock_event._replace(what=EventKind.UPGRADE, source=former_leader, by=upgrade.by, why=why, refused=refused)
 
 
 def _with_request(view: View, event: Event) -> Event:
@@ -330,8 +335,8 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
     if event.refused is None or not downtime.needs_standbys(view):
         return _with_event(events, event)
     if event.what in LEADER_CHANGES:  # the event history must name the leader at once, with a wait of unknown length
-        events = _with_event(events, _with_standby_wait(event, WriteDowntime(0.0, None)))
-    return _update_held_event(view, events, HeldEvent(event, at, at))
+        events = _with_event(events, _with_standby_wait(event, WriteDowntime(min_s=0.0, max_s=None)))
+    return _update_held_event(view, events, HeldEvent(event, started_at=at, waited_until=at))
 
 
 def _time_of_job_event(view: View, ended: JobState, open_event: OpenEvent) -> Instant:
@@ -347,7 +352,7 @@ def _completed_job_event(view: View, ended: JobState, event: Event, at: Instant)
     # The WAL of data that were recovered beside the cluster has none of the cluster's commits.
     gives_up_restored_data = bool(event.restored_to) and event.what not in LEADER_CHANGES
     return event._replace(
-        at=stamp(view, at),
+        at=event_time(view, at),
         refused=_downtime_ended_by_job(view, ended, event, at),
         lost=None if gives_up_restored_data else ended.lost,
         poolers=ended.poolers[:MAX_MESSAGE_LENGTH],

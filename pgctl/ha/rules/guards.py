@@ -49,7 +49,7 @@ def stop_deposed(view: View) -> Plan:
 
     A server with another cluster's data is shut down cleanly instead, because its commits do no harm to this cluster.
     """
-    if not cluster.alien_data(view):
+    if not cluster.is_data_of_unrelated_cluster(view):
         return server_jobs.stop_now(view)
     stop = Stop(mode=StopMode.FAST, timeout=view.settings.stop_timeout)
     return server_jobs.start_job(view, stop, cluster.show_identifiers(view), keep_fence=True)

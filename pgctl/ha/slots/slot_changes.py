@@ -33,7 +33,7 @@ from pgctl.model.settings import pair_setting
 from pgctl.model.stored import membership
 from pgctl.model.wal.lsns import Lsn
 
-_GIVEN_UP = (
+_GIVEN_UP_NOTE = (
     "replication slot {} retains more WAL than the disk has free space: it is given up, and its member may need a new clone"
 )
 
@@ -61,21 +61,25 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
         name: choose_step(view, slot, wanted.get(name), leading=leading) if may_drop else Step.KEEP
         for name, slot in existing.items()
     }
-    drop = tuple(name for name, chosen in steps.items() if chosen in (Step.DROP, Step.RENEW))
+    drop = tuple(name for name, step in steps.items() if step in (Step.DROP, Step.RENEW))
     # Creating a logical slot can take long, so `logical_slots` plans that separately.
     physical = (slot for slot in wanted.values() if slot.type == wanted_slots.PHYSICAL)
     create = tuple(slot for slot in physical if slot.name not in existing or steps[slot.name] is Step.RENEW)
     clear_xmin = tuple(name for name in existing if steps[name] is Step.CLEAR_XMIN)
     give_up = tuple(name for name in existing if steps[name] is Step.GIVE_UP)
-    targets = {
-        name: _advance_target(view, slot, leading=leading)
-        for name, slot in existing.items()
-        if name in wanted and name not in drop
-    }
-    targets |= dict.fromkeys(give_up, local_position(view))
-    advance = tuple((name, target) for name, target in targets.items() if target is not None)
-    notes = (*_notes(view, wanted, drop), *(_GIVEN_UP.format(name) for name in give_up))
+    remaining = [slot for name, slot in existing.items() if name in wanted and name not in drop]
+    advance = _advances(view, remaining, give_up, leading=leading)
+    notes = (*_notes(view, wanted, drop), *(_GIVEN_UP_NOTE.format(name) for name in give_up))
     return SlotPlan(drop=drop, create=create, advance=advance, notes=notes, clear_xmin=clear_xmin, give_up=give_up)
+
+
+def _advances(
+    view: ReadView, remaining: list[Slot], given_up: tuple[str, ...], *, leading: bool
+) -> tuple[tuple[str, Lsn], ...]:
+    """Returns the name and new position of each slot to advance. A slot that is given up gets this server's position."""
+    targets = {slot.name: _advance_target(view, slot, leading=leading) for slot in remaining}
+    targets |= dict.fromkeys(given_up, local_position(view))
+    return tuple((name, target) for name, target in targets.items() if target is not None)
 
 
 def plan_before_promotion(view: ReadView) -> SlotPlan:
@@ -192,8 +196,8 @@ def _oldest_lsn_for_rewind(view: View, kept_from: Lsn) -> Lsn:
     If the WAL since `kept_from` exceeds the free space, it keeps none, and the result is its present position.
     """
     server = view.server
-    fits = server.disk is None or local_position(view) - kept_from <= server.disk.wal_free
-    return server.redo_lsn if server.redo_lsn and fits else local_position(view)
+    fits_on_disk = server.disk is None or local_position(view) - kept_from <= server.disk.wal_free
+    return server.redo_lsn if server.redo_lsn and fits_on_disk else local_position(view)
 
 
 def owner_position(view: ReadView, name: str) -> Lsn:
@@ -224,11 +228,11 @@ def _notes(view: ReadView, wanted: dict[str, WantedSlot], dropped: tuple[str, ..
             yield f"permanent slot {name} has the name of a member's slot: it is not kept, give it another name"
     for name in wanted_slots.invalid_definitions(view):
         yield f"permanent slot {name} is not kept: its type must be physical, or logical with database and plugin"
-    # Dropping one of these needs no note. A member that may not be promoted keeps only some of them.
-    explained = {*wanted, *members_by_slot, *wanted_slots.permanent(view)}
-    explained.add(pair_setting.SLOT)  # a cluster drops it whenever it hands over to its partner
+    # A member or a setting accounts for these slots. They may still be dropped, as on a member that may not be promoted.
+    dropped_without_note = {*wanted, *members_by_slot, *wanted_slots.permanent(view)}
+    dropped_without_note.add(pair_setting.SLOT)  # a cluster drops it whenever it hands over to its partner
     for slot in view.server.slots:
-        if slot.name in dropped and slot.name not in explained:
+        if slot.name in dropped and slot.name not in dropped_without_note:
             yield (
                 f"replication slot {slot.name} belongs to no member and no setting: it is dropped; "
                 "to keep such a slot, name it in slots or ignore_slots"

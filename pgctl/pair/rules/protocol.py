@@ -98,7 +98,7 @@ def observe(view: View) -> StepProgress:
     progress = view.recall(StepProgress)
     if progress.step != (pair.term.number, pair.step):
         progress = StepProgress((pair.term.number, pair.step), view.now)
-    keeps_lock = server_facts.may_lead(view) and view.lease.seconds_left(view.now) > 0
+    keeps_lock = server_facts.is_leader_by_dcs_or_lease(view) and view.lease.seconds_left(view.now) > 0
     has_been_primary = progress.ran_as_primary or view.server.phase is Phase.PRIMARY
     return progress._replace(ran_as_primary=keeps_lock and has_been_primary)
 
