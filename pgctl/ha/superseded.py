@@ -44,20 +44,26 @@ def observe(view: View) -> Clearance:
     clearance = view.recall(Clearance)
     leader = view.cluster.leader_member if view.cluster is not None else None
     shows_primary = leader is not None and leader.role == Role.PRIMARY and leader.state == State.RUNNING
-    # The leader's member key is evidence once it has outlasted a TTL, or at once if this agent has seen it begin to show a
-    # primary. Either way it is not left over from before a power cut.
-    if view.cluster is None:
-        keys_count_from = None
-    elif shows_primary:
-        keys_count_from = clearance.keys_count_from or Instant(view.now + view.settings.ttl + 1)
-    else:
-        keys_count_from = view.now
+    keys_count_from = _keys_count_from(view, clearance, shows_primary=shows_primary)
     sees_primary = shows_primary and keys_count_from is not None and view.now >= keys_count_from
     # As long as some member holds the leader lock, the cluster is in service, however long its recovery takes.
     stays_in_service = is_cleared(view) and view.cluster is not None and view.cluster.leader is not None
     if view.server.phase is Phase.PRIMARY or sees_primary or stays_in_service:
         return Clearance(view.now, keys_count_from)
     return Clearance(clearance.at, keys_count_from)
+
+
+def _keys_count_from(view: View, clearance: Clearance, *, shows_primary: bool) -> Instant | None:
+    """Returns from when the leader's member key is evidence if it shows a running primary, or None without the DCS.
+
+    It is evidence once it has outlasted a TTL, or at once if this agent has seen it begin to show a primary. Either way it
+    is not left over from before a power cut.
+    """
+    if view.cluster is None:
+        return None
+    if shows_primary:
+        return clearance.keys_count_from or Instant(view.now + view.settings.ttl + 1)
+    return view.now
 
 
 def partner_contact(view: View) -> Contact:

@@ -24,6 +24,7 @@ class Vacancy(NamedTuple):
     """
 
     since: Instant | None = None
+    """This agent first saw at this time that there is no leader."""
     former_leader: str | None = None
     known_members: tuple[Member, ...] = ()
     """These are the members of the last view that had a leader. An election asks them, even if their keys are gone."""

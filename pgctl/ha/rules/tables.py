@@ -61,8 +61,8 @@ class Rulebook:
         added_rules = [rule for extension in extensions for rule in extension.rules]
         tables = {}
         for table_situation, table in self.tables.items():
-            added_here = [rule for rule in added_rules if _situation_of(rule) is table_situation]
-            tables[table_situation] = tuple(sorted((*table, *added_here), key=lambda rule: rule.id))
+            added_to_table = [rule for rule in added_rules if _situation_of(rule) is table_situation]
+            tables[table_situation] = tuple(sorted((*table, *added_to_table), key=lambda rule: rule.id))
         observers = (observer for extension in extensions for observer in extension.observers)
         guards = (guard for extension in extensions for guard in extension.guards)
         return Rulebook((*guards, *self.guards), tables, (*self.observers, *observers))
@@ -108,7 +108,8 @@ class Rulebook:
 
 def _situation_of(row: Rule) -> Situation:
     """Returns the situation whose name the rule's id begins with."""
-    return Situation[row.id.partition(".")[0].upper()]
+    situation_name, _, _ = row.id.partition(".")
+    return Situation[situation_name.upper()]
 
 
 _IN_ORDER = (

@@ -92,8 +92,8 @@ def wanted_here(view: ReadView) -> dict[str, WantedSlot]:
     """Returns the permanent logical slots that should exist on this member, by name."""
     if not wanted_slots.keeps_logical(view, leading=view.server.phase is Phase.PRIMARY):
         return {}
-    failover = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
-    return {name: replace(slot, failover=failover) for name, slot in wanted_slots.permanent_logical(view).items()}
+    uses_failover_slots = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
+    return {name: replace(slot, failover=uses_failover_slots) for name, slot in wanted_slots.permanent_logical(view).items()}
 
 
 def plan(view: ReadView, leader: Upstream | None) -> LogicalPlan:
@@ -116,11 +116,7 @@ def _plan_on_standby(view: ReadView, leader: Upstream) -> LogicalPlan:
     create = tuple(replace(slot, failover=False) for slot in missing if _must_create_own_slot(view, method, slot.name))
     targets = {name: _advance_target(view, slot) for name, slot in existing.items() if name in defined}
     advance = tuple((defined[name], target) for name, target in targets.items() if target is not None)
-    unproven_copies = tuple(
-        name
-        for name in defined
-        if method is LogicalSlotMethod.COPIED and name in existing and name not in view.recall(CopiedSlots).ready_slots
-    )
+    unproven_copies = _unproven_copies(view, defined) if method is LogicalSlotMethod.COPIED else ()
     check_copyable = _missing_copies(view)
     check_failover = _not_yet_synced(view, defined) if method is LogicalSlotMethod.SYNCHRONIZED else ()
     make_synced = tuple(name for name, slot in existing.items() if name in defined and _may_replace_with_synced(view, slot))
@@ -134,6 +130,12 @@ def _plan_on_standby(view: ReadView, leader: Upstream) -> LogicalPlan:
         leader=leader if needs_leader else None,
         make_synced=make_synced,
     )
+
+
+def _unproven_copies(view: ReadView, defined: Mapping[str, WantedSlot]) -> tuple[str, ...]:
+    """Returns the slots that were copied to this standby, and are not yet known to be ready."""
+    existing = {slot.name for slot in view.server.slots}
+    return tuple(name for name in defined if name in existing and name not in view.recall(CopiedSlots).ready_slots)
 
 
 def _must_create_own_slot(view: ReadView, method: LogicalSlotMethod, name: str) -> bool:
@@ -158,9 +160,10 @@ def blocks_slot_sync(view: ReadView, slot: Slot) -> bool:
 
 def _may_replace_with_synced(view: ReadView, slot: Slot) -> bool:
     """Returns whether to try to replace a sound slot with a synchronized one. It stays in use until that succeeds."""
-    untouchable = view.settings.pause or slot.active or wanted_slots.is_ignored(view, slot)
-    sound = slot.wal_status != "lost" and not is_broken(view, slot)
-    return blocks_slot_sync(view, slot) and sound and not untouchable and view.server.replication_state == "streaming"
+    must_be_left_alone = view.settings.pause or slot.active or wanted_slots.is_ignored(view, slot)
+    is_sound = slot.wal_status != "lost" and not is_broken(view, slot)
+    is_streaming = view.server.replication_state == "streaming"
+    return blocks_slot_sync(view, slot) and is_sound and not must_be_left_alone and is_streaming
 
 
 def _not_yet_synced(view: ReadView, defined: Mapping[str, WantedSlot]) -> tuple[str, ...]:
@@ -184,12 +187,16 @@ def _plan_on_primary(view: ReadView) -> LogicalPlan:
     make_failover = tuple(
         name
         for name, slot in existing.items()
-        if name in defined
-        and defined[name].failover
-        and slot.type == wanted_slots.LOGICAL
-        and not (slot.failover or slot.active or wanted_slots.is_ignored(view, slot))
+        if name in defined and defined[name].failover and _can_become_failover_slot(view, slot)
     )
     return LogicalPlan(create=create, make_failover=make_failover)
+
+
+def _can_become_failover_slot(view: ReadView, slot: Slot) -> bool:
+    """Returns whether this is a logical slot that is no failover slot yet, and that the agent may alter now."""
+    if slot.type != wanted_slots.LOGICAL or slot.failover:
+        return False
+    return not slot.active and not wanted_slots.is_ignored(view, slot)
 
 
 def _advance_target(view: ReadView, slot: Slot) -> Lsn | None:
@@ -396,6 +403,8 @@ def _slots_that_consumers_await(view: ReadView) -> tuple[str, ...]:
         if not member.tags.nofailover and member.name != view.me
     ]
     if not view.server.queried:
-        direct = (member for member in candidates if wanted_slots.should_stream_from_here(view, member, leading=True))
-        streaming = {slot_name(member.name) for member in direct if member.replication_state == "streaming"}
+        direct_followers = (
+            member for member in candidates if wanted_slots.should_stream_from_here(view, member, leading=True)
+        )
+        streaming = {slot_name(member.name) for member in direct_followers if member.replication_state == "streaming"}
     return tuple(sorted(streaming.intersection(slot_name(member.name) for member in candidates)))

@@ -54,14 +54,15 @@ def retained(view: ReadView) -> Retained:
     remembered = dict(view.recall(Retained).seen)
     # `/status` has no times, so the ttl of a former leader's retained slots begins again.
     inherited = {name: view.now for name in view.cluster.status.retain_slots if name not in remembered}
-    awaited = (slot_name(name) for name, drain in view.cluster.drains.items() if view.wall < drain.until)
-    drained = {name: view.now for name in awaited if name in view.cluster.status.retain_slots}
+    still_drained = (slot_name(name) for name, drain in view.cluster.drains.items() if view.wall < drain.until)
+    drained = {name: view.now for name in still_drained if name in view.cluster.status.retain_slots}
     last_seen = {**inherited, **remembered, **drained, **present}
     ttl = view.settings.member_slots_ttl
     permanent_physical = {name for name, slot in _defined_slots(view.settings).items() if slot.type == PHYSICAL}
-    left_out = permanent_physical | ({slot_name(name) for name in view.forgotten} - present.keys())
-    seen = ((name, at) for name, at in last_seen.items() if view.now - at <= ttl and name not in left_out)
-    return Retained(tuple(sorted(seen)))
+    forgotten_and_gone = {slot_name(name) for name in view.forgotten} - present.keys()
+    left_out = permanent_physical | forgotten_and_gone
+    retained_slots = ((name, at) for name, at in last_seen.items() if view.now - at <= ttl and name not in left_out)
+    return Retained(tuple(sorted(retained_slots)))
 
 
 def members_without_nostream(view: ReadView) -> tuple[Member, ...]:
@@ -109,10 +110,10 @@ def wanted(view: ReadView, *, leading: bool) -> dict[str, WantedSlot]:
     if not uses_slots(view):
         return {}
     names = _wanted_member_slots(view, leading=leading)
-    may_lead = leading or not view.host.never_leads
+    may_be_primary = leading or not view.host.never_leads
     slots = {name: WantedSlot(name) for name in sorted(names - {slot_name(view.me)})}
     for name, slot in permanent(view).items():
-        is_kept_here = may_lead if slot.type == PHYSICAL else keeps_logical(view, leading=leading)
+        is_kept_here = may_be_primary if slot.type == PHYSICAL else keeps_logical(view, leading=leading)
         if is_kept_here:
             slots.setdefault(name, slot)
     return slots
@@ -132,8 +133,8 @@ def keeps_logical(view: ReadView, *, leading: bool = False) -> bool:
 
     The leader does, and so does a standby that streams and may be promoted. A standby cluster keeps none.
     """
-    may_lead = leading or not (view.host.never_leads or _is_behind_nostream(view))
-    return may_lead and view.settings.standby_cluster is None
+    may_be_primary = leading or not (view.host.never_leads or _is_behind_nostream(view))
+    return may_be_primary and view.settings.standby_cluster is None
 
 
 def _is_behind_nostream(view: ReadView) -> bool:
@@ -287,15 +288,16 @@ def positions(view: View) -> dict[str, int]:
     """
     keeps_member_slots = bool(view.settings.member_slots_ttl)
     permanent_slots = permanent(view)
-    by_name: dict[str, int] = {}
+    position_by_slot: dict[str, int] = {}
     for slot in view.server.slots:
         is_usable = slot.type != LOGICAL or (bool(slot.confirmed_flush_lsn) and slot.wal_status != "lost")
         is_kept_by_others = not slot.temporary and (keeps_member_slots or slot.name in permanent_slots)
         position = slot.confirmed_flush_lsn or slot.restart_lsn
         if is_usable and is_kept_by_others and position:
-            by_name[slot.name] = int(position)
+            position_by_slot[slot.name] = int(position)
     if view.server.problem and view.last_read is not None:  # a server that cannot be queried still has its slots
-        by_name = {name: lsn for name, lsn in view.last_read.status.slots.items() if name in permanent_slots} | by_name
+        last_published = {name: lsn for name, lsn in view.last_read.status.slots.items() if name in permanent_slots}
+        position_by_slot = last_published | position_by_slot
     if view.server.lsn:
-        by_name[slot_name(view.me)] = int(view.server.lsn)
-    return by_name
+        position_by_slot[slot_name(view.me)] = int(view.server.lsn)
+    return position_by_slot

@@ -36,7 +36,7 @@ They try every second. Without them only this member could be the leader, and wo
 _EXPECTED_WITHIN = 5.0
 """The other standbys usually connect within so many seconds after a promotion."""
 
-_RANK = {"sync": 0, "quorum": 0, "potential": 1}
+_SYNC_STATE_RANK = {"sync": 0, "quorum": 0, "potential": 1}
 """This ranks pg_stat_replication.sync_state, so that the standbys that are synchronous already come first."""
 
 
@@ -89,14 +89,14 @@ def _confirmations(view: ReadView, chosen: Names) -> int:
     A neighbour of the primary that is added for a switchover must not take the place of the copy in another site. So
     commits wait for one more standby while it is there.
     """
-    wanted = view.settings.synchronous_node_count
+    node_count = view.settings.synchronous_node_count
     remote = {member.name for member in view.cluster.members if member.name in chosen and _is_remote(view, member)}
     if not remote or not quorum_mode(view):
-        return wanted
+        return node_count
     usual_neighbours = set(_usual_standbys(view)) - remote
     # Only if the usual neighbours are too few to confirm a commit does each commit have a copy in another site to preserve.
-    has_remote_copy = len(usual_neighbours) < wanted
-    return max(wanted, len(chosen - remote) + 1) if has_remote_copy else wanted
+    has_remote_copy = len(usual_neighbours) < node_count
+    return max(node_count, len(chosen - remote) + 1) if has_remote_copy else node_count
 
 
 def _is_remote(view: View, member: Member) -> bool:
@@ -210,16 +210,16 @@ def _choose_for_quorum(view: ReadView, ranked: Sequence[Member]) -> list[Member]
 
     The others are a reserve. They are taken only to reach `synchronous_node_count`, or to stand in for slow standbys.
     """
-    wanted = view.settings.synchronous_node_count
-    good = [member for member in ranked if not (member.tags.nofailover or member.replay_hangs or member.hazard)]
-    preferred = _in_right_sites(view, good)
+    node_count = view.settings.synchronous_node_count
+    promotable = [member for member in ranked if not (member.tags.nofailover or member.replay_hangs or member.hazard)]
+    preferred = _in_right_sites(view, promotable)
     reserve = [member for member in ranked if member not in preferred]
     slow_names = slow.standbys(view)
-    prompt_preferred = sum(member.name not in slow_names for member in preferred)
-    prompt_reserve = sum(member.name not in slow_names for member in reserve)
-    to_reach_count = wanted - len(preferred)
-    to_stand_in = min(wanted - prompt_preferred, prompt_reserve)
-    return preferred + reserve[: max(0, to_reach_count, to_stand_in)]
+    prompt_preferred_count = sum(member.name not in slow_names for member in preferred)
+    prompt_reserve_count = sum(member.name not in slow_names for member in reserve)
+    needed_for_node_count = node_count - len(preferred)
+    needed_for_slow_standbys = min(node_count - prompt_preferred_count, prompt_reserve_count)
+    return preferred + reserve[: max(0, needed_for_node_count, needed_for_slow_standbys)]
 
 
 def _in_right_sites(view: ReadView, members: list[Member]) -> list[Member]:
@@ -231,7 +231,9 @@ def _in_right_sites(view: ReadView, members: list[Member]) -> list[Member]:
         return [member for member in members if cross_site.is_first_choice(mode, view.host.site, member.site)]
     remote = [member for member in members if _is_remote(view, member)]
     neighbours = [member for member in members if member not in remote]
-    return remote + neighbours[: view.settings.synchronous_node_count - 1] if remote else neighbours
+    if not remote:
+        return neighbours
+    return remote + neighbours[: view.settings.synchronous_node_count - 1]
 
 
 def eligible(view: ReadView) -> list[Standby]:
@@ -253,7 +255,9 @@ def _can_confirm(view: ReadView, member: Member, position: Lsn) -> bool:
     # If the primary cannot be asked, the walsender may be long gone. Then the standby must say itself that it streams.
     if view.server.problem and member.replication_state != "streaming":
         return False
-    return not (_hangs(view, member, position) or member.name in slow.stalled(view) or _cascades(view, member))
+    return not (
+        _would_hold_up_commits(view, member, position) or member.name in slow.stalled(view) or _cascades(view, member)
+    )
 
 
 def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
@@ -271,7 +275,7 @@ def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
         -member.tags.sync_priority,
         -member.tags.failover_priority,  # only a synchronous standby is promoted
         member.name == view.recall(AddedCandidate).name,
-        _RANK.get(standby.sender.sync_state, 2),
+        _SYNC_STATE_RANK.get(standby.sender.sync_state, 2),
         not view.cluster.sync.is_standby(member.name),
         -standby.position,
         member.name,
@@ -283,7 +287,7 @@ def _slowness_rank(view: ReadView, member: Member) -> tuple[bool, ...]:
     return member.name in slow.overdue(view), member.replay_hangs, member.name in slow.standbys(view)
 
 
-def _hangs(view: View, member: Member, position: Lsn) -> bool:
+def _would_hold_up_commits(view: View, member: Member, position: Lsn) -> bool:
     """Returns whether commits would wait for a standby that does not answer its own agent, or for a replay that hangs.
 
     A standby that has all WAL delays no commit, and may only be slow to answer.

@@ -24,19 +24,21 @@ from pgctl.model.stored.sync import parse_sync_names, truncated_name
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
+_ServerRun = tuple[int, float, str]
+"""The postmaster's pid and start time, and the server's role. A restart or a promotion begins a new run."""
+
 
 class SyncEvidence(NamedTuple):
-    """This is what is known of the `names` that a server runs with. `server_run` is its pid, start time and role.
+    """This is what is known of the names that one run of the server has in effect."""
 
-    `wal_mark` is the WAL position when all processes used the names. `proven` standbys have flushed past it since.
-    """
-
-    server_run: tuple[int, float, str] | None = None
+    server_run: _ServerRun | None = None
     names: str = ""
     switched_on: bool = False
     """Commits waited for other names before these, so PostgreSQL has switched the waiting on."""
     wal_mark: Lsn | None = None
+    """The server's WAL position when all of its processes had taken up the names."""
     proven: frozenset[str] = frozenset()
+    """These standbys have flushed up to `wal_mark`."""
     nudges: int = 0
     """The standbys were made to answer so many times under these names."""
     run_since: Instant | None = None
@@ -62,18 +64,26 @@ def observe(view: View) -> SyncEvidence:
     return previous._replace(proven=previous.proven | _caught_up(view, previous.wal_mark))
 
 
-def _after_change(view: View, previous: SyncEvidence, server_run: tuple[int, float, str] | None) -> SyncEvidence:
+def _after_change(view: View, previous: SyncEvidence, server_run: _ServerRun | None) -> SyncEvidence:
     """Returns the evidence that is left after a restart, a promotion or a change of the names."""
-    # The pid and the start time identify the postmaster. A promotion changes only the role.
-    same_process = server_run is not None and previous.server_run is not None and server_run[:2] == previous.server_run[:2]
+    same_process = _is_same_postmaster(server_run, previous.server_run)
     commits_waited = previous.names != "" and (previous.switched_on or previous.wal_mark is not None)
     return SyncEvidence(
-        server_run,
-        view.server.sync_names,
+        server_run=server_run,
+        names=view.server.sync_names,
         switched_on=same_process and commits_waited,
         run_since=previous.run_since if same_process else view.now,
         role_since=previous.role_since if server_run == previous.server_run else view.now,
     )
+
+
+def _is_same_postmaster(run: _ServerRun | None, earlier_run: _ServerRun | None) -> bool:
+    """Returns whether both runs have the same pid and start time. Their roles may differ, as after a promotion."""
+    if run is None or earlier_run is None:
+        return False
+    pid, started, _ = run
+    earlier_pid, earlier_started, _ = earlier_run
+    return (pid, started) == (earlier_pid, earlier_started)
 
 
 def provable(view: View) -> bool:

@@ -116,13 +116,12 @@ def watch(view: View) -> Watch:
     def is_probed(name: str) -> bool:
         # The leader and its synchronous standbys probe each other. To know that it is isolated, a leader probes all hosts.
         is_leader_of_this_standby = sync.leads(name) and sync.is_standby(view.me)
-        is_partner = sync.is_standby(name) if is_leader else is_leader_of_this_standby
-        return name != view.me and (stops_if_isolated or is_partner or name in view.silent)
+        is_sync_counterpart = sync.is_standby(name) if is_leader else is_leader_of_this_standby
+        return name != view.me and (stops_if_isolated or is_sync_counterpart or name in view.silent)
 
     members = {member.name: member for member in (*view.recall(Vacancy).known_members, *cluster.members)}
-    hosts = {
-        str(name): places for name, member in members.items() if is_probed(name) and (places := _probe_addresses(member))
-    }
+    probed = {str(name): _probe_addresses(member) for name, member in members.items() if is_probed(name)}
+    hosts = {name: places for name, places in probed.items() if places}
     isolated_after = _missed_probes(view.settings.host_silence_s - PROBE_INTERVAL) if stops_if_isolated else 0
     return Watch(hosts, _missed_probes(_suspected_after(view)), isolated_after)
 
@@ -176,6 +175,7 @@ def _suspicion(view: View, name: str, previous: Suspicion | None) -> Suspicion:
 
 
 def _signs_of_life(view: View, name: str) -> SignsOfLife:
+    """Returns the signs of a leader, which are its WAL and its key, or of a standby, which is the WAL it has flushed."""
     leader = view.cluster.leader if view.cluster else None
     if leader is not None and leader.name == name:
         return SignsOfLife(view.server.receive_lsn or 0, leader.revision)

@@ -22,7 +22,7 @@ from pgctl.model.stored.sync import parse_sync_names
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, show_duration
 
-REMEMBERED = 300.0
+SLOWNESS_REMEMBERED_FOR = 300.0
 """A standby counts as slow for so many seconds afterwards, because without writes its slowness cannot be seen."""
 
 
@@ -62,7 +62,9 @@ def observe(view: View) -> Confirmations:
     if not view.settings.maximum_delay_on_syncnode:
         return Confirmations(unflushed=unflushed, stalled=stalled)
     awaited = _positions_to_confirm(view, previous.awaited, server.lsn)
-    slow_before = {name: slow_at for name, slow_at in previous.slow_at.items() if view.since(slow_at) < REMEMBERED}
+    slow_before = {
+        name: slow_at for name, slow_at in previous.slow_at.items() if view.since(slow_at) < SLOWNESS_REMEMBERED_FOR
+    }
     slow_now = dict.fromkeys(_overdue(view, awaited), view.now)
     # The host of a drained member may be switched off, which says nothing about its disk once it is back.
     drained = view.cluster.drains if view.cluster is not None else {}
@@ -97,6 +99,7 @@ def _next_awaited_position(
 
 
 def _overdue(view: View, awaited: Awaited) -> frozenset[str]:
+    """Returns the standbys that have not reached their awaited position within `maximum_delay_on_syncnode`."""
     allowed_delay = view.settings.maximum_delay_on_syncnode
     return frozenset(name for name, position in awaited.items() if view.since(position.since) >= allowed_delay)
 
@@ -123,9 +126,9 @@ def suspected(view: View, server: ServerState) -> bool:
     """
     if not server.commits_wait:
         return False
-    later = replace(view, server=server)
-    late = {name for name, confirmed in _confirmed_positions(later).items() if confirmed < (view.server.lsn or 0)}
-    return bool(_blocking_commits(later, late))
+    later_view = replace(view, server=server)
+    late = {name for name, confirmed in _confirmed_positions(later_view).items() if confirmed < (view.server.lsn or 0)}
+    return bool(_blocking_commits(later_view, late))
 
 
 def problem(view: View) -> str | None:
@@ -134,12 +137,13 @@ def problem(view: View) -> str | None:
         return None
     # On a busy primary some commit always waits. That says nothing against a standby that was slow minutes ago.
     confirmations = view.recall(Confirmations)
-    lately = {name for name, slow_at in confirmations.slow_at.items() if view.since(slow_at) < view.settings.ttl}
-    slow = _blocking_commits(view, standbys(view) & lately & confirmations.awaited.keys())
-    if not slow:
+    recently_slow = {name for name, slow_at in confirmations.slow_at.items() if view.since(slow_at) < view.settings.ttl}
+    blocking = _blocking_commits(view, standbys(view) & recently_slow & confirmations.awaited.keys())
+    if not blocking:
         return None
     limit = show_duration(view.settings.maximum_delay_on_syncnode)
-    return f"commits wait for {', '.join(sorted(slow))}, which took more than {limit} to confirm: check its disk and network"
+    names = ", ".join(sorted(blocking))
+    return f"commits wait for {names}, which took more than {limit} to confirm: check its disk and network"
 
 
 def _blocking_commits(view: View, late: Set[str]) -> Set[str]:
