@@ -33,7 +33,7 @@ def _probe(config: Configuration, clock: Clock) -> EtcdHost:
     layout = admission.layout_of(config)
     voters = etcd_members.read_voting_members(config.store.options, clock, _REQUEST_TIMEOUT)
     has_snapshot = any(Path(layout.etcd_data).glob("member/snap/*.snap"))
-    report = etcd_status.host_report(voters, config.agent.name, _installed_version(), snapshot=has_snapshot)
+    report = etcd_status.host_report(voters, config.agent.name, _installed_version(), has_snapshot=has_snapshot)
     return report._replace(reconfigured=os.path.exists(layout.etcd_changed))
 
 

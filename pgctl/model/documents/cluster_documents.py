@@ -24,7 +24,7 @@ _LEGACY_FAILOVER_REQUEST = r'([^:{}\[\]"]*):([^:{}\[\]"]*)\Z'
 
 
 def read_leader(text: str) -> MemberName | None:
-    """Returns the holder's name, byte for byte; None for an empty value."""
+    """Returns the name of the member that holds the leader lock, byte for byte; None for an empty value."""
     return MemberName(text) if text else None
 
 
@@ -88,8 +88,9 @@ def read_sync(text: str) -> SyncState:
     if leader is None or quorum is None:
         return SyncState()
     names = document.get("sync_standby")
-    listed = names.split(",") if isinstance(names, str) else json_values.texts(names)
-    return SyncState(leader, tuple(name.strip() for name in listed if name.strip()), max(0, quorum))
+    listed_names = names.split(",") if isinstance(names, str) else json_values.texts(names)
+    standbys = tuple(name.strip() for name in listed_names if name.strip())
+    return SyncState(leader=leader, standbys=standbys, quorum=max(0, quorum))
 
 
 def write_sync(sync: SyncState) -> str:
@@ -138,9 +139,16 @@ def _read_history_line(row: object) -> HistoryLine | None:
     lsn = json_values.position(row[1])
     if timeline is None or lsn is None:
         return None
-    texts = [value if isinstance(value, str) else "" for value in row[2:]]
-    reason, timestamp, leader = [*texts, "", ""][:3]
+    reason = _text_at(row, 2)
+    timestamp = _text_at(row, 3)
+    leader = _text_at(row, 4)
     return HistoryLine(timeline, lsn, reason, timestamp, leader, fields=len(row))
+
+
+def _text_at(row: list[object], index: int) -> str:
+    """Returns the row's item at that index, or an empty text if the item is missing or is no text."""
+    value = row[index] if index < len(row) else None
+    return value if isinstance(value, str) else ""
 
 
 def _write_history_line(line: HistoryLine) -> list[object]:

@@ -25,7 +25,7 @@ from pgctl.model.members.member import (
 from pgctl.model.server.server_state import UNANSWERED
 from pgctl.model.values import addresses, json_codec, json_values
 
-OURS = "pgctl"
+_PGCTL_KEY = "pgctl"
 """The key of the object that holds pgctl's own fields. Patroni keeps it and ignores it."""
 
 
@@ -39,7 +39,7 @@ def read_member(name: str, text: str) -> Member:
 
 def from_mapping(name: str, document: Mapping[str, object]) -> Member:
     """Builds a member from its parsed document. A field that is not named below is read from the key of the same name."""
-    pgctl_fields = json_values.fields(document.get(OURS))
+    pgctl_fields = json_values.fields(document.get(_PGCTL_KEY))
     problems = json_values.texts(pgctl_fields.get("problems"))
     # Earlier releases have no flag `unanswered`, and report this only among their problems.
     has_session_problem = any(problem.startswith(UNANSWERED) for problem in problems)
@@ -56,7 +56,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         timeline=json_values.timeline(document.get("timeline")),
         replication_state=json_values.text(document.get("replication_state")),
         tags=tags.read(json_values.fields(document.get("tags"))),
-        pending_restart_reason=read_reasons(document.get("pending_restart_reason")),
+        pending_restart_reason=read_parameter_changes(document.get("pending_restart_reason")),
         failed_start=_read_failed_start(pgctl_fields.get("failed_start")),
         scheduled_restart=read_restart(document.get("scheduled_restart")),
         checkpoint_pending="checkpoint_after_promote" in document,  # the key is written only as false, while it is pending
@@ -87,8 +87,8 @@ def write_member(member: Member) -> str:
 
 
 def to_mapping(member: Member) -> dict[str, object]:
-    """Returns the plain value of a member's document, in the order in which Patroni writes it."""
-    written: dict[str, object] = {
+    """Returns a member's document as a dict, with the keys in the order in which Patroni writes them."""
+    document: dict[str, object] = {
         "conn_url": member.conn_url,
         "api_url": member.api_url,
         "state": member.state,
@@ -98,7 +98,7 @@ def to_mapping(member: Member) -> dict[str, object]:
         "proxy_url": member.proxy_url,
         "tags": dict(member.tags.published) or None,
         "pending_restart": member.pending_restart or None,
-        "pending_restart_reason": write_reasons(member.pending_restart_reason) or None,
+        "pending_restart_reason": write_parameter_changes(member.pending_restart_reason) or None,
         "xlog_location": member.xlog_location,
         "receive_lsn": member.receive_lsn,
         "replay_lsn": member.replay_lsn,
@@ -106,16 +106,16 @@ def to_mapping(member: Member) -> dict[str, object]:
         "timeline": member.timeline,
         "scheduled_restart": write_restart(member.scheduled_restart),
         "pause": member.pause or None,
-        OURS: _write_pgctl_fields(member) or None,
+        _PGCTL_KEY: _write_pgctl_fields(member) or None,
     }
-    written = {key: value for key, value in written.items() if value is not None}
+    document = {key: value for key, value in document.items() if value is not None}
     if member.checkpoint_pending:
-        written["checkpoint_after_promote"] = False
-    return written
+        document["checkpoint_after_promote"] = False
+    return document
 
 
 def _write_pgctl_fields(member: Member) -> dict[str, object]:
-    written = {
+    document = {
         "deeds": [events.to_mapping(event) for event in member.recent_events],
         "delayed_by": member.delayed_by,
         "replay_hangs": member.replay_hangs,
@@ -136,17 +136,17 @@ def _write_pgctl_fields(member: Member) -> dict[str, object]:
         "fast_failover_on": member.fast_failover_on,
         "unit": member.unit,
     }
-    return {key: value for key, value in written.items() if value}
+    return {key: value for key, value in document.items() if value}
 
 
 def _read_failed_start(value: object) -> FailedStart | None:
     fields = json_values.fields(value)
-    changes = read_reasons(fields.get("parameters"))
+    changes = read_parameter_changes(fields.get("parameters"))
     return FailedStart(changes, _as_text(fields.get("reason"))) if changes else None
 
 
 def _write_failed_start(failure: FailedStart) -> dict[str, object]:
-    return {"parameters": write_reasons(failure.parameters), "reason": failure.reason}
+    return {"parameters": write_parameter_changes(failure.parameters), "reason": failure.reason}
 
 
 def _read_settings_copy(value: object) -> SettingsCopy | None:
@@ -163,7 +163,7 @@ def write_restart(restart: ScheduledRestart | None) -> dict[str, object] | None:
     required_keys = ("schedule", "postmaster_start_time")
     stage = restart.stage.value if restart.stage else None
     fields = restart._asdict() | {"by": restart.by or None, "stage": stage}
-    # A timeout of 0 is set, so the test is not for truth.
+    # Only None and False mean unset. A timeout of 0 is a value, and is written.
     unset_keys = {key for key, value in fields.items() if value is None or value is False}
     return {key: value for key, value in fields.items() if key in required_keys or key not in unset_keys}
 
@@ -191,9 +191,9 @@ def _url_from_conn_kwargs(value: object) -> str | None:
     return addresses.postgres_url(host, port or 5432) if host else None
 
 
-def read_reasons(value: object) -> tuple[PendingParameter, ...]:
-    """Reads `pending_restart_reason`, which has the old and new value of each parameter, and hides secrets."""
-    reasons = (
+def read_parameter_changes(value: object) -> tuple[PendingParameter, ...]:
+    """Reads an object with the old and new value of each parameter, such as `pending_restart_reason`. Hides secrets."""
+    parameters = (
         PendingParameter(
             name,
             old=_as_text(change.get("old_value")),
@@ -203,16 +203,16 @@ def read_reasons(value: object) -> tuple[PendingParameter, ...]:
         for name, change in json_values.fields(value).items()
         if isinstance(change, Mapping)
     )
-    return tuple(reason.without_secrets() for reason in reasons)
+    return tuple(parameter.without_secrets() for parameter in parameters)
 
 
-def write_reasons(reasons: tuple[PendingParameter, ...]) -> dict[str, object]:
+def write_parameter_changes(parameters: tuple[PendingParameter, ...]) -> dict[str, object]:
     document: dict[str, object] = {}
-    for reason in reasons:
-        change: dict[str, object] = {"old_value": reason.old, "new_value": reason.new}
-        if reason.waits:
+    for parameter in parameters:
+        change: dict[str, object] = {"old_value": parameter.old, "new_value": parameter.new}
+        if parameter.waits:
             change["waits"] = True
-        document[reason.name] = change
+        document[parameter.name] = change
     return document
 
 

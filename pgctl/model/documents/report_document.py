@@ -42,51 +42,77 @@ _FIRST_PGCTL_FIELD = MemberReport._fields.index("pgctl_version")
 _FIRST_DETAIL_FIELD = MemberReport._fields.index("lag")
 _NULL_IF_OTHER_IS_KNOWN = {"timeline": "wal", "rule": "looked_age_s"}
 """Field → another field. An unknown field is left out, but these are written as null if that other field is known."""
-_SPARSE = (DiskSpace, ProbeTrouble, Wraparound)
+_SPARSE_RECORDS = (DiskSpace, ProbeTrouble, Wraparound)
 """These named tuples are written without their unknown fields and empty texts."""
 
 _Values = Mapping[str, Any]
 """The known fields of a report, by their names in `MemberReport`."""
 
 
+class _EmptyFields(NamedTuple):
+    """A group of fields that a member leaves out of its report if they are empty."""
+
+    are_known: Callable[[_Values], bool]
+    """Tells from the fields that were sent whether the member knows this group, so that a missing field is empty."""
+    empty_values: _Values
+
+
+def _has_queried_server(values: _Values) -> bool:
+    return "wal" in values
+
+
+def _runs_pgctl(values: _Values) -> bool:
+    return "pgctl_version" in values
+
+
+def _is_detailed(values: _Values) -> bool:
+    return "lag" in values
+
+
+def _reports_trials(values: _Values) -> bool:
+    """Returns whether the member reports its trials: the tests of what must work after a promotion."""
+    return "failed_trials" in values
+
+
 def _reports_replication_state(values: _Values) -> bool:
     """Returns whether the member would have sent `replication_state` if its server received any WAL."""
-    if "wal" not in values:  # its server has not answered
+    if not _has_queried_server(values):
         return False
-    return "pgctl_version" in values or membership.reports_stream(values.get("patroni_version", ""))
+    return _runs_pgctl(values) or membership.publishes_replication_state(values.get("patroni_version", ""))
 
 
-_LEFT_OUT_IF_EMPTY: tuple[tuple[Callable[[_Values], bool], _Values], ...] = (
-    # Every member knows these fields.
-    (lambda values: True,
-     {"sync_standby": False, "quorum_standby": False, "pause": False, "cluster_unlocked": False, "watchdog_failed": False,
-      "failsafe_mode_is_active": False, "tags": empty_mapping(), "site": "", "pending_restart": False}),
+_LEFT_OUT_IF_EMPTY = (
+    _EmptyFields(
+        lambda values: True,  # every member knows these fields
+        {"sync_standby": False, "quorum_standby": False, "pause": False, "cluster_unlocked": False, "watchdog_failed": False,
+         "failsafe_mode_is_active": False, "tags": empty_mapping(), "site": "", "pending_restart": False},
+    ),
     # Without a pending restart there is no reason for one.
-    (lambda values: not values.get("pending_restart"), {"pending_restart_reason": ()}),
-    # The member has queried its server.
-    (lambda values: "wal" in values, {"replication": ()}),
-    (_reports_replication_state, {"replication_state": ""}),
-    # The member runs pgctl.
-    (lambda values: "pgctl_version" in values,
-     {"archive_failure": "", "kept_data": (), "holdups": (), "final_lsn": False, "unbound": False, "replay_delayed": False,
-      "checkpointer_busy": False, "replay_hangs": False, "withdrawn": "", "unready_slots": (), "restored_to": "",
-      "may_lead_in_s": 0.0, "current_lsn": False, "installed": "", "new_binaries": False, "hazard": "",
-      "holds_address": False, "trials_under_way": False, "trials_left": 0}),
-    # The report is detailed.
-    (lambda values: "lag" in values, {"errors": ()}),
-    # The member reports its trials: the tests of what must work after a promotion.
-    (lambda values: "failed_trials" in values,
-     {"async_subscriptions": (), "collations": empty_mapping(), "unlogged_tables": (), "damaged_pages": (),
-      "untried_databases": 0}),
-    # The member reports its trials, and the report is detailed.
-    (lambda values: "failed_trials" in values and "lag" in values,
-     {"checksum_failures": (), "sound_pages": (), "obstacles": (), "limits": (), "volumes": (), "edits": ()}),
+    _EmptyFields(lambda values: not values.get("pending_restart"), {"pending_restart_reason": ()}),
+    _EmptyFields(_has_queried_server, {"replication": ()}),
+    _EmptyFields(_reports_replication_state, {"replication_state": ""}),
+    _EmptyFields(
+        _runs_pgctl,
+        {"archive_failure": "", "kept_data": (), "holdups": (), "final_lsn": False, "unbound": False,
+         "replay_delayed": False, "checkpointer_busy": False, "replay_hangs": False, "withdrawn": "", "unready_slots": (),
+         "restored_to": "", "may_lead_in_s": 0.0, "current_lsn": False, "installed": "", "new_binaries": False, "hazard": "",
+         "holds_address": False, "trials_under_way": False, "trials_left": 0},
+    ),
+    _EmptyFields(_is_detailed, {"errors": ()}),
+    _EmptyFields(
+        _reports_trials,
+        {"async_subscriptions": (), "collations": empty_mapping(), "unlogged_tables": (), "damaged_pages": (),
+         "untried_databases": 0},
+    ),
+    _EmptyFields(
+        lambda values: _reports_trials(values) and _is_detailed(values),
+        {"checksum_failures": (), "sound_pages": (), "obstacles": (), "limits": (), "volumes": (), "edits": ()},
+    ),
 )  # fmt: skip
 """Patroni and earlier releases leave these fields out if they are empty, and so does this one.
 
-So a missing field may be empty or unknown, and the rest of the body shows which. Each row has a condition on the fields that
-were sent, and the empty values that missing fields get if it holds. For example, a member that sends `wal` has queried its
-server, so a missing `replication` means that no client streams from it.
+So a missing field may be empty or unknown, and the rest of the body shows which. For example, a member that sends `wal` has
+queried its server, so a missing `replication` means that no client streams from it.
 
 Add no field here: an earlier release, which does not know the field, would seem to report it as empty.
 """
@@ -105,6 +131,7 @@ def write(report: MemberReport) -> dict[str, object]:
 
 
 def _is_left_out(field: "_Field", value: object, report: MemberReport) -> bool:
+    """Returns whether the body omits this field, as it does most unknown fields and some empty ones."""
     if value is not None:
         return field.is_left_out_if_empty and not value
     other_field = _NULL_IF_OTHER_IS_KNOWN.get(field.name)
@@ -119,18 +146,29 @@ def read(body: Mapping[str, object]) -> MemberReport:
     if not body:
         return NO_REPORT
     sent_values = _read_sent_fields(body)
+    known_values = _known_values(body, sent_values)
+    # `sent_values` has None for a field with an unusable value. That overrides the implied value: it is unknown, not empty.
+    all_values = _implied_empty_values(known_values) | sent_values | known_values
+    return MemberReport._make(all_values.get(name) for name in MemberReport._fields)
+
+
+def _known_values(body: Mapping[str, object], sent_values: _Values) -> dict[str, Any]:
+    """Returns the sent fields that have a usable value, and two fields that the body may show in another way."""
     known_values = {name: value for name, value in sent_values.items() if value is not None}
     if wal := json_values.mapping(body.get("wal")):  # this key is accepted in place of `xlog`
         known_values["wal"] = _read_positions(wal)
     if _PGCTL in body:
         known_values.setdefault("pgctl_version", "")  # the section alone shows that the member runs pgctl
+    return known_values
+
+
+def _implied_empty_values(known_values: _Values) -> dict[str, Any]:
+    """Returns the empty value of each field that this member would have sent unless it was empty."""
     implied_values: dict[str, Any] = {}
-    for applies, empty_values in _LEFT_OUT_IF_EMPTY:
-        if applies(known_values):
-            implied_values |= empty_values
-    # `sent_values` has None for a field with an unusable value. That overrides the implied value: it is unknown, not empty.
-    all_values = implied_values | sent_values | known_values
-    return MemberReport._make(all_values.get(name) for name in MemberReport._fields)
+    for group in _LEFT_OUT_IF_EMPTY:
+        if group.are_known(known_values):
+            implied_values |= group.empty_values
+    return implied_values
 
 
 def _read_sent_fields(body: Mapping[str, object]) -> dict[str, Any]:
@@ -148,7 +186,7 @@ def read_identity(body: Mapping[str, object]) -> AgentId:
     """Reads only the fields that say whose body this is."""
     agent = json_values.fields(body.get(_PATRONI))
     identifier = json_values.text(body.get("database_system_identifier"))
-    return AgentId(_NAME.read(agent.get("scope")), _NAME.read(agent.get("name")), identifier)
+    return AgentId(_NAME_FORM.read(agent.get("scope")), _NAME_FORM.read(agent.get("name")), identifier)
 
 
 def write_pgctl_fields(report: MemberReport) -> Mapping[str, object]:
@@ -183,12 +221,12 @@ class _Field(NamedTuple):
 @cache
 def _fields() -> tuple[_Field, ...]:
     """Returns how each field of `MemberReport` is published, in the order of the fields."""
-    left_out = {name for _, empty_values in _LEFT_OUT_IF_EMPTY for name in empty_values}
+    left_out = {name for group in _LEFT_OUT_IF_EMPTY for name in group.empty_values}
     fields = []
-    for index, (name, kind) in enumerate(MemberReport.__annotations__.items()):
+    for index, (name, annotation) in enumerate(MemberReport.__annotations__.items()):
         default_section = _TOP if index < _FIRST_PGCTL_FIELD else _PGCTL
         section, key = _SECTION_AND_KEY.get(name, (default_section, name))
-        form = _FORMS_BY_NAME.get(name) or Codec(_FORMS, _SPARSE).form(kind)
+        form = _FORMS_BY_NAME.get(name) or Codec(_FORMS, _SPARSE_RECORDS).form(annotation)
         fields.append(_Field(name, section, key, form, is_left_out_if_empty=name in left_out))
     return tuple(fields)
 
@@ -255,9 +293,9 @@ _FORMS: Mapping[object, Form[Any]] = {
     WalEnd: Form(_read_wal_end, lambda end: {"timeline": end.timeline, "location": end.lsn}),
     Lag: Form(_read_lag, _write_lag),
     History: Form(_read_promotion, lambda history: cluster_documents.write_promotion(history).get("last_promotion")),
-    tuple[PendingParameter, ...]: Form(member_document.read_reasons, member_document.write_reasons),
+    tuple[PendingParameter, ...]: Form(member_document.read_parameter_changes, member_document.write_parameter_changes),
     ScheduledRestart: Form(member_document.read_restart, _write_restart),
 }
-_NAME = Form(lambda raw: None if raw is None else str(raw))
-"""A name in a YAML file may be a number."""
-_FORMS_BY_NAME: Mapping[str, Form[Any]] = {"timeline": Form(json_values.timeline), "scope": _NAME, "name": _NAME}
+_NAME_FORM = Form(lambda raw: None if raw is None else str(raw))
+"""Reads any value as a text, because the name of a member or a cluster may be a number in a YAML file."""
+_FORMS_BY_NAME: Mapping[str, Form[Any]] = {"timeline": Form(json_values.timeline), "scope": _NAME_FORM, "name": _NAME_FORM}

@@ -106,7 +106,7 @@ class WriteDowntime(NamedTuple):
 
     @property
     def is_known(self) -> bool:
-        """Whether either bound says anything."""
+        """Whether there is an upper bound, or a lower bound above 0."""
         return self.min_s > 0 or self.max_s is not None
 
 
@@ -158,7 +158,7 @@ class Event(NamedTuple):
     cause: str = ""
     """Of a failover: what the new leader saw happen to the former one."""
     synchronous: bool = False
-    """Of a failover: the new leader is proven to have every commit that waited for a standby, as all do by default."""
+    """Of a failover: the new leader is proven to have every synchronous commit."""
     restored_to: str = ""
     """The recovery target, if the promotion ends a point-in-time recovery."""
     crashed: bool = False
@@ -172,7 +172,7 @@ class Event(NamedTuple):
     waited: WriteDowntime | None = None
     """The part of `refused` that came after `at`: commits waited for synchronous standbys to connect."""
     noticed: bool = False
-    """An agent has only noticed the result, at the time `at`. No rule caused the event, or no agent remembers that."""
+    """`at` is only when an agent noticed the result, because no rule caused the event, or no agent remembers the rule."""
     standby_cluster: bool = False
     """Of a new leader: it follows a primary elsewhere, so no write depended on the change."""
 
@@ -207,7 +207,8 @@ def with_event(event_history: EventHistory, event: Event) -> EventHistory:
     """Returns the event history with the event inserted by its time. A history that is not `known` stays as it is."""
     if not event_history.known or event in event_history.events:
         return event_history
-    return event_history._replace(events=trimmed(sorted((*event_history.events, event), key=lambda event: event.at)))
+    events_by_time = sorted((*event_history.events, event), key=lambda event: event.at)
+    return event_history._replace(events=trimmed(events_by_time))
 
 
 def agent_start_failure(event_history: EventHistory, member: str) -> Event | None:
@@ -252,41 +253,22 @@ def trimmed(events: Sequence[Event], max_events: int = MAX_EVENTS, max_bytes: in
     total_bytes = sum(sizes)
     while remaining and (len(remaining) > max_events or total_bytes > max_bytes):
         is_mostly_minor = 2 * minor_count > len(remaining)
-        minor_indexes = (index for index, event in enumerate(remaining) if event.what in MINOR)
-        index_to_drop = next(minor_indexes) if is_mostly_minor else 0
-        dropped = remaining.pop(index_to_drop)
-        if dropped.what in MINOR:
+        index_to_drop = _index_of_oldest_minor(remaining) if is_mostly_minor else 0
+        dropped_event = remaining.pop(index_to_drop)
+        if dropped_event.what in MINOR:
             minor_count -= 1
         total_bytes -= sizes.pop(index_to_drop)
     return tuple(remaining)
 
 
+def _index_of_oldest_minor(events: Sequence[Event]) -> int:
+    return next(index for index, event in enumerate(events) if event.what in MINOR)
+
+
 # --- documents ---
 
 
-def from_mapping(document: Mapping[str, object]) -> Event | None:
-    """Reads an event; None if it lacks its time or its kind."""
-    at = json_values.text(document.get("at"))
-    what = json_values.text(document.get("what"))
-    if not at or not what:
-        return None
-    texts: dict[str, Any] = {name: json_values.text(document.get(key)) or "" for name, key in _TEXT_KEYS.items()}
-    flags: dict[str, Any] = {name: document.get(name) is True for name in _FLAGS}
-    requested_kind = texts.pop("request")
-    return Event(
-        at=at,
-        what=EventKind(what),
-        timeline=json_values.timeline(document.get("timeline")),
-        refused=_read_downtime(document.get("refused_s")),
-        waited=_read_downtime(document.get("waited_s")),
-        lost=_read_lost_wal(document),
-        request=EventKind(requested_kind) if requested_kind else None,
-        **texts,
-        **flags,
-    )
-
-
-_FLAGS = ("synchronous", "crashed", "noticed", "standby_cluster")
+_FLAG_FIELDS = ("synchronous", "crashed", "noticed", "standby_cluster")
 _TEXT_FIELDS = (
     "member",
     "rule",
@@ -305,6 +287,28 @@ _TEXT_KEYS = {"source": "from", "target": "to"} | {name: name for name in _TEXT_
 """The stored key of each field of an event that is a text."""
 
 
+def from_mapping(document: Mapping[str, object]) -> Event | None:
+    """Reads an event; None if it lacks its time or its kind."""
+    at = json_values.text(document.get("at"))
+    what = json_values.text(document.get("what"))
+    if not at or not what:
+        return None
+    texts: dict[str, Any] = {name: json_values.text(document.get(key)) or "" for name, key in _TEXT_KEYS.items()}
+    flags: dict[str, Any] = {name: document.get(name) is True for name in _FLAG_FIELDS}
+    requested_kind = texts.pop("request")
+    return Event(
+        at=at,
+        what=EventKind(what),
+        timeline=json_values.timeline(document.get("timeline")),
+        refused=_read_downtime(document.get("refused_s")),
+        waited=_read_downtime(document.get("waited_s")),
+        lost=_read_lost_wal(document),
+        request=EventKind(requested_kind) if requested_kind else None,
+        **texts,
+        **flags,
+    )
+
+
 def to_mapping(event: Event) -> dict[str, object]:
     """Returns the event as it is stored and shown. Unknown fields are omitted."""
     document: dict[str, object] = {"at": event.at, "what": str(event.what)}
@@ -314,7 +318,7 @@ def to_mapping(event: Event) -> dict[str, object]:
     for key, downtime in (("refused_s", event.refused), ("waited_s", event.waited)):
         if downtime is not None:
             document[key] = downtime.min_s if downtime.min_s == downtime.max_s else list(downtime)
-    document |= {name: True for name in _FLAGS if getattr(event, name)}
+    document |= {name: True for name in _FLAG_FIELDS if getattr(event, name)}
     if event.lost is not None:
         document["lost_bytes"] = event.lost.size
     if event.lost is not None and event.lost.commits is not None:

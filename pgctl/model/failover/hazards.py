@@ -47,9 +47,9 @@ def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Haz
     """Returns the member's first hazard, from a comparison of its answer with the leader's."""
     if no_proxy_reaches(cluster, member, leader):
         return Hazard.PROXY
-    if failures := _failed_unlike_primary(member, leader):
+    if failures := _trials_failing_only_on_member(member, leader):
         return Hazard(failures[0].trial)  # a trial and its hazard have the same value
-    if _refused_replication(member, leader):
+    if _failed_replication_trial(member, leader):
         return Hazard.REPLICATION
     return Hazard.COLLATION if collation_difference(member, leader) else None
 
@@ -64,10 +64,10 @@ def of_standby_cluster(cluster: Cluster) -> Hazard | None:
     standbys = (
         member for member in cluster.members if member.name != cluster.leader_name and membership.is_streaming(member)
     )
-    has_standby = any(sync_eligibility.may_confirm(cluster, standby) for standby in standbys)
-    if settings.standby_cluster is None or not is_strict or has_standby:
-        return None
-    return Hazard.NO_SYNCHRONOUS_STANDBY
+    has_eligible_standby = any(sync_eligibility.may_confirm(cluster, standby) for standby in standbys)
+    if settings.standby_cluster is not None and is_strict and not has_eligible_standby:
+        return Hazard.NO_SYNCHRONOUS_STANDBY
+    return None
 
 
 def no_proxy_reaches(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> bool:
@@ -86,7 +86,7 @@ def no_proxy_reaches(cluster: Cluster, member: PeerStatus, leader: PeerStatus | 
 
 
 def collation_difference(member: PeerStatus, leader: PeerStatus | None) -> str | None:
-    """Returns how its C library or ICU differs from the leader's, after the member's name in a sentence."""
+    """Returns how the member's C library or ICU differs from the leader's, in words that follow the member's name."""
     if leader is None:
         return None
     for locale, version in (member.report.collations or {}).items():
@@ -99,14 +99,15 @@ def collation_difference(member: PeerStatus, leader: PeerStatus | None) -> str |
 def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> str | None:
     """Describes the hazard of promoting the member, with its evidence, in words that follow the member's name.
 
-    A hazard that the two answers show counts first, and then the one that the member has published.
+    The hazard is found by comparing the member's status with the leader's. If that shows none, the hazard that the member
+    has published is used.
     """
     hazard = find(cluster, member, leader) or member.hazard
     if not hazard:
         return None
     if hazard == Hazard.COLLATION and (difference := collation_difference(member, leader)):
         return f"{difference}, so indexes on text could be corrupted"
-    failures = (*_failed_unlike_primary(member, leader), _refused_replication(member, leader))
+    failures = (*_trials_failing_only_on_member(member, leader), _failed_replication_trial(member, leader))
     for failure in failures:
         if failure is not None and failure.trial == hazard:
             target = "" if hazard == Hazard.REPLICATION else f"{failure.target}: "
@@ -120,7 +121,7 @@ def why_unknown(member: PeerStatus) -> str | None:
     return f"has not tried {count} of its databases yet" if count else None
 
 
-def _failed_unlike_primary(member: PeerStatus, leader: PeerStatus | None) -> tuple[FailedTrial, ...]:
+def _trials_failing_only_on_member(member: PeerStatus, leader: PeerStatus | None) -> tuple[FailedTrial, ...]:
     """Returns the databases and libraries that fail on this member, and are known to work on the leader."""
     if leader is None or leader.report.failed_trials is None:
         return ()
@@ -131,8 +132,8 @@ def _failed_unlike_primary(member: PeerStatus, leader: PeerStatus | None) -> tup
     return tuple(failure for failure in on_member if (failure.trial, failure.target) not in also_on_leader)
 
 
-def _refused_replication(member: PeerStatus, leader: PeerStatus | None) -> FailedTrial | None:
-    """Returns why the leader could not stream from this member after a switchover, or None if it could."""
+def _failed_replication_trial(member: PeerStatus, leader: PeerStatus | None) -> FailedTrial | None:
+    """Returns the leader's failed trial of a replication connection to this member, or None if there is none."""
     failures = leader.report.failed_trials if leader else None
     for failure in failures or ():
         if failure.trial == Trial.REPLICATION and failure.target == member.name:

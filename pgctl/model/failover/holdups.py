@@ -15,7 +15,7 @@ from pgctl.primitives.units import show_duration
 CONFIRM_WITHIN = 1.0
 """Seconds that a stopping primary gives logical consumers to confirm the last changes."""
 CANDIDATE_WITHIN = 10.0
-"""Seconds that a stopping primary gives the candidate of a switchover to receive the last WAL. Then it starts again."""
+"""Seconds for the candidate of a switchover to receive the last WAL. If it has not by then, the primary starts again."""
 CHECKPOINT_WITHIN = 300.0
 """Seconds for which the checkpoint before a stop may make no progress."""
 CHECKPOINT_STEP = "waiting for a checkpoint; clients continue"
@@ -25,8 +25,8 @@ BRIEF_ROUND_S = 0.5
 """In a round of preparation as short as this, clients cannot write enough to make the shutdown long."""
 SESSIONS_END_WITHIN = 5.0
 """Seconds for a terminated session to end."""
-_SHORT_STEPS = 30.0
-"""Seconds for open transactions and the poolers before a stop, and for forcing it."""
+_OTHER_STEPS_S = 30.0
+"""Seconds for the other steps of a stop: waiting for open transactions, pausing the poolers, and forcing the shutdown."""
 _USEFUL_ROUND_RATIO = 0.8
 """A round of preparation counts as shorter if it takes at most this share of the round before."""
 _DEFAULT_START_TIMEOUT_S = 300
@@ -37,11 +37,12 @@ _MAX_CLIENTS_SHOWN = 3
 def is_worth_repeating(durations: Sequence[float]) -> bool:
     """Returns whether to prepare a stop once more, after rounds that took so many seconds each.
 
-    A round deals with what clients wrote during the one before. That helps until a round is brief, or no shorter.
+    Each round deals with what clients wrote during the previous round, so the rounds should get shorter. Another round is
+    useless if the last one was brief already, or was hardly shorter than the one before it.
     """
     is_brief = bool(durations) and durations[-1] < BRIEF_ROUND_S
-    is_no_shorter = len(durations) > 1 and durations[-1] > _USEFUL_ROUND_RATIO * durations[-2]
-    return not is_brief and not is_no_shorter
+    has_stopped_shrinking = len(durations) > 1 and durations[-1] > _USEFUL_ROUND_RATIO * durations[-2]
+    return not is_brief and not has_stopped_shrinking
 
 
 def longest_stop(settings: Settings) -> float:
@@ -49,7 +50,7 @@ def longest_stop(settings: Settings) -> float:
 
     A step that keeps making progress, such as a long checkpoint, may exceed this.
     """
-    return CHECKPOINT_WITHIN + _SHORT_STEPS + settings.stop_timeout
+    return CHECKPOINT_WITHIN + _OTHER_STEPS_S + settings.stop_timeout
 
 
 def longest_restart(settings: Settings, start_timeout: float) -> float:
@@ -77,8 +78,8 @@ def delaying_clients(server: ServerState) -> tuple[str, ...]:
 
 def show(clients: Sequence[str]) -> str:
     """Returns the first few clients as a list for a sentence, and how many more there are."""
-    more = len(clients) - _MAX_CLIENTS_SHOWN
-    return ", ".join(clients[:_MAX_CLIENTS_SHOWN]) + (f" and {more} more" if more > 0 else "")
+    hidden_count = len(clients) - _MAX_CLIENTS_SHOWN
+    return ", ".join(clients[:_MAX_CLIENTS_SHOWN]) + (f" and {hidden_count} more" if hidden_count > 0 else "")
 
 
 def forecast(leader: PeerStatus | None, candidate: PeerStatus | None) -> tuple[str, ...]:

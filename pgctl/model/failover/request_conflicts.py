@@ -27,7 +27,7 @@ UNCONFIRMED = "the request is deleted, but no leader has confirmed that this was
 def under_way(cluster: Cluster, now: datetime) -> FailoverRequest | None:
     """Returns the open request if it is due, and its change of leader has not happened yet."""
     request = cluster.failover_request
-    if request is None or _is_for_later(request, now):
+    if request is None or _is_scheduled_for_later(request, now):
         return None
     leader = cluster.leader_name
     leader_has_changed = request.leader not in (None, leader)
@@ -38,10 +38,10 @@ def under_way(cluster: Cluster, now: datetime) -> FailoverRequest | None:
 def outstanding(cluster: Cluster, now: datetime) -> FailoverRequest | None:
     """Returns the open request if it is scheduled or under way. One that is fulfilled only waits to be removed."""
     request = cluster.failover_request
-    return request if request is not None and _is_for_later(request, now) else under_way(cluster, now)
+    return request if request is not None and _is_scheduled_for_later(request, now) else under_way(cluster, now)
 
 
-def _is_for_later(request: FailoverRequest, now: datetime) -> bool:
+def _is_scheduled_for_later(request: FailoverRequest, now: datetime) -> bool:
     """Returns whether the request is scheduled and not due. One whose time cannot be read is never due."""
     return bool(request.schedule_error) or (request.scheduled_at is not None and request.scheduled_at > now)
 
@@ -52,11 +52,12 @@ def is_already_under_way(cluster: Cluster, request: FailoverRequest, now: dateti
     if open_request is None or not request.switchover or request.scheduled_at is not None:
         return False
     # `restored_to` is the recovery target, if the request completes a point-in-time recovery.
-    is_same_kind = (open_request.leader, open_request.restored_to) == (request.leader, request.restored_to)
+    is_same_operation = (open_request.leader, open_request.restored_to) == (request.leader, request.restored_to)
     if request.site is not None:
         candidate = cluster.member(open_request.candidate or "")
-        return is_same_kind and request.site == (candidate.site if candidate else open_request.site)
-    return is_same_kind and request.candidate in (None, open_request.candidate)
+        destination_site = candidate.site if candidate else open_request.site
+        return is_same_operation and request.site == destination_site
+    return is_same_operation and request.candidate in (None, open_request.candidate)
 
 
 def against_change_of_leader(cluster: Cluster, request: FailoverRequest, now: datetime) -> str | None:
@@ -70,8 +71,8 @@ def against_change_of_leader(cluster: Cluster, request: FailoverRequest, now: da
 def against_stop_of(cluster: Cluster, name: str, now: datetime) -> str | None:
     """Returns why that member may not be restarted or reinitialized because of the open request, or None.
 
-    The leader would stop its primary for a candidate that is about to stop too. Without a leader, a restart may be what
-    the candidate needs.
+    A possible candidate is refused, because the leader would otherwise stop its primary for a member that is about to stop
+    too. Nothing is refused while there is no leader, because the candidate may need a restart before it can take over.
     """
     open_request = under_way(cluster, now)
     if open_request is None:
@@ -87,7 +88,7 @@ def against_withdrawal(cluster: Cluster, now: datetime) -> str | None:
     This is only what the DCS shows. The leader may have begun to stop before its key says so.
     """
     request = cluster.failover_request
-    if request is None or _is_for_later(request, now):
+    if request is None or _is_scheduled_for_later(request, now):
         return None
     if under_way(cluster, now) is None:  # it is due and not under way, so it is fulfilled
         return f"it is too late: {cluster.leader_name} has the leader lock"
@@ -105,4 +106,5 @@ def too_late(name: str) -> str:
 
 def _describe(request: FailoverRequest) -> str:
     to_destination = f" to {request.destination}" if request.destination else ""
-    return f"{'switchover' if request.switchover else 'failover'}{to_destination} {ApiAnswer.BUSY}"
+    kind = "switchover" if request.switchover else "failover"
+    return f"{kind}{to_destination} {ApiAnswer.BUSY}"

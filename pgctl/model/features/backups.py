@@ -23,7 +23,7 @@ PROBLEM_KINDS = ("repository", "archiving", "hole", "backup", "restore_test", "o
 READ_ONLY_MARK = "read-only/all.stop"
 """The file in `<data_dir>.pgbackrest` that keeps a member from writing to the repository. pgBackRest obeys it."""
 
-_FIRST_PGBACKREST = {16: "2.46", 17: "2.53.1", 18: "2.55", 19: "2.59.1"}
+_MIN_PGBACKREST_VERSION = {16: "2.46", 17: "2.53.1", 18: "2.55", 19: "2.59.1"}
 """PostgreSQL's major version → the first pgBackRest that knows it. Source: pgBackRest's release notes."""
 
 
@@ -139,7 +139,7 @@ class RepositoryState(NamedTuple):
 
     @property
     def restorable(self) -> tuple[float, float]:
-        """The restorable period, or zeros unless the last reading has confirmed it."""
+        """The beginning and end of the restorable period, or zeros if the repository could not be read last time."""
         return (0, 0) if self.repository_error else (self.restorable_from, self.restorable_to)
 
     @property
@@ -200,7 +200,8 @@ _RUN_FIELDS = ("last_backup", "running", "last_attempt", "testing", "last_test")
 def read(text: str) -> BackupState:
     """Reads the document. Never raises."""
     document = json_values.load(text)
-    return BackupState(read_repository(document), read_repository(json_values.fields(document).get("second")))
+    second_document = json_values.fields(document).get("second")
+    return BackupState(first=read_repository(document), second=read_repository(second_document))
 
 
 def read_repository(value: object) -> RepositoryState:
@@ -208,7 +209,8 @@ def read_repository(value: object) -> RepositoryState:
     document = json_values.fields(value)
     runs = {name: _read_run(document.get(name)) for name in _RUN_FIELDS}
     lines = (line.partition(": ") for line in json_values.texts(document.get("member_errors")))
-    return json_codec.read_stored(RepositoryState, document, member_errors={name: why for name, _, why in lines}, **runs)
+    member_errors = {name: error for name, _separator, error in lines}
+    return json_codec.read_stored(RepositoryState, document, member_errors=member_errors, **runs)
 
 
 def _read_run(raw: object) -> Run | None:
@@ -229,7 +231,8 @@ def to_mapping(value: BackupState | RepositoryState | Run) -> dict[str, object]:
 def pgbackrest_needed(installed: str, major: int) -> str | None:
     """Returns the version of pgBackRest that this PostgreSQL needs, or None if the `installed` one is recent enough."""
     # A PostgreSQL that is newer than the table needs at least what the table's newest one does.
-    needed = _FIRST_PGBACKREST.get(min(major, max(_FIRST_PGBACKREST)))
+    newest_known_major = max(_MIN_PGBACKREST_VERSION)
+    needed = _MIN_PGBACKREST_VERSION.get(min(major, newest_known_major))
     return needed if needed is not None and is_older(installed, needed) else None
 
 

@@ -31,8 +31,8 @@ AUTOMATIC = "automatic"
 FORCED = "forced"
 """Kinds of fallback. AUTOMATIC: the lost primary never accepted a write. FORCED: an operator gives up its writes."""
 
-_LONGEST_REASON = 600
-"""Characters of a reason that are stored. Every cycle reads them, and the log has the whole text."""
+_MAX_FAULT_LENGTH = 600
+"""The plan's `fault` is cut to so many characters, because every cycle reads it. The log has the whole text."""
 
 
 class Step(StrEnum):
@@ -74,7 +74,7 @@ class UpgradeProgress(NamedTuple):
             f"{show_bytes(self.bytes)} of {show_bytes(self.bytes_total)}" if self.bytes_total else "",
             f"about {show_duration(self.seconds_left)} left" if self.seconds_left else "",
         )
-        return ", ".join(filter(None, parts))
+        return ", ".join(part for part in parts if part)
 
 
 class UpgradePlan(NamedTuple):
@@ -97,7 +97,7 @@ class UpgradePlan(NamedTuple):
     new_primary: str = ""
     """Live: the standby that gets the new version, and is the leader afterwards."""
     copies: tuple[str, ...] = ()
-    """Live: the standbys that clone the new version's server beside their own before the handover."""
+    """Live: the standbys that clone the new version's server before the handover, while their own server keeps running."""
     copied: tuple[str, ...] = ()
     """The members in `copies` that have finished."""
     former: int = 0
@@ -105,7 +105,7 @@ class UpgradePlan(NamedTuple):
     rollback_member: str = ""
     """Live: the member whose server of the former version is to follow the new one, so that the cluster can roll back."""
     rollback_step: str = ""
-    """That member's state: empty at first, FOLLOWING, or GIVEN_UP, by an operator or for the reason in `fault`."""
+    """The state of `rollback_member`: empty at first, FOLLOWING, or GIVEN_UP (by an operator, or because of `fault`)."""
     format: int = 0
     """Live: `FORMAT`. An agent of an earlier release drops the field, so that all follow the earlier protocol."""
     claimed: bool = False
@@ -177,7 +177,10 @@ class UpgradePlan(NamedTuple):
 
         `upgraded_from` is the system identifier of the data from which a live upgrade has made this data, if one has.
         """
-        return identifier in (self.old, self.new) or (self.old != "" and upgraded_from == self.old)
+        return identifier in (self.old, self.new) or self._was_converted_from_old(upgraded_from)
+
+    def _was_converted_from_old(self, upgraded_from: str) -> bool:
+        return self.old != "" and upgraded_from == self.old
 
     def is_closed_to_clients(self, member: str, identifier: str | None, upgraded_from: str, leader: str | None) -> bool:
         """Returns whether that member's server is closed to clients although it is out of recovery.
@@ -190,8 +193,7 @@ class UpgradePlan(NamedTuple):
         if not self.open or self.method != LIVE or self.new_primary != member:
             return False
         if self.revocable:  # before the handover it is closed once its data has been converted
-            was_converted = self.old != "" and upgraded_from == self.old
-            return not self.fault and was_converted
+            return not self.fault and self._was_converted_from_old(upgraded_from)
         return identifier == self.new and leader == self.leader  # the old leader is about to release the lock
 
     def stops_for_pg_upgrade(self, member: str) -> bool:
@@ -234,11 +236,13 @@ class UpgradePlan(NamedTuple):
 
         A live upgrade only gets its `fault` set, because its leader must first remove what it keeps for the new version.
         """
-        if not self.revocable or (self.method == LIVE and self.fault):
+        if not self.revocable:
             return None
-        return self.failed(why) if self.method == LIVE else self._replace(step=Step.GIVEN_UP, fault=why[:_LONGEST_REASON])
+        if self.method == LIVE:
+            return None if self.fault else self.failed(why)
+        return self._replace(step=Step.GIVEN_UP, fault=why[:_MAX_FAULT_LENGTH])
 
     def failed(self, why: str) -> "UpgradePlan":
         """Returns the plan with `why` as its error. A failed rollback restores the plan of the finished upgrade."""
         plan = self.reversed(Step.DONE) if self.is_rollback else self
-        return plan._replace(fault=why[:_LONGEST_REASON])
+        return plan._replace(fault=why[:_MAX_FAULT_LENGTH])

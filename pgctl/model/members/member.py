@@ -71,7 +71,8 @@ _STATE_PHRASES: dict[str, str] = {
     State.RESTART_FAILED: "failed to restart",
     State.STOP_FAILED: "failed to stop",
     State.CRASHED: "has crashed",
-    **dict.fromkeys(("", "unknown"), "is in an unknown state"),
+    "": "is in an unknown state",
+    "unknown": "is in an unknown state",
 }
 
 
@@ -115,6 +116,10 @@ class ProblemKind(StrEnum):
     REJECTED_PARAMETER = "rejected parameter"
 
 
+_PRIORITY_TAGS = ("failover_priority", "sync_priority")
+_DROPPED_WHEN_EXCLUDED = (*_PRIORITY_TAGS, "clonefrom", "preferred_leader", "replicatefrom")
+
+
 class Tags(NamedTuple):
     """A member's tags as they are in effect. If a flag such as `nofailover` contradicts its priority, the flag wins."""
 
@@ -147,9 +152,7 @@ class Tags(NamedTuple):
     def drained(self) -> "Tags":
         """Returns the tags of a drained member: one that is taken out of service, and only keeps streaming."""
         forced_flags = {"nofailover": True, "nosync": True, "noloadbalance": True}
-        other_tags = {
-            key: value for key, value in self.published.items() if key not in ("failover_priority", "sync_priority")
-        }
+        other_tags = {key: value for key, value in self.published.items() if key not in _PRIORITY_TAGS}
         return self._replace(
             nofailover=True,
             failover_priority=0,
@@ -158,9 +161,6 @@ class Tags(NamedTuple):
             noloadbalance=True,
             published=other_tags | forced_flags,
         )
-
-
-_DROPPED_WHEN_EXCLUDED = ("failover_priority", "sync_priority", "clonefrom", "preferred_leader", "replicatefrom")
 
 
 class PendingParameter(NamedTuple):
@@ -345,7 +345,7 @@ class Member(NamedTuple):
     @classmethod
     def from_addresses(cls, scope: str, name: str, api_url: str | None, conn_url: str | None = None) -> "Member":
         """Returns a member of the cluster `scope` of which only the addresses are known."""
-        return cls(MemberName(name), conn_url or None, api_url or None, cluster=ClusterId(scope))
+        return cls(MemberName(name), conn_url=conn_url or None, api_url=api_url or None, cluster=ClusterId(scope))
 
 
 @lru_cache(maxsize=1024)  # a cycle asks for each member's slot several times

@@ -17,7 +17,7 @@ if TYPE_CHECKING:  # `pgctl list` in a pipe asks no member, and starts faster wi
 
 AGENT = "pgctl-agent"
 PATRONI = "patroni"
-_SHARED_VERSION = "4.1.0"
+_AMBIGUOUS_VERSION = "4.1.0"
 """The agent publishes this version of Patroni as its own, so a key with it may be from either program."""
 _DEBIAN_CLUSTER_NAME = r"\d\d-\w+"
 """Debian names a cluster of Patroni like `16-main`, and runs it by the unit `patroni@16-main`."""
@@ -30,17 +30,23 @@ def programs(cluster: Cluster | None, name: str = "", answers: Collection[PeerSt
 
     If neither shows it, the result has the programs that the other members and the cluster's DCS keys point to.
     """
-    members = cluster.members if cluster is not None else ()
-    by_member = {str(member.name): PATRONI for member in members if member.version not in (None, _SHARED_VERSION)}
-    by_member |= {answer.name: PATRONI if answer.patroni else AGENT for answer in answers if answer.answered}
-    if name in by_member:
-        return (by_member[name],)
-    cluster_programs = set(by_member.values())
+    program_by_member = _known_programs(cluster, answers)
+    if name in program_by_member:
+        return (program_by_member[name],)
+    cluster_programs = set(program_by_member.values())
     if cluster is not None and "events" in cluster.revisions:  # every leader that runs pgctl writes this key
         cluster_programs.add(AGENT)
     elif cluster is not None and "initialize" in cluster.revisions:  # the cluster exists, and pgctl has never led it
         cluster_programs.add(PATRONI)
     return tuple(sorted(cluster_programs)) or (AGENT,)
+
+
+def _known_programs(cluster: Cluster | None, answers: Collection[PeerStatus]) -> dict[str, str]:
+    """Returns the program of each member whose key or answer shows it. The answer takes precedence."""
+    members = cluster.members if cluster is not None else ()
+    from_keys = {str(member.name): PATRONI for member in members if member.version not in (None, _AMBIGUOUS_VERSION)}
+    from_answers = {answer.name: PATRONI if answer.patroni else AGENT for answer in answers if answer.answered}
+    return from_keys | from_answers
 
 
 def describe_programs(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> str:
@@ -65,16 +71,23 @@ def unit(cluster: Cluster | None, name: str = "", program: str = AGENT) -> str:
     """
     if cluster is None:
         return program
-    member = cluster.member(name)
-    # An agent publishes its `unit` only if that is not pgctl-agent. So an empty `unit` shows that the agent has the default
-    # unit, but says nothing about the unit of Patroni on that host.
-    if member is not None and member.version == _SHARED_VERSION and (member.unit or program == AGENT):
-        published_units: tuple[str, ...] = (member.unit,)
-    else:
-        published_units = (*(other.unit for other in cluster.members), cluster.event_history.reported.unit)
+    for unit_name in _published_units(cluster, name, program):
+        if re.fullmatch(_SHELL_SAFE_UNIT, unit_name):
+            return unit_name
     is_debian_cluster = program == PATRONI and re.fullmatch(_DEBIAN_CLUSTER_NAME, cluster.scope)
-    default_unit = f"{PATRONI}@{cluster.scope}" if is_debian_cluster else program
-    return next((unit for unit in published_units if re.fullmatch(_SHELL_SAFE_UNIT, unit)), default_unit)
+    return f"{PATRONI}@{cluster.scope}" if is_debian_cluster else program
+
+
+def _published_units(cluster: Cluster, name: str, program: str) -> tuple[str, ...]:
+    """Returns the unit in that member's key, or all units that the DCS names if that key does not tell."""
+    member = cluster.member(name)
+    if member is not None and member.version == _AMBIGUOUS_VERSION:
+        # An agent publishes its `unit` only if that is not pgctl-agent. So an empty `unit` shows that the agent has the
+        # default unit, but says nothing about the unit of Patroni on that host.
+        key_shows_unit = bool(member.unit) or program == AGENT
+        if key_shows_unit:
+            return (member.unit,)
+    return (*(other.unit for other in cluster.members), cluster.event_history.reported.unit)
 
 
 def for_unreachable_agent(cluster: Cluster | None, name: str, answers: Collection[PeerStatus] = ()) -> str:
@@ -82,9 +95,10 @@ def for_unreachable_agent(cluster: Cluster | None, name: str, answers: Collectio
     if kubectl := _kubectl(cluster):
         return f"look for the cause with `{kubectl} describe pod {name}` and `{kubectl} logs {name}`"
     unit_names = units(cluster, name, answers)
-    first_step = how_to_start(cluster, name, answers)
     if len(unit_names) == 1:
         first_step = f"run `systemctl start {unit_names[0]}` on the host of {name} if it is stopped"
+    else:
+        first_step = how_to_start(cluster, name, answers)
     has_pgctl = programs(cluster, name, answers) == (AGENT,)
     doctor = "`pgctl doctor` and " if has_pgctl else ""
     return f"{first_step}. If that does not help, check the network, and run {doctor}`{_journalctl(unit_names)}` there"
@@ -100,7 +114,10 @@ def describe_log(cluster: Cluster, name: str, answers: Collection[PeerStatus] = 
 
 
 def patroni_log(cluster: Cluster | None, name: str, answers: Collection[PeerStatus] = ()) -> str | None:
-    """Returns the command that takes the place of `pgctl explain` for a member of Patroni, or without a name for all."""
+    """Returns the command that shows Patroni's log on that member, or on all members if `name` is empty.
+
+    It is advised instead of `pgctl explain`. The result is None unless Patroni is the only program that may run there.
+    """
     if programs(cluster, name, answers) != (PATRONI,):
         return None
     if kubectl := _kubectl(cluster):
@@ -112,11 +129,11 @@ def how_to_start(cluster: Cluster | None, names: str = "", answers: Collection[P
     """Returns advice on how to start these members, or without names on how to add a member."""
     if kubectl := _kubectl(cluster):
         return f"get the Pod {names} running (`{kubectl} get pods`)" if names else f"add a Pod by `{kubectl} scale`"
-    to_start = describe_units(cluster, names, answers)
+    units_text = describe_units(cluster, names, answers)
     if not names:
-        return f"start {to_start} on another host"
-    which = ", whichever is enabled," if len(units(cluster, names, answers)) > 1 else ""
-    return f"start {to_start}{which} on the host of {names} if it is stopped"
+        return f"start {units_text} on another host"
+    choice_note = ", whichever is enabled," if len(units(cluster, names, answers)) > 1 else ""
+    return f"start {units_text}{choice_note} on the host of {names} if it is stopped"
 
 
 def _journalctl(unit_names: Collection[str]) -> str:
@@ -124,4 +141,5 @@ def _journalctl(unit_names: Collection[str]) -> str:
 
 
 def _kubectl(cluster: Cluster | None) -> str | None:
+    """Returns the kubectl command with the cluster's namespace, or None if the members are not Pods."""
     return f"kubectl -n {cluster.pod_namespace}" if cluster is not None and cluster.pod_namespace else None

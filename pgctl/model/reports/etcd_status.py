@@ -8,7 +8,7 @@ from pgctl.primitives.units import show_bytes
 _CANNOT_FOLLOW = "{member.version} runs on {member.name}, and etcd {installed} cannot follow it: install {needed} first"
 _MIN_RELEASE_FOR_UPGRADE = {(3, 6): (3, 5, 32), (3, 7): (3, 6, 11)}
 """The earliest release that may be upgraded to a minor version. Source: etcd's upgrade guides for 3.6 and 3.7."""
-_NEEDS_SNAPSHOT = (3, 6)
+_SNAPSHOT_NEEDED_FROM = (3, 6)
 """From this version on etcd does not start on older data that have no snapshot."""
 
 
@@ -70,10 +70,29 @@ def largest_database_size(members: Sequence[EtcdStatus]) -> int:
     return max((member.size for member in members), default=0)
 
 
-def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, snapshot: bool = True) -> EtcdHost:
-    """Returns the report of host `name`, which has version `installed`. `snapshot` says whether its etcd has written one.
+def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, has_snapshot: bool = True) -> EtcdHost:
+    """Returns the report of host `name`, which has version `installed`. `has_snapshot` is about that host's etcd."""
+    this_member = next((member for member in members if member.name == name), EtcdStatus(name, url=""))
+    installed_series = _major_and_minor(installed)
+    older_members = [member for member in members if member.version and _major_and_minor(member.version) < installed_series]
+    return EtcdHost(
+        installed=installed,
+        running=this_member.version,
+        leads=this_member.leads,
+        problem=_restart_problem(this_member, installed, members, older_members, has_snapshot=has_snapshot),
+        older=tuple(member.name for member in older_members),
+    )
 
-    The report's `problem` is the first of these reasons against restarting this etcd with the installed version:
+
+def _restart_problem(
+    this_member: EtcdStatus,
+    installed: str,
+    members: Sequence[EtcdStatus],
+    older_members: Sequence[EtcdStatus],
+    *,
+    has_snapshot: bool,
+) -> str:
+    """Returns the first of these reasons against restarting this etcd with the installed version, or an empty text.
 
     1. An etcd member is unreachable.
     2. The installed version is older than the running one, and etcd cannot be downgraded.
@@ -81,42 +100,41 @@ def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, sna
     4. An etcd member runs a patch release from which the upgrade is not supported.
     5. The new version needs a snapshot, and this etcd has written none.
     """
-    this_member = next((member for member in members if member.name == name), EtcdStatus(name, ""))
-    unreachable = [member.name for member in members if member.problem]
-    target = _major_and_minor(installed)
-    older = [member for member in members if member.version and _major_and_minor(member.version) < target]
-    previous_minor = (target[0], target[1] - 1)
-    min_release = _MIN_RELEASE_FOR_UPGRADE.get(target, ())
-    problem = ""
-    if unreachable:
-        problem = f"etcd on {', '.join(unreachable)} is unreachable"
-    elif target < _major_and_minor(this_member.version):
-        problem = f"etcd {installed} is installed on {name}, and cannot replace the newer {this_member.version}"
-    elif too_old := [member for member in older if _major_and_minor(member.version) < previous_minor]:
-        major, minor = _major_and_minor(too_old[0].version)
-        problem = _CANNOT_FOLLOW.format(member=too_old[0], installed=installed, needed=f"{major}.{minor + 1}")
-    elif unpatched := [member for member in older if _version_numbers(member.version) < min_release]:
-        needed = f"{'.'.join(map(str, min_release))} or a later patch release"
-        problem = _CANNOT_FOLLOW.format(member=unpatched[0], installed=installed, needed=needed)
-    elif this_member in older and target >= _NEEDS_SNAPSHOT and not snapshot:
-        problem = (
-            f"etcd on {name} has no snapshot yet, which {installed} needs: it writes one after `snapshot-count` changes"
-        )
-    return EtcdHost(
-        installed=installed,
-        running=this_member.version,
-        leads=this_member.leads,
-        problem=problem,
-        older=tuple(member.name for member in older),
-    )
+    name = this_member.name
+    if unreachable := [member.name for member in members if member.problem]:
+        return f"etcd on {', '.join(unreachable)} is unreachable"
+    installed_series = _major_and_minor(installed)
+    if installed_series < _major_and_minor(this_member.version):
+        return f"etcd {installed} is installed on {name}, and cannot replace the newer {this_member.version}"
+    if problem := _skipped_release_problem(older_members, installed):
+        return problem
+    if this_member in older_members and installed_series >= _SNAPSHOT_NEEDED_FROM and not has_snapshot:
+        return f"etcd on {name} has no snapshot yet, which {installed} needs: it writes one after `snapshot-count` changes"
+    return ""
+
+
+def _skipped_release_problem(older_members: Sequence[EtcdStatus], installed: str) -> str:
+    """Says which release an etcd member must run before the installed version may; empty if no such step is needed."""
+    installed_major, installed_minor = _major_and_minor(installed)
+    for member in older_members:
+        major, minor = _major_and_minor(member.version)
+        if (major, minor) < (installed_major, installed_minor - 1):
+            return _CANNOT_FOLLOW.format(member=member, installed=installed, needed=f"{major}.{minor + 1}")
+    min_release = _MIN_RELEASE_FOR_UPGRADE.get((installed_major, installed_minor), ())
+    for member in older_members:
+        if _version_numbers(member.version) < min_release:
+            needed = f"{'.'.join(map(str, min_release))} or a later patch release"
+            return _CANNOT_FOLLOW.format(member=member, installed=installed, needed=needed)
+    return ""
 
 
 def _major_and_minor(version: str) -> tuple[int, int]:
-    """Returns (3, 4) for 3.4.23, and (0, 0) for a text that is not a version."""
+    """Returns the release series: (3, 4) for 3.4.23, and (0, 0) for a text that is not a version."""
     return _version_numbers(version)[:2]
 
 
 def _version_numbers(version: str) -> tuple[int, int, int]:
+    """Returns (3, 4, 23) for 3.4.23. A part that is missing or is no number counts as 0."""
     numbers = [int(part) if part.isdigit() else 0 for part in version.split(".")]
     major, minor, patch = [*numbers, 0, 0][:3]
     return major, minor, patch

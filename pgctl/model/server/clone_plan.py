@@ -11,7 +11,7 @@ from pgctl.primitives.units import show_bytes
 
 HINT = "If disk space is short, free some on the member's host, or remove stray files from the source's data directory."
 ANSWER_WITHIN = 600.0
-"""Seconds that a client waits for a plan. The job's own measurement ends only if it makes no progress."""
+"""Seconds that a client waits for a plan. The clone job has no such limit, as long as its measuring makes progress."""
 _HEADROOM = 1.1
 """Beside the present data, a clone is taken to need this many times its size: the source writes WAL meanwhile."""
 _RESERVED_SHARE = 0.05
@@ -82,17 +82,23 @@ def plan(
     size of the source is unknown. The size of the present data then serves as an estimate. With `loss_accepted` an operator
     accepts that the present data are deleted for a clone that may not fit.
     """
-    lack_of_space = None
-    for volume in volumes:
-        needed = _HEADROOM * (volume.present if unmeasured else volume.least)
-        if volume.present and needed > volume.usable:
-            lack_of_space = lack_of_space or volume.shortage(needed)
+    lack_of_space = _why_no_room_beside_present_data(volumes, is_source_measured=not unmeasured)
     # A clone that fails after the deletion leaves the member without data. So its highest estimate must fit then.
     must_fit_at_worst = bool(method_obstacle or lack_of_space) and not loss_accepted
     refusal = why_too_large(volumes, at_worst=must_fit_at_worst)
     if refusal is None and must_fit_at_worst and lack_of_space and unmeasured:
         refusal = f"{lack_of_space}, and it is not known to fit without the present data either: {unmeasured}"
     return ClonePlan(refusal=refusal, lack_of_space=lack_of_space, method_obstacle=method_obstacle)
+
+
+def _why_no_room_beside_present_data(volumes: Sequence[Volume], *, is_source_measured: bool) -> str | None:
+    """Returns the shortage on the first volume that cannot hold both its present data and the clone, or None."""
+    for volume in volumes:
+        estimated_size = volume.least if is_source_measured else volume.present
+        needed = _HEADROOM * estimated_size
+        if volume.present and needed > volume.usable:
+            return volume.shortage(needed)
+    return None
 
 
 def why_too_large(volumes: Sequence[Volume], *, at_worst: bool = False) -> str | None:

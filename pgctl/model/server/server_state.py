@@ -344,8 +344,9 @@ class ServerState:
         if not self.is_source_of(positions):
             return self
         # A standby may stream a later timeline than it replays, so the higher one counts. None stands for unknown.
-        positions = positions._replace(timeline=max(positions.timeline or 0, self.timeline or 0) or None)
-        newer = {name: value for name, value in positions._asdict().items() if name not in ("start_time", "stream_ended")}
+        highest_timeline = max(positions.timeline or 0, self.timeline or 0)
+        positions = positions._replace(timeline=highest_timeline or None)
+        changes = {name: value for name, value in positions._asdict().items() if name not in ("start_time", "stream_ended")}
         if positions.stream_ended and self.replication_state == "streaming":
-            newer["replication_state"] = None
-        return replace(self, **newer)
+            changes["replication_state"] = None
+        return replace(self, **changes)

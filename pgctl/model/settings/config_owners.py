@@ -51,7 +51,7 @@ def permitted_document(stored: Document | None, requested: Document, change: Cha
         requested = secret_settings.restore(requested, stored or {})
     if stored is None or change is Change.PROTOCOL:  # there is nothing to protect yet, or the owner itself writes
         return requested
-    protocol_settings = {key: stored[key] for key in _PROTOCOL_KEYS if key in stored}
+    protocol_settings = _protocol_settings(stored)
     # A reconciliation is never refused, but the protocol's keys stay as they are stored.
     if change is Change.RECONCILIATION:
         return {key: value for key, value in requested.items() if key not in _PROTOCOL_KEYS} | protocol_settings
@@ -62,11 +62,20 @@ def permitted_document(stored: Document | None, requested: Document, change: Cha
         if requested.get("pair") is not None and "pair" not in stored:
             raise _refusal("this cluster has no partner", "Leave out the setting pair, which the agents keep.")
         return requested
+    return _permitted_in_pair(pair, stored, requested, change)
+
+
+def _protocol_settings(document: Document) -> dict[str, object]:
+    return {key: document[key] for key in _PROTOCOL_KEYS if key in document}
+
+
+def _permitted_in_pair(pair: Pair, stored: Document, requested: Document, change: Change) -> Document:
+    """Returns the document for an operator's write in a cluster that has a partner, or raises RequestRefused."""
     if change is Change.UNPAIRING:
         if pair.step is not Step.SETTLED:
             raise _refusal("a change of roles is under way", "`pgctl status` names its next step.")
         return _without_slot_of_pair(requested)
-    document = {**protocol_settings, **requested} if change is Change.REPLACEMENT else requested
+    document = {**_protocol_settings(stored), **requested} if change is Change.REPLACEMENT else requested
     _check_owners(pair, stored, document)
     # The check compares values as text, and would not notice a 1 that has become "1". So the stored `pair` is kept.
     return {**document, "pair": stored["pair"]}
@@ -76,7 +85,8 @@ def _without_slot_of_pair(document: Document) -> Document:
     """Removes the pair's slot from `standby_cluster`. The slot ends with the pair, and asking for it would fail."""
     if json_values.fields(document.get("standby_cluster")).get("primary_slot_name") != SLOT:
         return document
-    return merge.merge_patch(document, {"standby_cluster": {"primary_slot_name": None}})[0]
+    patched_document, _has_changed = merge.merge_patch(document, {"standby_cluster": {"primary_slot_name": None}})
+    return patched_document
 
 
 def _check_owners(pair: Pair, stored: Document, requested: Document) -> None:

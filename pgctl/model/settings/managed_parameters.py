@@ -20,7 +20,7 @@ _KEEP_SIZE_LIMIT_MB = 2**31
 
 
 def _integer_between(lowest: int, highest: int = _MAX_BACKENDS) -> Callable[[object], str | None]:
-    """Returns a function for `ManagedParameter.accept`. The four functions below it are of that kind too."""
+    """Returns a function for `ManagedParameter.accept` that accepts the integers in this range."""
 
     def accept(value: object) -> str | None:
         try:
@@ -32,23 +32,23 @@ def _integer_between(lowest: int, highest: int = _MAX_BACKENDS) -> Callable[[obj
     return accept
 
 
-def _boolean(value: object) -> str | None:
+def _accept_boolean(value: object) -> str | None:
     is_on = parse_bool(value)
     if is_on is None:
         return None
     return "on" if is_on else "off"
 
 
-def _only_on(value: object) -> str | None:
+def _accept_only_on(value: object) -> str | None:
     return "on" if parse_bool(value) else None
 
 
-def _wal_level(value: object) -> str | None:
+def _accept_wal_level(value: object) -> str | None:
     level = str(value).lower()
     return {"archive": "replica", "hot_standby": "replica", "replica": "replica", "logical": "logical"}.get(level)
 
 
-def _keep_size(value: object) -> str | None:
+def _accept_keep_size(value: object) -> str | None:
     """Accepts a wal_keep_size of 0, or of at least one segment. A bare number is in MB, as PostgreSQL reads it."""
     try:
         size = parse_int(value) * _MB if str(value).strip().isdigit() else parse_bytes(str(value))
@@ -82,8 +82,8 @@ class ManagedParameter(NamedTuple):
 
 
 COMMAND_LINE = (
-    ManagedParameter("hot_standby", "on", _only_on, "on"),
-    ManagedParameter("wal_level", "replica", _wal_level, "replica or logical"),
+    ManagedParameter("hot_standby", "on", _accept_only_on, "on"),
+    ManagedParameter("wal_level", "replica", _accept_wal_level, "replica or logical"),
     ManagedParameter("max_connections", "100", _integer_between(25), "25 to 262143", not_below_primary=True),
     ManagedParameter("max_wal_senders", "10", _integer_between(3), "3 to 262143", not_below_primary=True),
     ManagedParameter("max_worker_processes", "8", _integer_between(2), "2 to 262143", not_below_primary=True),
@@ -97,12 +97,12 @@ COMMAND_LINE = (
         newer=(19, "128"),
     ),
     ManagedParameter("max_replication_slots", "10", _integer_between(4), "4 to 262143"),
-    ManagedParameter("track_commit_timestamp", "off", _boolean, "on or off"),
-    ManagedParameter("wal_log_hints", "on", _boolean, "on or off"),
+    ManagedParameter("track_commit_timestamp", "off", _accept_boolean, "on or off"),
+    ManagedParameter("wal_log_hints", "on", _accept_boolean, "on or off"),
 )
 """Parameters on the postmaster's command line, so that ALTER SYSTEM cannot change them on one member alone."""
 
-WAL_KEEP_SIZE = ManagedParameter("wal_keep_size", "128MB", _keep_size, "0, or 16MB or more")
+WAL_KEEP_SIZE = ManagedParameter("wal_keep_size", "128MB", _accept_keep_size, "0, or 16MB or more")
 
 NAMES = frozenset(
     {"listen_addresses", "port", "cluster_name", "wal_keep_segments", WAL_KEEP_SIZE.name}

@@ -56,11 +56,14 @@ class Proxy(NamedTuple):
 
 def read(value: object) -> Proxy:
     """Reads the setting. Raises ValueError with the rest of a sentence that begins with its name."""
-    hosts = (value.get("hosts") or {}) if isinstance(value, Mapping) else None
-    if not isinstance(value, Mapping) or not isinstance(hosts, Mapping):
-        raise ValueError("must be a mapping whose `hosts` maps the names of members to their addresses")
-    if unknown_keys := postgresql_section.unknown_key_errors(value, Proxy._fields):
-        raise ValueError(f"has an {unknown_keys[0]}")
+    shape_error = "must be a mapping whose `hosts` maps the names of members to their addresses"
+    if not isinstance(value, Mapping):
+        raise ValueError(shape_error)
+    hosts = value.get("hosts") or {}
+    if not isinstance(hosts, Mapping):
+        raise ValueError(shape_error)
+    if key_errors := postgresql_section.unknown_key_errors(value, Proxy._fields):
+        raise ValueError(f"has an {key_errors[0]}")
     pooler = parse_bool(str(value.get("pooler") or False))
     router_id = json_values.integer(value.get("router_id") or 0)
     if pooler is None:
@@ -71,7 +74,7 @@ def read(value: object) -> Proxy:
         hosts={_host_name(name): address(hosts[name]) for name in sorted(hosts, key=str)},
         virtual_address=address(value["virtual_address"]) if value.get("virtual_address") else "",
         pooler=pooler,
-        names=tuple(address(name) if ":" in name else _host_name(name) for name in json_values.listed(value.get("names"))),
+        names=tuple(_certificate_name(name) for name in json_values.listed(value.get("names"))),
         router_id=router_id,
     )
 
@@ -83,6 +86,12 @@ def address(value: object) -> str:
         return str(ipaddress.ip_address(packed))
     except ValueError:
         raise ValueError(f'needs an IP address, such as 192.0.2.50, not "{value}"') from None
+
+
+def _certificate_name(name: str) -> str:
+    """Checks an item of `names`. An IPv4 address passes as a host name, so only IPv6 needs a check of its own."""
+    is_ipv6_address = ":" in name
+    return address(name) if is_ipv6_address else _host_name(name)
 
 
 def _host_name(value: object) -> str:

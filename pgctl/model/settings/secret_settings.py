@@ -92,17 +92,18 @@ def _restore_items(requested: Sequence[object], stored: Sequence[object], path: 
 
     An item is recognized by its text, because lines may have been added or moved. So a changed line gets no secret.
     """
-    originals: dict[str, object] = {}  # the stored items, by how they look with their secrets hidden
-    ambiguous = set()  # the looks that several stored items share, although their secrets differ
+    stored_by_shown_text: dict[str, object] = {}  # an item's shown text has placeholders for its secrets
+    ambiguous_texts = set()  # the shown texts that several stored items share, although their secrets differ
     for item in stored:
-        shown = repr(_hide(item, path))
-        if originals.setdefault(shown, item) != item:
-            ambiguous.add(shown)
-    with_placeholders = {repr(item) for item in requested if _has_placeholder(item)}
-    restorable = originals.keys() - ambiguous
-    if not with_placeholders.issubset(restorable):
+        shown_text = repr(_hide(item, path))
+        first_item_with_text = stored_by_shown_text.setdefault(shown_text, item)
+        if first_item_with_text != item:
+            ambiguous_texts.add(shown_text)
+    texts_to_restore = {repr(item) for item in requested if _has_placeholder(item)}
+    restorable_texts = stored_by_shown_text.keys() - ambiguous_texts
+    if not texts_to_restore.issubset(restorable_texts):
         raise _refusal(path)
-    return [originals.get(repr(item), item) for item in requested]
+    return [stored_by_shown_text.get(repr(item), item) for item in requested]
 
 
 def _refusal(path: KeyPath) -> RequestRefused:

@@ -111,4 +111,4 @@ def read(body: Mapping[str, object]) -> Ping | None:
     slots = json_values.fields(body.get("slots"))
     positions = {slot: lsn for slot, value in slots.items() if (lsn := json_values.position(value)) is not None}
     ttl = json_values.seconds(json_values.fields(body.get("pgctl")).get("ttl")) or 0.0
-    return Ping(name, conn_url, api_url, positions, ttl if ttl < IMPLAUSIBLE_TTL_S else 0.0)
+    return Ping(name, conn_url, api_url, slots=positions, ttl=ttl if ttl < IMPLAUSIBLE_TTL_S else 0.0)

@@ -12,12 +12,12 @@ from pgctl.model.values import json_values
 
 SILENT = "silent"
 """The state of a member that is known, and whose key is not in the DCS."""
-_LEADING = (Role.PRIMARY, Role.STANDBY_LEADER)
+_LEADER_ROLES = (Role.PRIMARY, Role.STANDBY_LEADER)
 
 
 def is_leading(member: Member | None) -> bool:
     """Returns whether its server runs as a primary, or as the leader of a standby cluster."""
-    return member is not None and member.state == State.RUNNING and member.role in _LEADING
+    return member is not None and member.state == State.RUNNING and member.role in _LEADER_ROLES
 
 
 def is_streaming(member: Member | None) -> bool:
@@ -25,7 +25,7 @@ def is_streaming(member: Member | None) -> bool:
     return member is not None and member.state == State.RUNNING and member.replication_state == "streaming"
 
 
-def reports_stream(version: str) -> bool:
+def publishes_replication_state(version: str) -> bool:
     """Returns whether that release of Patroni publishes `replication_state`."""
     return tuple(map(json_values.number, version.split("."))) >= (3, 0, 4)
 
@@ -33,7 +33,12 @@ def reports_stream(version: str) -> bool:
 def omits_stream(member: Member) -> bool:
     """Returns whether a standby may stream although its key does not say so, because its Patroni is too old to say."""
     is_standby = member.state == State.RUNNING and member.role != Role.PRIMARY
-    return is_standby and not member.replication_state and member.version is not None and not reports_stream(member.version)
+    return (
+        is_standby
+        and not member.replication_state
+        and member.version is not None
+        and not publishes_replication_state(member.version)
+    )
 
 
 def all_stream(cluster: Cluster, names: Collection[str]) -> bool:
@@ -59,15 +64,30 @@ def silent_members(cluster: Cluster) -> dict[str, str]:
     `/failsafe` gives a URL. A former leader that only the histories name does not count: it has left on purpose.
     """
     names_with_key = {member.name.lower() for member in cluster.members}
-    failsafe = (cluster.failsafe or {}) if cluster.settings.failsafe_mode else {}
-    synchronous = (cluster.sync.leader or "", *cluster.sync.standbys) if cluster.settings.synchronous else ()
-    urls = dict.fromkeys((cluster.leader_name or "", *synchronous), "") | dict(failsafe)
-    member_slots = {slot_name(member.name) for member in cluster.members}
-    if slots_without_member := [slot for slot in cluster.status.retain_slots if slot not in member_slots]:
-        names_by_slot = {slot_name(name): name for name in (*_names_in_histories(cluster), *urls) if name}
-        for slot in slots_without_member:
-            urls.setdefault(names_by_slot.get(slot, slot), "")  # the slot's name stands in for an unknown member's
+    urls = _urls_of_named_members(cluster)
+    for name in _owners_of_leftover_slots(cluster, known_names=urls):
+        urls.setdefault(name, "")
     return {name: url for name, url in urls.items() if name and name.lower() not in names_with_key}
+
+
+def _urls_of_named_members(cluster: Cluster) -> dict[str, str]:
+    """Returns the API URL, or "", of each name in the leader key, `/sync` and `/failsafe`. A missing leader's name is ""."""
+    sync_names = (cluster.sync.leader or "", *cluster.sync.standbys) if cluster.settings.synchronous else ()
+    without_urls = dict.fromkeys((cluster.leader_name or "", *sync_names), "")
+    return without_urls | dict(cluster.failsafe_members)
+
+
+def _owners_of_leftover_slots(cluster: Cluster, known_names: Collection[str]) -> list[str]:
+    """Returns the members that have no key, and whose slots `/status` still retains.
+
+    The slot's name stands in for a member's name that is neither in the histories nor among `known_names`.
+    """
+    member_slots = {slot_name(member.name) for member in cluster.members}
+    leftover_slots = [slot for slot in cluster.status.retain_slots if slot not in member_slots]
+    if not leftover_slots:
+        return []
+    names_by_slot = {slot_name(name): name for name in (*_names_in_histories(cluster), *known_names) if name}
+    return [names_by_slot.get(slot, slot) for slot in leftover_slots]
 
 
 def _names_in_histories(cluster: Cluster) -> list[str]:
@@ -93,11 +113,11 @@ def last_leader(cluster: Cluster) -> str:
     # Before its promotion a leader claims the next timeline's number in the DCS, and writes `/sync`. It may lose the DCS
     # before it records the promotion in `/history`.
     claim = cluster.timeline_claim
-    is_unreported = claim.timeline > cluster.history.timeline and cluster.sync.leader == claim.member
-    unreported_leader = claim.member if is_unreported else None
+    is_unrecorded = claim.timeline > cluster.history.timeline and cluster.sync.leader == claim.member
+    unrecorded_leader = claim.member if is_unrecorded else None
     return (
         cluster.leader_name
-        or unreported_leader
+        or unrecorded_leader
         or cluster.event_history.reported.leader
         or cluster.sync.leader
         or last_promoted

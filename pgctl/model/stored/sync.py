@@ -20,6 +20,7 @@ PLACEHOLDER = "__patroni_strict_sync_replica_placeholder__"
 LONGEST_NAME = 63
 """The bytes that PostgreSQL keeps of an application_name, which identifies a standby."""
 
+_PRINTABLE_ASCII = range(32, 127)
 _SYNC_NAMES_PATTERN = r"(?is)\s*(?:(ANY|FIRST)?\s*(\d+)\s*\((.*)\)|(.*?))\s*\Z"
 """`ANY 2 (a, b)`, `2 (a, b)` or `a, b`. The groups are the method, the count, the list in brackets, and the bare list."""
 _NAME_PATTERN = r'"((?:[^"]|"")*)"|([^\s,"]+)'
@@ -60,11 +61,9 @@ def is_shown_as(name: str, application_name: str) -> bool:
     PostgreSQL truncates the name, and replaces other bytes than ASCII by `?` or, from version 16 on, by `\\xNN`.
     """
     name_bytes = name.encode(errors="replace")[:LONGEST_NAME]
-    spellings = [name]
-    for escape in ("?", "\\x{:02x}"):
-        escaped = "".join(chr(byte) if 32 <= byte < 127 else escape.format(byte) for byte in name_bytes)
-        spellings.append(escaped[:LONGEST_NAME])
-    return application_name in spellings
+    before_version_16 = "".join(chr(byte) if byte in _PRINTABLE_ASCII else "?" for byte in name_bytes)
+    from_version_16 = "".join(chr(byte) if byte in _PRINTABLE_ASCII else f"\\x{byte:02x}" for byte in name_bytes)
+    return application_name in (name, before_version_16, from_version_16[:LONGEST_NAME])
 
 
 class SyncState(NamedTuple):
@@ -107,13 +106,19 @@ def parse_sync_names(text: str) -> SyncNames:
     match = re.match(_SYNC_NAMES_PATTERN, text)
     assert match is not None, "the last alternative matches any text"
     method, count, in_brackets, bare = match.groups()
+    names = _parse_names(in_brackets or bare or "")
+    if not names:
+        return SyncNames()
+    is_quorum = (method or "").upper() == "ANY"
+    return SyncNames(names, needed=min(int(count or 1), len(names)), quorum=is_quorum)
+
+
+def _parse_names(name_list: str) -> frozenset[str]:
+    """Returns the names in a list such as `a, "b c"`, without their quotes. A list with `*` gives only the placeholder."""
     names = frozenset(
-        quoted_name.replace('""', '"') or plain_name
-        for quoted_name, plain_name in re.findall(_NAME_PATTERN, in_brackets or bare or "")
+        quoted_name.replace('""', '"') or plain_name for quoted_name, plain_name in re.findall(_NAME_PATTERN, name_list)
     )
-    names = frozenset({PLACEHOLDER}) if "*" in names else names
-    quorum = (method or "").upper() == "ANY"
-    return SyncNames(names, min(int(count or 1), len(names)), quorum) if names else SyncNames()
+    return frozenset({PLACEHOLDER}) if "*" in names else names
 
 
 def standbys_needed(text: str) -> int:

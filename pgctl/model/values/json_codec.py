@@ -4,7 +4,7 @@ A `Form` converts the values of one type. A `Codec` derives the form of a named 
 parts. For example, the form of `tuple[Page, ...]` reads a JSON list, and gives each item to the form of the named tuple
 `Page`, which reads an object and gives its fields to the forms of `str` and `int`.
 
-A value that is missing or has a wrong type is treated in one of three ways. A codec for the third is called *strict*.
+A value that is missing or has a wrong type is treated in one of three ways. The first two are *lenient*, the third *strict*.
 
 - In a member's report it is unknown, because the member may run Patroni or another release (`REPORTED_FORMS`).
 - In a stored document it is the field's default, because the rest of the document must still be read (`read_stored`).
@@ -69,9 +69,10 @@ class Codec(NamedTuple):
         `kind` may also be a ready-made `Form`. Like any other form, a strict codec makes it raise for a wrong value.
         """
         arguments = get_args(kind)
-        if get_origin(kind) is Annotated:  # a form among the notes takes the place of the type, which comes first
-            type_and_form = [argument for argument in arguments if not isinstance(argument, Key)]
-            return self.form(type_and_form[-1])
+        if get_origin(kind) is Annotated:
+            annotated_type, *notes = arguments
+            own_forms = [note for note in notes if not isinstance(note, Key)]
+            return self.form(own_forms[-1] if own_forms else annotated_type)
         is_optional = type(None) in arguments  # `X | None`
         if is_optional and kind not in self.forms:
             required_form = self.form(arguments[0])
@@ -114,9 +115,7 @@ class Codec(NamedTuple):
             if not isinstance(raw, (dict, Mapping)):
                 return None
             if self.is_strict:
-                # A required field is read even if it is missing, so that the error names it.
-                names = [name for name in fields if name in required or raw.get(fields[name].key) is not None]
-                return kind(**{name: read_field(fields[name].form, raw, fields[name].key) for name in names})
+                return kind(**_read_fields_strictly(fields, required, raw))
             values = _read_known_fields(fields, raw)
             return kind(**values) if required <= values.keys() else None
 
@@ -146,7 +145,24 @@ def read_field(form: Form[T], document: Mapping[str, object], key: str) -> T | N
 
 def _read_known_fields(fields: Mapping[str, _Field], document: Mapping[str, object]) -> dict[str, object]:
     """Returns the values of the fields that can be read. A field that is missing or has a wrong type is left out."""
-    return {name: value for name, (key, form) in fields.items() if (value := form.read(document.get(key))) is not None}
+    values = {}
+    for name, field in fields.items():
+        value = field.form.read(document.get(field.key))
+        if value is not None:
+            values[name] = value
+    return values
+
+
+def _read_fields_strictly(
+    fields: Mapping[str, _Field], required: Collection[str], document: Mapping[str, object]
+) -> dict[str, object]:
+    """Returns the values of the fields that were sent. Raises ValueError for a wrong value, or a missing required one."""
+    values = {}
+    for name, field in fields.items():
+        was_sent = document.get(field.key) is not None
+        if was_sent or name in required:
+            values[name] = read_field(field.form, document, field.key)
+    return values
 
 
 def _refusing_wrong_values(form: Form[T]) -> Form[T]:
@@ -233,7 +249,8 @@ def read_stored(kind: Callable[..., T], raw: object, **given: object) -> T:
     In a named tuple, a field without a default gets the empty value of its type.
     """
     fields, empty_values = _stored_fields(kind, tuple(given))
-    return kind(**(empty_values | _read_known_fields(fields, json_values.fields(raw)) | given))
+    stored_values = _read_known_fields(fields, json_values.fields(raw))
+    return kind(**(empty_values | stored_values | given))
 
 
 @cache

@@ -76,7 +76,7 @@ def plain(value: object) -> object:
 
 def mapping(value: object) -> Mapping[str, object] | None:
     """Returns the value if it is an object whose keys are all texts, and otherwise None."""
-    # Every verdict asks this hundreds of times, and a generator would be slower.
+    # This calls `isinstance(key, str)` for each key. It runs very often, and `map` is faster than a generator expression.
     return value if isinstance(value, (dict, Mapping)) and all(map(isinstance, value, repeat(str))) else None
 
 

@@ -11,6 +11,8 @@ from typing import NamedTuple
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Switch, TimelineHistory
 
+SKIPPED_REASON = "claimed by a promotion that did not come to its end"
+"""The `reason` in the line of a skipped number."""
 _ALL_FIELDS = 5
 """The number of fields in a complete line: timeline, LSN, reason, time and leader."""
 
@@ -61,8 +63,8 @@ class History(NamedTuple):
         for line in self.lines:
             if line.reason == SKIPPED_REASON and promotions:
                 # The previous promotion jumped over this number. Its time and leader are on the last of its lines.
-                ended, _ = promotions.pop()
-                promotions.append((ended._replace(timestamp=line.timestamp, leader=line.leader), line.timeline + 1))
+                ended_line, _next_timeline = promotions.pop()
+                promotions.append((ended_line._replace(timestamp=line.timestamp, leader=line.leader), line.timeline + 1))
             else:
                 promotions.append((line, line.timeline + 1))
         return tuple(promotions)
@@ -76,9 +78,6 @@ class TimelineClaim(NamedTuple):
 
     timeline: int = 0
     member: str = ""
-
-
-SKIPPED_REASON = "claimed by a promotion that did not come to its end"
 
 
 def updated_history(
@@ -108,6 +107,7 @@ def _without_gaps(
     next_timelines = [*(line.timeline for line in lines[1:]), timeline]
     for line, next_timeline in zip(lines, next_timelines, strict=False):
         complete.append(line)
-        skipped = ((number, line.lsn) for number in range(line.timeline + 1, next_timeline))
-        complete += [stored_lines.get(switch) or HistoryLine(*switch, SKIPPED_REASON) for switch in skipped]
+        for skipped_number in range(line.timeline + 1, next_timeline):
+            stored_line = stored_lines.get((skipped_number, line.lsn))
+            complete.append(stored_line or HistoryLine(skipped_number, line.lsn, SKIPPED_REASON))
     return complete

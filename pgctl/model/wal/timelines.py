@@ -47,11 +47,12 @@ def parse(timeline: int, text: str) -> TimelineHistory:
     """Parses `<timeline>.history`. Skips comments, as PostgreSQL does, and any other line that is not a switch."""
     switches = []
     for line in text.splitlines():
-        words = line.strip().split(None, 2)
+        words = line.strip().split(maxsplit=2)
         if len(words) < 2 or words[0].startswith("#") or not words[0].isdigit():
             continue
+        reason = words[2] if len(words) > 2 else ""
         try:
-            switches.append(Switch(int(words[0]), lsns.parse(words[1]), words[2] if len(words) > 2 else ""))
+            switches.append(Switch(timeline=int(words[0]), lsn=lsns.parse(words[1]), reason=reason))
         except ValueError:
             continue
     return TimelineHistory(timeline, tuple(switches))
@@ -94,8 +95,8 @@ def agree(one: TimelineHistory, other: TimelineHistory) -> bool:
 
     Two servers that were promoted separately can have opened the same timeline number.
     """
-    others = {switch.timeline: switch.lsn for switch in other.switches}
-    return all(others.get(switch.timeline, switch.lsn) == switch.lsn for switch in one.switches)
+    other_switch_points = {switch.timeline: switch.lsn for switch in other.switches}
+    return all(other_switch_points.get(switch.timeline, switch.lsn) == switch.lsn for switch in one.switches)
 
 
 class WalRange(NamedTuple):

@@ -1,7 +1,8 @@
 """These handlers answer the partner's reports, and the command line's requests about the pair.
 
 A request only writes the pair's *record*, which is the setting `pair` in the DCS. The agents' cycles then carry out the
-change of roles, as `pgctl.pair.rules.protocol` describes.
+change of roles, as `pgctl.pair.rules.protocol` describes. Each change of roles begins a new *term*. The agent's *contact*
+has the last reports of both clusters, and the *link* between the two is derived from the contact.
 """
 
 import logging
@@ -37,6 +38,7 @@ _STORE_WITHIN = Seconds(5.0)
 
 
 def require_partner(change: ChangeRequest[Report]) -> None:
+    """Refuses a report that does not belong to this cluster's pair."""
     report = change.body
     pair = change.snapshot.view.settings.pair
     if pair is None or pair.id != report.pair_id:
@@ -50,7 +52,8 @@ def answer_report(services: SharedServices, command: Command[Report]) -> Report:
     pair = view.settings.pair
     if pair is None or pair.id != report.pair_id:
         raise RequestRefused("the pair has ended")
-    link.record_report(services, pair, reports.own_report(view, pair, services.published_state.read().scope), report)
+    last_own_report = reports.own_report(view, pair, services.published_state.read().scope)
+    link.record_report(services, pair, last_own_report, report)
     own_report = link.build_current_report(services, view, pair)
     link.change_contact(services, pair, lambda contact: contact._replace(own=own_report))
     link.store_repositories(services, view, report)
@@ -66,18 +69,23 @@ def admit(services: SharedServices, command: Command[Admit]) -> Report:
     requested_pair = command.body.pair
     pair = cluster.settings.pair
     if pair is None or pair.id != requested_pair.id:
-        if (why := readiness.why_no_new_partner(cluster)) is not None:
-            raise RequestRefused(why)
-        if requested_pair.partner == cluster.scope:
-            raise RequestRefused(f"the primary cluster is called {cluster.scope} too", hint="Name this one with --cluster.")
-        own_names = (member.name for member in membership.with_silent(cluster))
-        if shared_names := readiness.common_names(requested_pair.members, own_names):
-            raise RequestRefused(f"{cluster.scope} has a member {shared_names[0]} too", hint="Name this one with --name.")
+        _require_admissible(cluster, requested_pair)
         pair = Pair(requested_pair.id, requested_pair.partner, first=True, members=requested_pair.members)
         cluster = cluster._replace(config=_config_admitting_both_sites(services, cluster, command))
         _store_pair(services, cluster, pair, command)
     report = reports.own_report(services.published_state.last_view, pair, cluster.scope)
     return report._replace(settings=cluster.config)
+
+
+def _require_admissible(cluster: Cluster, requested_pair: Pair) -> None:
+    """Raises RequestRefused if this cluster can take no new partner, or shares its name or a member's with that one."""
+    if (why := readiness.why_no_new_partner(cluster)) is not None:
+        raise RequestRefused(why)
+    if requested_pair.partner == cluster.scope:
+        raise RequestRefused(f"the primary cluster is called {cluster.scope} too", hint="Name this one with --cluster.")
+    own_names = (member.name for member in membership.with_silent(cluster))
+    if shared_names := readiness.common_names(requested_pair.members, own_names):
+        raise RequestRefused(f"{cluster.scope} has a member {shared_names[0]} too", hint="Name this one with --name.")
 
 
 def _config_admitting_both_sites(services: SharedServices, cluster: Cluster, command: Command[Admit]) -> Document | None:

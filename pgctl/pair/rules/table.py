@@ -33,7 +33,7 @@ _TAKEOVER_CYCLE_INTERVAL = 0.1
 
 
 class ConfigWrite(NamedTuple):
-    """This is the memory of the last attempt to write `/config`, made `at` that time over that `revision`.
+    """The last attempt to write `/config`: `at` is its time, and `revision` is the revision that it was to replace.
 
     `document` is what the current cycle is to write, if anything. Attempts are spaced out, because a DCS that refuses them
     must not delay a failover.
@@ -53,10 +53,11 @@ def observe_write(view: View) -> ConfigWrite:
     # If `/config` still has the revision of the last attempt, that attempt has failed. The next one then waits for at least
     # one cycle, and for `_RETRY_WRITE_AFTER`.
     was_tried = last_write.at is not None and last_write.revision == revision
-    just_tried = was_tried and (last_write.document is not None or view.since(last_write.at) < _RETRY_WRITE_AFTER)
+    wrote_in_last_cycle = last_write.document is not None
+    must_wait_to_retry = was_tried and (wrote_in_last_cycle or view.since(last_write.at) < _RETRY_WRITE_AFTER)
     # If the partner has taken over, stopping the primary here is more urgent than a write, which may be slow.
     must_stop_first = superseded.is_superseded(view) and view.server.phase is Phase.PRIMARY and view.running is None
-    if just_tried or must_stop_first:
+    if must_wait_to_retry or must_stop_first:
         return last_write._replace(document=None)
     # The view's memory is that of the previous cycle, and the record depends on the progress as it is now.
     updated_view = replace(view, memory=view.memory.put(protocol.observe(view)))

@@ -119,6 +119,6 @@ def test_who_has_a_vote_and_an_older_etcd_is_named():
 
 def test_etcd_3_6_waits_for_a_snapshot():
     voters = running("3.5.32", "3.5.32", "3.6.1")
-    assert "no snapshot yet" in host_report(voters, "db1", "3.6.1", snapshot=False).problem
-    assert not host_report(voters, "db3", "3.6.1", snapshot=False).problem
-    assert not host_report(voters, "db1", "3.5.33", snapshot=False).problem
+    assert "no snapshot yet" in host_report(voters, "db1", "3.6.1", has_snapshot=False).problem
+    assert not host_report(voters, "db3", "3.6.1", has_snapshot=False).problem
+    assert not host_report(voters, "db1", "3.5.33", has_snapshot=False).problem
