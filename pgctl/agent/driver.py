@@ -92,7 +92,7 @@ _LEASE_QUESTION_WITHIN = 1.0
 """The question about the leader's lease gets this many seconds, because it must not delay a failover."""
 _COMPARISON_WITHIN = Seconds(15.0)
 """The seconds for comparing the WAL here with another server's. That takes several logins, perhaps at a distant site."""
-_COMPARISON_AWAITED = 2.0
+_CYCLE_WAITS_FOR_COMPARISON_S = 2.0
 """A cycle waits this many seconds for such a comparison. A later cycle gets the answer to a slower one."""
 _TASK_NAMES: dict[type, str] = {WriteConf: "configuration files", SetSlots: "replication slots"}
 """The cycles repeat these effects until they succeed. Their failures are reported like those of tasks with these names."""
@@ -120,22 +120,24 @@ _WITHOUT_LANE = (
 # A lane's name is the subject of the message that says that a call takes too long.
 CONFIGURATION = "the work on the server's configuration"
 FENCE = "the start of the fence process"
-_STORE = "the DCS"
-_SERVER = "the server"
-_QUESTIONS = "the question to a server"
-_HISTORY = "the comparison with the upstream's history"
-_MISSING_WAL = "the search for missing WAL"
-_KILL = "the kill of the server"
-_REMOVAL = "the removal of replaced data"
+_DCS_LANE = "the DCS"
+_SERVER_LANE = "the server"
+_QUERY_LANE = "the question to a server"
+_HISTORY_LANE = "the comparison with the upstream's history"
+_MISSING_WAL_LANE = "the search for missing WAL"
+_KILL_LANE = "the kill of the server"
+_REMOVAL_LANE = "the removal of replaced data"
 
 _LANES: Mapping[type[Request[Any]], str] = {
-    KillServer: _KILL,  # it has a lane of its own, because the others may hang on the server's disk
+    KillServer: _KILL_LANE,  # it has a lane of its own, because the others may hang on the server's disk
     **dict.fromkeys((WriteConf, NudgeStandbys, RequestCheckpoint, EndReplayBlockers, SetSlots, RunCallback), CONFIGURATION),
-    **dict.fromkeys((ReadLeaderSyncNames, ReadActivity), _QUESTIONS),
-    ReadUpstreamHistory: _HISTORY,  # a lane keeps only one late answer, and a cycle may need both of these
-    FindMissingWal: _MISSING_WAL,
+    **dict.fromkeys((ReadLeaderSyncNames, ReadActivity), _QUERY_LANE),
+    ReadUpstreamHistory: _HISTORY_LANE,  # a lane keeps only one late answer, and a cycle may need both of these
+    FindMissingWal: _MISSING_WAL_LANE,
 }
 """This maps a request to its lane. A request that is not listed goes to the DCS."""
+_WAL_COMPARISON_LANES = (_HISTORY_LANE, _MISSING_WAL_LANE)
+"""The work in these lanes compares the local WAL with that of another server."""
 
 
 class Driver:
@@ -162,13 +164,13 @@ class Driver:
         """Starts a cycle's budget: a third of the TTL, or less if a leader needs the time for an orderly stop."""
         lease = self._services.lease.read()
         self._cycle_deadline = Instant(self._services.clock.now() + self.settings.ttl / 3)
-        if self._lease_lasts(lease):
+        if self._has_unexpired_lease(lease):
             # The rules stop a primary when two margins of its lease are left, which is one margin before the fence would.
             must_stop_at = lease.deadline - 2 * leadership.margin(lease, self.settings)
             self._cycle_deadline = Instant(min(self._cycle_deadline, must_stop_at))
 
-    def _lease_lasts(self, lease: Lease) -> bool:
-        """Returns whether this member has a lease that is worth hurrying for.
+    def _has_unexpired_lease(self, lease: Lease) -> bool:
+        """Returns whether the lease has time left. Only then are the budgets shortened to protect the lease.
 
         After the lease's deadline the fence has stopped the server. Short budgets would then only keep a slow DCS from
         ever being read again.
@@ -188,23 +190,15 @@ class Driver:
             return self._perform(request)  # type: ignore[no-any-return]
         if isinstance(request, ReleaseLease):
             self._prepare_release()
-
-        # The key identifies the work. This request gets the late answer of an earlier call only if their keys are equal.
-        work_key: object = None
         if isinstance(request, WriteConf):
             self.conf_write_timed_out = False
-            work_key = request  # if the same configuration is still being written, that write counts for this request
-        lane = _LANES.get(type(request), _STORE)
-        # Work that is not on the DCS gets at most a sixth of the TTL, which is half of a cycle's time.
-        budget = self._budget() if lane == _STORE else self._budget(self.settings.ttl / 6)
-        compares_wal_with_other_server = lane in (_HISTORY, _MISSING_WAL)
-        if compares_wal_with_other_server:
+
+        lane = _LANES.get(type(request), _DCS_LANE)
+        budget = self._lane_budget(lane)
+        if lane in _WAL_COMPARISON_LANES:
             # A late answer that no cycle has asked for lately is dropped, because the other server may have changed since.
             self._calls.forget(lane, unasked_for=_COMPARISON_WITHIN + self.settings.loop_wait)
-            budget = Seconds(min(budget, _COMPARISON_AWAITED))
-            state = self._server_state  # a late answer holds only for the data that were compared
-            work_key = request, state.postmaster, state.phase, state.timeline, state.control
-
+        work_key = self._work_key(request, lane)
         try:
             answer = self._run_in_lane(lane, partial(self._perform, request), budget, work_key)
         except (StillRunning, ServerError) as error:
@@ -218,7 +212,9 @@ class Driver:
 
     def read_replication(self) -> ServerState:
         """Reads the server between two cycles: see `Server.probe_replication`. Raises ServerError."""
-        return self._with_probe(self._read_server(partial(self._services.server.probe_replication, self._server_state)))
+        return self._with_prober_results(
+            self._read_server(partial(self._services.server.probe_replication, self._server_state))
+        )
 
     def wait_for(self, lane: str, work: Callable[[], A], work_key: object = None) -> A:
         """Runs work outside a cycle, for a third of the TTL at most. Raises ServerError, also on a timeout.
@@ -243,10 +239,22 @@ class Driver:
         # A backend without its postmaster can still commit. In a pause, the server's processes belong to the operator.
         if may_have_crashed and not self.settings.pause:
             with suppress(StillRunning, ServerError):  # a killed process that hangs on its disk commits nothing
-                self._run_in_lane(_SERVER, server.end_orphans, self._budget(1.0))
+                self._run_in_lane(_SERVER_LANE, server.end_orphans, self._budget(1.0))
         budget = self._budget(CALLBACK_WITHIN)
         with suppress(StillRunning):
             self._run_in_lane(CONFIGURATION, partial(server.wait_for_callback, budget), budget)
+
+    def _work_key(self, request: Request[Any], lane: str) -> object:
+        """Returns what identifies the request's work, or None if the request takes no late answer.
+
+        A request gets the late answer of an earlier call only if their keys are equal.
+        """
+        if isinstance(request, WriteConf):
+            return request  # if the same configuration is still being written, that write counts for this request
+        if lane in _WAL_COMPARISON_LANES:
+            state = self._server_state  # a late answer holds only for the data that were compared
+            return request, state.postmaster, state.phase, state.timeline, state.control
+        return None
 
     def _run_in_lane(self, lane: str, work: Callable[[], A], budget: Seconds, work_key: object = None) -> A:
         """Returns the result of `work`, or raises StillRunning.
@@ -274,14 +282,18 @@ class Driver:
             return Answer(EffectOutcome.UNKNOWN, str(error))
         # In this lane only a failed write of the configuration ends the cycle. Any other error is reported, and is
         # answered `applied` so that the cycle goes on.
+        self._report_failure(request, error)
+        write_failed = isinstance(request, WriteConf) and not timed_out
+        return Answer(EffectOutcome.REJECTED if write_failed else EffectOutcome.APPLIED, str(error))
+
+    def _report_failure(self, request: Request[Any], error: Exception) -> None:
+        """Logs the error. If the server has failed an effect of `_TASK_NAMES`, this also publishes that for the verdict."""
         self._warn_once(type(request).__name__, str(error))
         if isinstance(error, ServerError) and (task_name := _TASK_NAMES.get(type(request))):
             expires_after = TOLERATED_S + self.settings.loop_wait
             self._services.server.failures.note(
                 Subject.TASK, task_name, error, tolerated=TOLERATED_S, expires_after=expires_after
             )
-        write_failed = isinstance(request, WriteConf) and not timed_out
-        return Answer(EffectOutcome.REJECTED if write_failed else EffectOutcome.APPLIED, str(error))
 
     def _perform(self, request: Request[Any]) -> Any:
         """Calls the service that carries out the request, in the present thread, and returns its answer."""
@@ -290,7 +302,7 @@ class Driver:
             case ReadCluster(hurried):
                 return self._read_cluster(_HURRIED_READ if hurried else self._dcs_read_budget())
             case ReadServer():
-                return self._with_probe(self._read_server(services.server.probe))
+                return self._with_prober_results(self._read_server(services.server.probe))
             case ReadJobOwnership():
                 return services.jobs.owns
             case ReadLeaseDeadline():
@@ -354,7 +366,7 @@ class Driver:
                 services.server.change_slots(slots)
             case RemoveReplacedData(permission):
                 with suppress(StillRunning):  # no cycle waits for it
-                    self._calls.call(_REMOVAL, partial(services.server.remove_replaced_data, permission), Seconds(0))
+                    self._calls.call(_REMOVAL_LANE, partial(services.server.remove_replaced_data, permission), Seconds(0))
             case RunCallback(action, role):
                 services.server.run_callback(action, role)
                 services.poolers.tell(action, role)
@@ -370,13 +382,22 @@ class Driver:
         time_left = max(smallest, self._cycle_deadline - self._services.clock.now())
         return Seconds(min(time_left, self.settings.retry_timeout if limit is None else limit))
 
+    def _lane_budget(self, lane: str) -> Seconds:
+        """Returns the time for a request in this lane. Only work on the DCS may take more than half of a cycle's time."""
+        if lane == _DCS_LANE:
+            return self._budget()
+        budget = self._budget(self.settings.ttl / 6)
+        if lane in _WAL_COMPARISON_LANES:
+            return Seconds(min(budget, _CYCLE_WAITS_FOR_COMPARISON_S))
+        return budget
+
     def _member_budget(self) -> Seconds:
         """Returns the time that other members have for their answers. A short TTL leaves less time for them."""
         return self._budget(1.0 if self.settings.ttl <= 10 else 2.0)
 
     def _dcs_read_budget(self) -> Seconds:
         """Returns the time for reading the DCS. In failsafe mode, a leader keeps half a cycle's time to ask the members."""
-        may_ask_members = self.settings.failsafe_mode and self._lease_lasts(self._services.lease.read())
+        may_ask_members = self.settings.failsafe_mode and self._has_unexpired_lease(self._services.lease.read())
         if may_ask_members:
             return self._budget(min(self.settings.retry_timeout, self.settings.ttl / 6))
         return self._budget()
@@ -386,7 +407,7 @@ class Driver:
     def _read_cluster(self, budget: Seconds) -> Cluster | Unreadable:
         """Reads the DCS, adopts the cluster's settings, and ends this member's leadership if its lock is gone."""
         try:
-            cluster = self._run_in_lane(_STORE, partial(self._services.store.read, budget=budget), budget)
+            cluster = self._run_in_lane(_DCS_LANE, partial(self._services.store.read, budget=budget), budget)
         except StoreUnreachable as error:
             return Unreadable(str(error))
         except StillRunning:
@@ -398,20 +419,20 @@ class Driver:
         leadership.end_if_lock_lost(self._services, cluster.leader)
         return cluster
 
-    def _with_probe(self, state: ServerState) -> ServerState:
-        """Returns the state with the results of the prober, which tests that the server serves, and lets it probe again."""
+    def _with_prober_results(self, state: ServerState) -> ServerState:
+        """Adds the outcome of the prober's last test login and test write to the state, and lets the prober go on."""
         probe = self._services.prober.attend(state, self.settings, self._services.jobs.running)
         return replace(state, probe=probe, read_at=self._server_read_at)
 
     def _read_server(self, read: Callable[[Seconds], ServerState]) -> ServerState:
-        """Reads the server's state, and remembers it.
+        """Reads the server's state with `read`, and remembers it.
 
         After a timeout the server counts as hung. Only a leader goes on with the last state, for up to one TTL.
         """
         budget = self._budget(5.0)
         clock = self._services.clock
         try:
-            self._server_state = self._run_in_lane(_SERVER, partial(self._probe, read, budget), budget)
+            self._server_state = self._run_in_lane(_SERVER_LANE, partial(self._read_again_if_died, read, budget), budget)
         except StillRunning:
             last_state_is_recent = clock.now() < self._server_read_at + self.settings.ttl
             if self._services.lease.read().held and last_state_is_recent:
@@ -420,8 +441,8 @@ class Driver:
         self._server_read_at = clock.now()
         return self._server_state
 
-    def _probe(self, read: Callable[[Seconds], ServerState], budget: Seconds) -> ServerState:
-        """Probes the server, and does so again if its postmaster has died meanwhile.
+    def _read_again_if_died(self, read: Callable[[Seconds], ServerState], budget: Seconds) -> ServerState:
+        """Returns the state that `read` finds, or reads a primary's state again if its postmaster has died meanwhile.
 
         A session outlives the postmaster for a moment, and may show that the walsenders are gone. The leader would then
         take its standbys out of `/sync`, and none of them could take over.
@@ -461,9 +482,9 @@ class Driver:
         # A late write could overwrite the job's files. A stop starts all the same.
         if not isinstance(job, Stop) and self._calls.busy(CONFIGURATION):
             return Answer(EffectOutcome.REJECTED, f"{CONFIGURATION} is still running")
-        if isinstance(job, Rebuild) and self._calls.busy(_REMOVAL):
-            return Answer(EffectOutcome.REJECTED, f"{_REMOVAL} is still running")
-        for lane in (CONFIGURATION, _HISTORY, _MISSING_WAL):  # the job outdates their late results
+        if isinstance(job, Rebuild) and self._calls.busy(_REMOVAL_LANE):
+            return Answer(EffectOutcome.REJECTED, f"{_REMOVAL_LANE} is still running")
+        for lane in (CONFIGURATION, _HISTORY_LANE, _MISSING_WAL_LANE):  # the job outdates their late results
             self._calls.forget(lane)
         refusal = self._services.jobs.start(job)
         return APPLIED if refusal is None else Answer(EffectOutcome.REJECTED, refusal)

@@ -84,22 +84,26 @@ class ExitSwitchover:
     def may_exit(self) -> bool:
         """Returns whether this agent may exit. A leader's first call requests the switchover, if one is possible.
 
-        A leader may exit once its request is answered, or the deadline has passed. The deadline is postponed while the stop
-        of the server makes progress, and while the candidate catches up.
+        A leader may exit once its request is answered, or the deadline has passed.
         """
         if not self._services.lease.read().held:
             return True
         now = self._services.clock.now()
         if self._deadline is None:
             self._deadline = self._request_switchover(now) if self._is_switchover_possible() else now
+        self._deadline = self._postponed_by_progress(self._deadline)
+        return self._is_answered or now >= self._deadline
+
+    def _postponed_by_progress(self, deadline: Instant) -> Instant:
+        """Returns a later deadline while the stop of the server makes progress, or while the candidate catches up."""
         jobs = self._services.jobs
         running = jobs.running
         if running is not None and isinstance(running.job, Stop) and running.job.handover:
-            self._deadline = max(self._deadline, Instant(jobs.progressed_at + MAX_WITHOUT_PROGRESS))
+            deadline = max(deadline, Instant(jobs.progressed_at + MAX_WITHOUT_PROGRESS))
         view = self._services.published_state.last_view
         if was_read(view) and leadership.candidate_catching_up(view):  # that wait has a limit of its own
-            self._deadline = max(self._deadline, Instant(view.now + MAX_WITHOUT_PROGRESS))
-        return self._is_answered or now >= self._deadline
+            deadline = max(deadline, Instant(view.now + MAX_WITHOUT_PROGRESS))
+        return deadline
 
     def _request_switchover(self, now: Instant) -> Instant:
         """Requests the switchover, and returns the deadline for it."""

@@ -65,8 +65,7 @@ class Loop:
         self._last_cycle_ended_at = services.clock.now()
         self._has_completed_cycle = False
         self._recent_cycle_starts: deque[Instant] = deque(maxlen=_MOST_CYCLES_A_SECOND)
-        self._failures = 0
-        """How many cycles in a row have failed."""
+        self._failed_cycles_in_a_row = 0
         self._wake_at = Instant(0)
         """The next cycle starts at this time, unless the loop is woken earlier."""
         self._not_before = Instant(0)
@@ -104,6 +103,7 @@ class Loop:
         return self._driver.quit_reason
 
     def _may_end(self) -> bool:
+        """Returns whether the loop was asked to stop, and need not wait for a switchover first."""
         return self._stopping and self._exit_switchover.may_exit()
 
     def turn(self) -> None:
@@ -115,7 +115,7 @@ class Loop:
         try:
             self._ensure_fence()
             if self._reload_requested:
-                self._read_configuration()
+                self._reload_configuration()
             view = self._services.published_state.last_view
             if self._has_completed_cycle and (command := self._services.command_queue.take()):
                 self._executor.execute(command, view)
@@ -178,7 +178,7 @@ class Loop:
                 log.error("%s  hint: %s", error, error.hint)
             self._fence_error_logged = True
 
-    def _read_configuration(self) -> None:
+    def _reload_configuration(self) -> None:
         self._reload_requested = False
         try:
             self._reload()
@@ -210,9 +210,9 @@ class Loop:
         if scheduled_restart is not None or watchdog_error is not None:
             host = replace(host, scheduled_restart=scheduled_restart, watchdog_error=watchdog_error or "")
         return View(
-            services.clock.now(),
-            services.clock.wall(),
-            host,
+            now=services.clock.now(),
+            wall=services.clock.wall(),
+            host=host,
             memory=self.memory,
             lease=services.lease.read(),
             job=services.jobs.latest(),
@@ -259,25 +259,27 @@ class Loop:
         # With a watched view, `_wait` probes the server between the cycles.
         self._watched_view = replace(result.view, memory=decision.memory) if decision.watch_server else None
         if result.failure is None:
-            self._failures = 0
+            self._failed_cycles_in_a_row = 0
             self._not_before = now
             self._wake_at = decision.wake_at
         else:
             self._back_off(now)
 
-        released_lock = any(isinstance(effect, ReleaseLease) for effect in decision.effects)
-        lease_has_ended = result.view.lease.held and not self._services.lease.read().held
-        lost_lock = lease_has_ended and not released_lock
-        command_waits = not self._services.command_queue.empty
-        if lost_lock or command_waits:  # neither may wait for the time that the decision has set
-            self._wake_at = now
+        if self._has_lost_leader_lock(result) or not self._services.command_queue.empty:
+            self._wake_at = now  # neither a lost lock nor a command may wait for the time that the decision has set
         if (executor_due_in := self._executor.wake_in()) is not None:
             self._wake_at = min(self._wake_at, Instant(now + executor_due_in))
 
+    def _has_lost_leader_lock(self, result: CycleResult) -> bool:
+        """Returns whether the lease has ended since the cycle read it, although the cycle has not released it."""
+        was_released = any(isinstance(effect, ReleaseLease) for effect in result.decision.effects)
+        has_lease_ended = result.view.lease.held and not self._services.lease.read().held
+        return has_lease_ended and not was_released
+
     def _back_off(self, now: Instant, at_least: float = 0.0) -> None:
         """Plans the cycle that follows a failed one. No wakeup can bring it forward."""
-        self._not_before = Instant(now + max(at_least, _BACKOFF.after(self._failures)))
-        self._failures += 1
+        self._not_before = Instant(now + max(at_least, _BACKOFF.after(self._failed_cycles_in_a_row)))
+        self._failed_cycles_in_a_row += 1
         self._wake_at = self._not_before
 
     def _log_unexpected(self, error: Exception) -> None:

@@ -87,26 +87,32 @@ def main(words: list[str] | None = None) -> int:
     arguments = parse_arguments(sys.argv[1:] if words is None else words)
     environment = load.take_environment()
     try:
-        if arguments.generate_sample_config:
-            _generate_sample(arguments.file)
-            return ExitCode.DONE
-        if arguments.file == "rules":
-            decide.show(RULES, print)
-            return ExitCode.DONE
-        if arguments.instead_of:
-            unit = units.read(arguments.instead_of)
-            if arguments.validate_config:  # a person runs this, so it has neither the unit's user nor its variables
-                units.check_readable(unit)
-                environment = {**units.variables(unit), **environment}
-            arguments.file = units.patroni_config_file(unit, environment)
-        if arguments.validate_config:
-            return validate(arguments.file, environment, listen_ports=not arguments.ignore_listen_port)
-        if init.is_process_one():  # in a container, process 1 must reap orphans, so the agent runs as its child
-            return init.run(lambda: run(arguments.file, environment))
-        return run(arguments.file, environment)
+        return _run_command(arguments, environment)
     except PgctlError as error:
         print_error(error)
         return ExitCode.FAILED
+
+
+def _run_command(arguments: Arguments, environment: Mapping[str, str]) -> int:
+    """Does what the arguments ask for, which by default is to run the agent. Returns the exit code. Raises PgctlError."""
+    if arguments.generate_sample_config:
+        _generate_sample(arguments.file)
+        return ExitCode.DONE
+    if arguments.file == "rules":
+        decide.show(RULES, print)
+        return ExitCode.DONE
+    path = arguments.file
+    if arguments.instead_of:
+        patroni_unit = units.read(arguments.instead_of)
+        if arguments.validate_config:  # a person runs this, so it has neither the unit's user nor its variables
+            units.check_readable(patroni_unit)
+            environment = {**units.variables(patroni_unit), **environment}
+        path = units.patroni_config_file(patroni_unit, environment)
+    if arguments.validate_config:
+        return validate(path, environment, listen_ports=not arguments.ignore_listen_port)
+    if init.is_process_one():  # in a container, process 1 must reap orphans, so the agent runs as its child
+        return init.run(lambda: run(path, environment))
+    return run(path, environment)
 
 
 def _generate_sample(path: str | None) -> None:
@@ -121,9 +127,10 @@ def _generate_sample(path: str | None) -> None:
 def write_private(path: str, text: str) -> None:
     """Writes a file that only its owner can read. Raises ConfigError, also if the file is not empty."""
     with explained(f"cannot write {path}", kind=ConfigError):
-        create_flags = 0 if os.path.lexists(path) else os.O_CREAT | os.O_EXCL
+        exists = os.path.lexists(path)
+        create_flags = 0 if exists else os.O_CREAT | os.O_EXCL
         # Root first becomes the user who controls the file, or the directory in which it is created.
-        privileges.act_for(privileges.nearest_existing(path) if create_flags else path)
+        privileges.act_for(path if exists else privileges.nearest_existing(path))
         descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC | create_flags, 0o600)
         with open(descriptor, "w", encoding="utf-8") as file:
             if os.fstat(descriptor).st_size:
@@ -236,6 +243,7 @@ def _check_access_and_name(configuration: Configuration) -> None:
 
 
 def _run(path: str | None, environment: Mapping[str, str]) -> int:
+    """Reads the configuration, sets up the log and the signals, and runs the agent until it ends."""
     memory.use_one_arena()
     late_modules.preload()
     configuration = _read_configuration(path, environment)

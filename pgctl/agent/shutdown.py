@@ -46,49 +46,62 @@ _POLL_INTERVAL = Seconds(0.5)
 """The longest time between two reads of the DCS, in case the watch misses `/sync`, and between two signs of progress."""
 
 
-def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -> None:
-    """Runs all steps in order. Raises no PgctlError, because an agent that was asked to stop must end."""
+class _Waiter:
+    """Waits during the shutdown, and keeps the lease renewed meanwhile.
 
-    def wait_for_job(patience: float) -> None:
-        """Waits until the job has ended, or has made no progress for `patience` seconds."""
-        waiting_since = services.clock.now()
-        while services.clock.now() < max(waiting_since, services.jobs.progressed_at) + patience:
-            if services.jobs.wait(_POLL_INTERVAL):
+    The lease is renewed only while the agent shows progress. Cycles do that usually, but none runs any more.
+    """
+
+    def __init__(self, services: Services, driver: Driver, lease_renewer: LeaseRenewer) -> None:
+        self._services = services
+        self._driver = driver
+        self._lease_renewer = lease_renewer
+
+    def wait_for_job(self, stall_timeout: float) -> None:
+        """Waits until the job has ended, or has made no progress for `stall_timeout` seconds."""
+        clock = self._services.clock
+        jobs = self._services.jobs
+        waiting_since = clock.now()
+        while clock.now() < max(waiting_since, jobs.progressed_at) + stall_timeout:
+            if jobs.wait(_POLL_INTERVAL):
                 return
-            show_progress()
+            self.show_progress()
 
-    def wait_for_change() -> None:
+    def wait_for_dcs_change(self) -> None:
         """Waits briefly. The DCS watcher still runs, so a change in the DCS ends the wait."""
-        services.wakeup.wait(_POLL_INTERVAL)
-        services.wakeup.clear()
-        show_progress()
+        self._services.wakeup.wait(_POLL_INTERVAL)
+        self._services.wakeup.clear()
+        self.show_progress()
 
-    def show_progress() -> None:
-        """Keeps the lease renewed, which needs signs of progress now that no cycle runs."""
-        now = services.clock.now()
-        lease_renewer.note_progress(LoopProgress(driver.settings, now, now))
+    def show_progress(self) -> None:
+        now = self._services.clock.now()
+        self._lease_renewer.note_progress(LoopProgress(self._driver.settings, now, now))
 
+
+def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -> None:
+    """Stops the server, and then tells the DCS. Raises no PgctlError, because an agent that was asked to stop must end."""
     if driver.settings.pause:
         log.info("paused: the server and the leader key are left as they are")
         leadership.disarm(services)
         _restore_withheld_upstream(services, driver)
         return
-    show_progress()
-    interrupted = services.jobs.running is not None  # whether this shutdown cuts a job short
+    waiter = _Waiter(services, driver, lease_renewer)
+    waiter.show_progress()
+    was_job_interrupted = services.jobs.running is not None
     services.jobs.cancel("the agent ends")
-    wait_for_job(_JOB_WITHIN)
+    waiter.wait_for_job(_JOB_WITHIN)
     last_job = services.jobs.latest()
-    request_sync_release(services, driver, wait_for_change)
-    stopped_server = _stop_server(services, driver, wait_for_job)
+    request_sync_release(services, driver, waiter.wait_for_dcs_change)
+    stopped_server = _stop_server(services, driver, waiter.wait_for_job)
     if stopped_server is None:
         log.error("the server could not be stopped: the leader key is left to expire, and the fence stays")
         return
     services.watchdog.close()
-    _run_on_stop(services, driver)
+    _run_stop_callback(services, driver)
     try:
         _release_leader_lock(services, stopped_server)
         services.fence.disarm()
-        _publish_stopped_member(services, driver, stopped_server, last_job, interrupted=interrupted)
+        _publish_stopped_member(services, driver, stopped_server, last_job, interrupted=was_job_interrupted)
     except PgctlError as error:
         log.warning("the DCS was not notified that this agent stops: %s", error)
 
@@ -155,7 +168,7 @@ def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[flo
     return None if server.running else server
 
 
-def _run_on_stop(services: Services, driver: Driver) -> None:
+def _run_stop_callback(services: Services, driver: Driver) -> None:
     """Runs the callback before the leader key is given up, and before a service manager ends remaining processes."""
     decision = services.published_state.read().decision
     if decision is not None:
@@ -198,15 +211,20 @@ def _publish_stopped_member(
     the stop for a switchover, its event is needed to compute the write downtime.
     """
     published = services.published_state.read()
-    view = as_last_read(published.view) or with_reading(published.view, services.store.read(budget=_CALL_BUDGET))
-    # The decision has the newer list of this member's own events, because the view is from before the cycle decided.
-    memory = view.memory if published.decision is None else view.memory.put(published.decision.memory.of(OwnEvents))
-    view = replace(view, server=stopped_server, job=None, memory=memory)
+    last_view = as_last_read(published.view) or with_reading(published.view, services.store.read(budget=_CALL_BUDGET))
+    memory = last_view.memory
+    if published.decision is not None:
+        # The decision has the newer list of this member's own events, because the view is from before the cycle decided.
+        memory = memory.put(published.decision.memory.of(OwnEvents))
+    stopped_view = replace(last_view, server=stopped_server, job=None, memory=memory)
 
-    view_at_exit = replace(view, now=services.clock.now(), wall=services.clock.wall(), job=last_job)
+    view_at_exit = replace(stopped_view, now=services.clock.now(), wall=services.clock.wall(), job=last_job)
+    final_events = own_events.at_exit(view_at_exit, _stop_job_of_shutdown(services), interrupted=interrupted)
+    final_view = replace(stopped_view, memory=memory.put(final_events))
+    services.store.write_member(member_key.member(final_view), ttl=Seconds(driver.settings.ttl), budget=_CALL_BUDGET)
+
+
+def _stop_job_of_shutdown(services: Services) -> JobState | None:
+    """Returns the job with which this shutdown has stopped the server, or None if the server was stopped already."""
     latest_job = services.jobs.latest()
-    stop_job = latest_job if latest_job is not None and latest_job.job.rule == AT_AGENT_EXIT else None
-    final_events = own_events.at_exit(view_at_exit, stop_job, interrupted=interrupted)
-
-    view = replace(view, memory=memory.put(final_events))
-    services.store.write_member(member_key.member(view), ttl=Seconds(driver.settings.ttl), budget=_CALL_BUDGET)
+    return latest_job if latest_job is not None and latest_job.job.rule == AT_AGENT_EXIT else None

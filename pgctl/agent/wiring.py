@@ -25,6 +25,7 @@ from pgctl.agent.notifier import Notifier
 from pgctl.agent.services import Platform, Services
 from pgctl.agent.shared.command_queue import CommandQueue
 from pgctl.agent.shared.failsafe_promise import SharedPromise
+from pgctl.agent.shared.handlers import Handlers
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.services import OwnConfiguration
@@ -102,12 +103,20 @@ class Agent:
         host = member_config(configuration)
         services = self._make_services(platform, settings, host)
         self.services = services
-        server = services.server
-        store = services.store
         self.driver = Driver(services, settings)
         self._notifier = Notifier(services)
         all_handlers = (*handlers.core_handlers(self._notifier.test), *extensions.handlers)
-        self._executor = CommandExecutor(
+        self._executor = self._make_executor(all_handlers)
+        self._lease_renewer = LeaseRenewer(services, services.fence, services.watchdog, settings)
+        self._watcher = StoreWatcher(services.store, services.wakeup)
+        self._rest = platform.rest_server(configuration.rest, services, handlers=all_handlers)
+        self.loop = Loop(services, self.driver, self._executor, self._lease_renewer, self._watcher, host, self.reload)
+
+    def _make_executor(self, all_handlers: Handlers) -> CommandExecutor:
+        """Constructs the executor of commands. Its questions to the server run in the driver's lane, so they time out."""
+        services = self.services
+        server = services.server
+        return CommandExecutor(
             services,
             services.jobs,
             reload=self.reload,
@@ -119,10 +128,6 @@ class Agent:
             check_set_aside=lambda: self.driver.wait_for(CONFIGURATION, partial(server.check_set_aside, required=True)),
             forecast_change=lambda patch: self.driver.wait_for(CONFIGURATION, partial(server.forecast_change, patch)),
         )
-        self._lease_renewer = LeaseRenewer(services, services.fence, services.watchdog, settings)
-        self._watcher = StoreWatcher(store, services.wakeup)
-        self._rest = platform.rest_server(configuration.rest, services, handlers=all_handlers)
-        self.loop = Loop(services, self.driver, self._executor, self._lease_renewer, self._watcher, host, self.reload)
 
     def _ask_member(self, name: str) -> PeerStatus:
         """Returns another member's status, with its present WAL positions."""
@@ -156,10 +161,10 @@ class Agent:
             section.scope, host, clock.now(), clock.wall(), lease, promise, tasks, platform.serves
         )
         steps = Steps(
-            server,
-            poolers,
-            configuration.bootstrap,
-            clock,
+            server=server,
+            poolers=poolers,
+            bootstrap=configuration.bootstrap,
+            clock=clock,
             may_write=lambda: self.driver.may_write(),
             wake=wakeup.set,
             publish_promotion=published_state.note_promotion,
@@ -280,9 +285,11 @@ class Agent:
         """Reads the configuration, hands each part of the agent its section, and logs and returns what was not applied."""
         failures = self.services.server.failures
         try:
-            new, needs_restart = reload.split_reloadable(local.read(self._path, self._environment), self._configuration)
-            client = MemberClient.of_member(new.ctl, self.services.clock)
-            self._rest.reload(new.rest)
+            configuration, needs_restart = reload.split_reloadable(
+                local.read(self._path, self._environment), self._configuration
+            )
+            client = MemberClient.of_member(configuration.ctl, self.services.clock)
+            self._rest.reload(configuration.rest)
         except PgctlError as error:
             failures.note(Subject.FILES, "agent", PgctlError(str(error), hint="Correct that, and run `pgctl reload`."))
             raise
@@ -291,25 +298,30 @@ class Agent:
             failures.clear(subject)
 
         self.services.client.adopt(client)
-        if new.log != self._configuration.log:
-            self._set_up_logs(new.log)
-        store, dcs_problems = self._reload_dcs_credentials(new)
-        self.services.server.reconfigure(new.postgres)
-        self.driver.forget_configuration()
-        server_problems = self._reload_server()
-        self.services.watchdog.reconfigure(new.watchdog)
-        self.services.jobs.reconfigure(new.bootstrap)
-        self.loop.host = member_config(new)
-        self.loop.memory = self.loop.memory._replace(conf=None)  # so that the next cycle writes the server's files again
-        self._configuration = new._replace(store=store)
+        problems = self._apply_sections(configuration)
 
-        log.info("the configuration was read again  source=%s", new.source)
-        for warning in filter(None, (*new.warnings, new.rest.warning)):
+        log.info("the configuration was read again  source=%s", configuration.source)
+        for warning in filter(None, (*configuration.warnings, configuration.rest.warning)):
             log.warning("%s", warning)
-        not_applied = (*(f"{name}: {reload.RESTART_AGENT}" for name in needs_restart), *dcs_problems, *server_problems)
+        not_applied = (*(f"{name}: {reload.RESTART_AGENT}" for name in needs_restart), *problems)
         for sentence in not_applied:
             log.warning("not applied: %s", sentence)
-        return (*not_applied, *new.warnings)
+        return (*not_applied, *configuration.warnings)
+
+    def _apply_sections(self, configuration: Configuration) -> tuple[str, ...]:
+        """Reconfigures the log, the DCS, the server, the watchdog, the jobs and the loop. Returns what was not applied."""
+        if configuration.log != self._configuration.log:
+            self._set_up_logs(configuration.log)
+        dcs_section_in_use, dcs_problems = self._reload_dcs_credentials(configuration)
+        self.services.server.reconfigure(configuration.postgres)
+        self.driver.forget_configuration()
+        server_problems = self._reload_server()
+        self.services.watchdog.reconfigure(configuration.watchdog)
+        self.services.jobs.reconfigure(configuration.bootstrap)
+        self.loop.host = member_config(configuration)
+        self.loop.memory = self.loop.memory._replace(conf=None)  # so that the next cycle writes the server's files again
+        self._configuration = configuration._replace(store=dcs_section_in_use)
+        return (*dcs_problems, *server_problems)
 
     def _reload_server(self) -> tuple[str, ...]:
         """Makes the server reload even if nothing has changed, as for a renewed certificate.
@@ -327,27 +339,28 @@ class Agent:
             server.reload()
         return ()
 
-    def _reload_dcs_credentials(self, new: Configuration) -> tuple[StoreSection, tuple[str, ...]]:
+    def _reload_dcs_credentials(self, configuration: Configuration) -> tuple[StoreSection, tuple[str, ...]]:
         """Tries the new credentials for the DCS, and switches to them if they work.
 
         Returns the section that is now in use. If the new one was not applied, it also returns a sentence that says why.
         """
-        running = self._configuration.store
-        kind = new.store.kind
-        if not reload.is_same_dcs(new.store, running):
-            return running, (f"{kind}: {reload.RESTART_AGENT}",)
+        section_in_use = self._configuration.store
+        kind = configuration.store.kind
+        if not reload.is_same_dcs(configuration.store, section_in_use):
+            return section_in_use, (f"{kind}: {reload.RESTART_AGENT}",)
         try:
-            with closing(factory.open_store(new.store, self.services.clock)) as trial:
+            with closing(factory.open_store(configuration.store, self.services.clock)) as trial_store:
                 budget = Seconds(min(_DCS_TRIAL_WITHIN, self.driver.settings.ttl / 6))
-                trial.snapshot(budget=budget)
-                if new.store != running:
-                    trial.check_members_rights(new.agent.name, budget=budget)
+                trial_store.snapshot(budget=budget)
+                if configuration.store != section_in_use:
+                    trial_store.check_members_rights(configuration.agent.name, budget=budget)
             # Some kinds of DCS cannot change their login while they run. That matters only if the section has changed.
-            if self.services.store.log_in_with(this_host.member_section(new)) or new.store == running:
-                return new.store, ()
+            has_changed_login = self.services.store.log_in_with(this_host.member_section(configuration))
+            if has_changed_login or configuration.store == section_in_use:
+                return configuration.store, ()
         except (StoreUnreachable, OutcomeUnknown, ConfigError) as error:
-            return running, (f"{kind}: the DCS cannot be used with it ({error}); correct that, and reload again",)
-        return running, (f"{kind}: {reload.RESTART_AGENT}",)
+            return section_in_use, (f"{kind}: the DCS cannot be used with it ({error}); correct that, and reload again",)
+        return section_in_use, (f"{kind}: {reload.RESTART_AGENT}",)
 
     def _read_at_start(self) -> Cluster | None:
         """Reads the cluster for the checks at the start. Returns None if the DCS does not answer, or is not asked.
@@ -382,7 +395,7 @@ def initial_settings(configuration: Configuration, settings_copy: Mapping[str, o
     document = settings_copy
     if document is None and configuration.bootstrap:
         document = configuration.bootstrap.dcs
-    settings, _ = settings_document.read(document)
+    settings, _problems = settings_document.read(document)
     return settings
 
 

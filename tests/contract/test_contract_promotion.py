@@ -23,7 +23,7 @@ def test_a_promotion_that_hangs_ends_with_its_server(
     tmp_path: Path, pg_bindir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Before it takes a write: the order stands as long as the server lives."""
-    monkeypatch.setattr("pgctl.agent.workers.jobs.PROMOTED_WITHIN", 0.5)
+    monkeypatch.setattr("pgctl.agent.workers.jobs.SLOW_PROMOTION_S", 0.5)
     with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta", pg_bindir) as beta:
         alpha.bootstrap()
         stall = f"case %f in *.history) ;; *) while test -e {tmp_path}/stalled; do sleep 0.1; done;; esac; false"

@@ -177,7 +177,7 @@ def _of_agent(still: StillWorld, node: Any) -> Iterator[Said]:
     yield _with_verdict(source._replace(rows=rows, text=problems), page["verdict"])
 
     notifier = Notifier(still.services(node))
-    text = alerts.sample_alert(node.name, notifier._read_for_alert(notifier._members)).text
+    text = alerts.sample_alert(node.name, notifier._read_for_alert(notifier._poller)).text
     yield source._replace(command=ALERT, level=_find(_HEADLINE, text), failover=_find("Failover: (.*)", text), text=text)
 
 

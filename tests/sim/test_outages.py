@@ -28,7 +28,7 @@ def has_no_patience_with_a_slow_dcs(monkeypatch):
         return budget(replace(pulse, deadline=max(pulse.deadline, pulse.now + 0.001)), margin)
 
     monkeypatch.setattr(lease_renewal, "renewal_timeout", budget)
-    monkeypatch.setattr(Driver, "_lease_lasts", lambda self, lease: lease.held)
+    monkeypatch.setattr(Driver, "_has_unexpired_lease", lambda self, lease: lease.held)
     monkeypatch.setattr(Endpoints, "_min_timeouts", property(lambda self: {}, lambda self, value: None), raising=False)
 
 

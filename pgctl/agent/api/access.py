@@ -105,10 +105,8 @@ class Access:
         self._commands_need_certificate = section.asks_for_certificate
         self._all_requests_need_certificate = section.asks_for_certificate and section.verify_client.lower() == "required"
         self.knows_requesters = section.knows_requesters
-        advertised = addresses.split(section.connect_address, section.listen_port)
-        advertised_hosts = advertised[:1] if advertised else ()
-        host_names = ("localhost", section.listen_host, *advertised_hosts, *section.allowlist)
-        self._own_host_names = {name.lower() for name in host_names}
+        """A login is configured, so a client that may send a command has proved who it is."""
+        self._own_host_names = _configured_host_names(section)
         headers = (*section.http_extra_headers.items(), *section.https_extra_headers.items())
         self._allowed_origins = {str(value) for name, value in headers if name.lower() == "access-control-allow-origin"}
         accounts = {
@@ -167,15 +165,13 @@ class Access:
             return None
         if Level.READ in self._credentials_by_level:
             return self._refusal_by_account(requester, Level.READ)
-        if (
-            requester.host_asked_by_browser
-            and not self._has_tls
-            and not self._is_own_host(requester.host_asked_by_browser, resolve=resolve)
-        ):
+        may_be_rebound = bool(requester.host_asked_by_browser) and not self._has_tls
+        if may_be_rebound and not self._is_own_host(requester.host_asked_by_browser, resolve=resolve):
             return UNKNOWN_HOST_NAME_FOR_READS
         return None
 
     def _refusal_by_account(self, requester: Requester, needed: Level) -> Reply | None:
+        """Returns the refusal unless the requester has logged in to an account of at least the needed level."""
         if not requester.authorization:
             return Reply(401, "no auth header received", headers=_CHALLENGE)
         level = self._account_level(requester.authorization)
@@ -202,20 +198,29 @@ class Access:
             or (resolve and name == socket.getfqdn().lower())
         )
 
-    def _is_in_allowlist(self, text: str, members: frozenset[str]) -> bool:
-        address = parse_address(text)
+    def _is_in_allowlist(self, client_address: str, addresses_of_members: frozenset[str]) -> bool:
+        address = parse_address(client_address)
         if address is None:
             return False
-        return str(address) in members or any(address in network for network in self._allowed_networks)
+        return str(address) in addresses_of_members or any(address in network for network in self._allowed_networks)
 
     def _account_level(self, authorization: str) -> Level:
         """Returns the highest level whose credentials the header has. All are compared, in constant time."""
         scheme, _, token = authorization.partition(" ")
-        given = token.strip().encode(errors="replace")
-        matching = []
+        sent_credential = token.strip().encode(errors="replace")
+        matching_levels = []
         for level, credentials in self._credentials_by_level.items():
-            matching += [level for credential in credentials if hmac.compare_digest(given, credential)]
-        return max(matching, default=Level.NOTHING) if scheme == "Basic" else Level.NOTHING
+            matching_levels += [level for credential in credentials if hmac.compare_digest(sent_credential, credential)]
+        return max(matching_levels, default=Level.NOTHING) if scheme == "Basic" else Level.NOTHING
+
+
+def _configured_host_names(section: RestSection) -> set[str]:
+    """Returns the host names that the section mentions, and `localhost`, in lower case. A browser may use any of them."""
+    host_names = ["localhost", section.listen_host, *section.allowlist]
+    if advertised_address := addresses.split(section.connect_address, section.listen_port):
+        advertised_host, _port = advertised_address
+        host_names.append(advertised_host)
+    return {name.lower() for name in host_names}
 
 
 def _basic_credentials(username: str, passwords: Iterable[str | None]) -> tuple[bytes, ...]:
@@ -224,6 +229,7 @@ def _basic_credentials(username: str, passwords: Iterable[str | None]) -> tuple[
 
 
 def _refusal_by_grant(grant: Grant, needed: Level, endpoint: str) -> Reply | None:
+    """Returns the refusal unless an access file with this grant may send the command."""
     if needed > Level.OPERATE or endpoint not in schema.FOR_ACCESS_FILES:
         return Reply(403, "no access file may request this: run the command on a member")
     if not grant.may_operate:

@@ -38,6 +38,7 @@ _LARGE_BODY_BYTES = 16 * 1024
 MAX_LARGE_BODIES = 2
 """Only so many large bodies are read at a time, because 1 MB of JSON may take 100 MB when it is parsed."""
 _FIRST_BYTE_OF_TLS = 0x16
+_CONTENT_LENGTH = "[0-9]{1,19}"
 _CHUNK_SIZE_LINE = rb"([0-9a-fA-F]{1,8})[ \t]*(;.*)?\r?\n"
 """It matches a size in hexadecimal with optional extensions, such as `1a2f;name=value`."""
 _TOO_LARGE = 413, "the body of the request is too large"
@@ -89,17 +90,17 @@ class Connection:
 
     def _read_and_answer(self, first_byte: int) -> Steps[Reply]:
         """Reads the request that begins with the byte `first_byte`, and answers it. Raises OSError if the client is gone."""
-        # A reply to a head that cannot be parsed is formatted for this blank request.
-        self._request = heads.RequestHead(method="", path="", headers={}, keeps_connection=False)
+        # A reply to a head that cannot be parsed is formatted for this blank head.
+        self._head = heads.RequestHead(method="", path="", headers={}, keeps_connection=False)
         try:
             if first_byte == _FIRST_BYTE_OF_TLS:  # a TLS client on a plain port would never send a line break
                 raise Refused(*heads.MALFORMED)
-            head = yield from self._read_head()
-            self._request = heads.parse_request(head)
-            self._is_closing = not self._request.keeps_connection
-            self._held_until_answered = ExitStack()  # `_read_body` adds its turn for a large body to this
+            head_bytes = yield from self._read_head()
+            self._head = heads.parse_request(head_bytes)
+            self._is_closing = not self._head.keeps_connection
+            self._held_until_answered = ExitStack()  # it releases the turn for a large body, if one is taken
             with self._held_until_answered:
-                request = self._handler.parse(self._request.method, self._request.path)
+                request = self._handler.parse(self._head.method, self._head.path)
                 return (yield from self._answer(request, self._requester()))
         except Refused as refused:
             reply = refused.reply
@@ -108,7 +109,7 @@ class Connection:
         except OSError:
             raise
         except Exception:
-            log.exception("an unexpected error kept %s %s from being answered", self._request.method, self._request.path)
+            log.exception("an unexpected error kept %s %s from being answered", self._head.method, self._head.path)
             reply = Reply(500, "internal error: the member's log has the details")
         self._is_closing = True
         return reply
@@ -132,7 +133,7 @@ class Connection:
         return bytes(head)
 
     def _requester(self) -> Requester:
-        headers = self._request.headers
+        headers = self._head.headers
         origin = headers.get("origin", "")
         host = headers.get("host", "")
         site = headers.get("sec-fetch-site", "")
@@ -153,7 +154,7 @@ class Connection:
         An unread body ends the connection.
         """
         self._has_unread_body = (
-            self._request.headers.get("content-length", "0") != "0" or "transfer-encoding" in self._request.headers
+            self._head.headers.get("content-length", "0") != "0" or "transfer-encoding" in self._head.headers
         )
         requester = yield from self._handler.identify(requester)
         refusal = yield from self._handler.refusal(request, requester)
@@ -162,34 +163,35 @@ class Connection:
             request = replace(request, body=body)
             self.awaits_command = not request.is_anonymous  # or anybody could use up all connections with such requests
         self._is_closing |= self._has_unread_body
-        balancer_state = self._request.headers.get(held_checks.HEADER, "")
-        return refusal or (yield from self._handler.answer(request, requester, balancer_state))
+        balancer_state = self._head.headers.get(held_checks.HEADER, "")
+        if refusal is not None:
+            return refusal
+        return (yield from self._handler.answer(request, requester, balancer_state))
 
     def _read_body(self, limit: int) -> Steps[bytes | None]:
         """Reads a body of at most `limit` bytes. Returns None if the head announces neither a length nor chunks."""
-        length = self._request.headers.get("content-length")
-        encoding = self._request.headers.get("transfer-encoding")
+        length = self._head.headers.get("content-length")
+        encoding = self._head.headers.get("transfer-encoding")
         if length is None and encoding is None:
             return None
-        # The only transfer coding is chunked, and with a length beside it the end of the body would be ambiguous.
-        if encoding is not None and (length is not None or encoding.lower() != "chunked"):
-            raise Refused(*heads.MALFORMED)
-        if length is not None and not re.fullmatch("[0-9]{1,19}", length):
-            raise Refused(*heads.MALFORMED)
-        size = None if length is None else int(length)
-        if (size or 0) > limit:
+        size = _announced_size(length, encoding)
+        if size is not None and size > limit:
             raise Refused(*_TOO_LARGE)
         max_size = limit if size is None else size
         if max_size > _LARGE_BODY_BYTES:
-            until = Instant(self._handler.clock.now() + self._client_timeout)
-            yield from self._large_bodies.take(until, "other large requests are under way")
-            self._held_until_answered.callback(self._large_bodies.release)
+            yield from self._take_turn_for_large_body()
         self.wire.set_timeout(self._client_timeout)  # the time that the client has waited for us does not count
-        if self._request.headers.get("expect", "").lower() == "100-continue":
+        if self._head.headers.get("expect", "").lower() == "100-continue":
             yield from self.wire.send(b"HTTP/1.1 100 Continue\r\n\r\n")
         body = yield from (self._read_chunks(limit) if size is None else self.wire.read(size))
         self._has_unread_body = False
         return body
+
+    def _take_turn_for_large_body(self) -> Steps[None]:
+        """Waits until few enough large bodies are in memory. The turn lasts until this request is answered."""
+        until = Instant(self._handler.clock.now() + self._client_timeout)
+        yield from self._large_bodies.take(until, "other large requests are under way")
+        self._held_until_answered.callback(self._large_bodies.release)
 
     def _read_chunks(self, limit: int) -> Steps[bytes]:
         """Reads a body in the chunked transfer coding (RFC 9112, 7.1)."""
@@ -214,19 +216,32 @@ class Connection:
 
         HEAD gets the headers of GET, and OPTIONS an empty body.
         """
-        body = b"" if self._request.method == "OPTIONS" else _encoded(reply.body)
+        body = b"" if self._head.method == "OPTIONS" else _encoded(reply.body)
         common_headers = self._handler.options.headers
         headers = {"Server": common_headers["Server"], "Date": formatdate(usegmt=True), **reply.headers}
         if body:
             headers["Content-Type"] = reply.content_type
         headers["Content-Length"] = str(len(body))
         headers["Connection"] = "close" if self._is_closing else "keep-alive"
-        parts = [
-            heads.format_reply(reply.status, headers | dict(common_headers)),
-            b"" if self._request.method == "HEAD" else body,
-        ]
+        head = heads.format_reply(reply.status, headers | dict(common_headers))
+        sent_body = b"" if self._head.method == "HEAD" else body
         # A large body is not joined to its head, because that would copy it for each client.
-        return parts if len(body) > _LARGE_BODY_BYTES else [b"".join(parts)]
+        return [head, sent_body] if len(body) > _LARGE_BODY_BYTES else [head + sent_body]
+
+
+def _announced_size(length: str | None, encoding: str | None) -> int | None:
+    """Returns a body's size by the headers Content-Length and Transfer-Encoding, or None if it is chunked.
+
+    Raises Refused if they are malformed.
+    """
+    # The only transfer coding is chunked, and with a length beside it the end of the body would be ambiguous.
+    if encoding is not None and (length is not None or encoding.lower() != "chunked"):
+        raise Refused(*heads.MALFORMED)
+    if length is None:
+        return None
+    if not re.fullmatch(_CONTENT_LENGTH, length):
+        raise Refused(*heads.MALFORMED)
+    return int(length)
 
 
 @lru_cache(maxsize=1)

@@ -172,10 +172,11 @@ class RequestHandler:
     def refusal(self, request: HttpRequest, requester: Requester) -> Steps[Reply | None]:
         """Why `requester` may not make this request; None if it may. A health check needs no account."""
         if _may_resolve_names(request, requester):
-            return (yield from self._run_in_lane("checks", partial(self._refusal, request, requester)))
-        return self._refusal(request, requester)
+            return (yield from self._run_in_lane("checks", partial(self._check_access, request, requester)))
+        return self._check_access(request, requester)
 
-    def _refusal(self, request: HttpRequest, requester: Requester) -> Reply | None:
+    def _check_access(self, request: HttpRequest, requester: Requester) -> Reply | None:
+        """Returns the reply that refuses the request, or None if the requester may make it. It may ask a name server."""
         access = self.options.access
         if refusal := access.refusal_of_any_request(requester):
             return refusal
@@ -192,7 +193,8 @@ class RequestHandler:
         return refusal
 
     def _refusal_of_command(self, request: HttpRequest, requester: Requester) -> Reply | None:
-        if not request.is_command:
+        """Returns the reply that refuses the command, or None if the requester may send it."""
+        if not request.is_command:  # `/permission` may ask about any path
             return Reply(404, "there is no such request")
         refusal = self.options.access.refusal(
             requester, self._member_addresses, failsafe=request.is_ping, level=request.level, endpoint=request.endpoint
@@ -213,10 +215,6 @@ class RequestHandler:
         """Returns the reply to a request that was not refused. For a command it waits until the loop replies or time is up.
 
         `balancer_state` is what HAProxy believes of this member, such as `UP` or `DOWN`, if its check says so.
-
-        The steps are: delay a health check that asks for it; answer the special cases (a command for another member,
-        `/metrics`, `/dcs`); refresh the state that the answer needs; route the request; and queue it if it is a command.
-        Health checks are recorded, so that a drain and the poolers can wait until the load balancers have noticed a change.
         """
         if requester.grant is not None:
             request = replace(request, has_access_file=True)
@@ -226,30 +224,45 @@ class RequestHandler:
             self._services.role_checks.note_state(requester.address, request.role_check, self.clock.now(), balancer_state)
         if is_held:
             yield from self._held_checks.hold(request, balancer_state)
-        if request.for_member and request.for_member != self._me:
+        if request.for_member and request.for_member != self._member_name:
             return (yield from self._forward_in_turn(request, requester))
         if request.trials_within:
-            repeat_trials = partial(self._published_state.repeat_trials, request.is_routine)
-            with suppress(Refused):  # the answer then has the last outcomes
-                yield from self._run_in_lane("trials", repeat_trials, request.trials_within)
+            yield from self._repeat_trials(request)
         if request.endpoint == schema.METRICS and request.method in schema.READS:
             return (yield from self._scrape(request))
         if request.endpoint == schema.DCS and request.method in schema.READS:
             return (yield from self._answer_dcs(request, requester))
+        return (yield from self._answer_by_route(request, requester, balancer_state, is_held=is_held))
+
+    def _answer_by_route(
+        self, request: HttpRequest, requester: Requester, balancer_state: str, *, is_held: bool
+    ) -> Steps[Reply]:
+        """Returns the reply that `routes` makes from the refreshed state, or the loop's reply if it accepts a command."""
         request = yield from self._refresh_state(request, requester, is_held=is_held)
         outcome = yield from self._route_in_lane(request)
         if isinstance(outcome, AcceptedCommand):
             if outcome.operation is operations.SWITCHOVER:
-                yield from self._run_in_lane("members", partial(self._try_candidates, outcome.body))
+                yield from self._run_in_lane("members", partial(self._require_candidate_trials, outcome.body))
             return (yield from self._enqueue(request, requester, outcome))
-        passed = outcome.status == 200
+        self._record_health_check(request, requester, balancer_state, is_held=is_held, passed=outcome.status == 200)
+        # Anybody may make a health check, but its body is the member's status, which only a permitted reader may see.
+        hides_body = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
+        return Reply(outcome.status) if hides_body else outcome
+
+    def _record_health_check(
+        self, request: HttpRequest, requester: Requester, balancer_state: str, *, is_held: bool, passed: bool
+    ) -> None:
+        """Records what a load balancer was told. A drain and the poolers wait until the balancers have noticed a change."""
         if request.asks_for_primary and not is_held:  # a held check learns of a change at once, so nobody waits for it
             self.balancers.note(requester.address, self.clock.now(), leads=passed)
         if request.role_check and not balancer_state:
             self._services.role_checks.note(requester.address, request.role_check, self.clock.now(), passed=passed)
-        # Anybody may make a health check, but its body is the member's status, which only a permitted reader may see.
-        hides_body = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
-        return Reply(outcome.status) if hides_body else outcome
+
+    def _repeat_trials(self, request: HttpRequest) -> Steps[None]:
+        """Has this member repeat its trials, and waits for their end as long as the request allows."""
+        repeat_trials = partial(self._published_state.repeat_trials, request.is_routine)
+        with suppress(Refused):  # the answer then has the last outcomes
+            yield from self._run_in_lane("trials", repeat_trials, request.trials_within)
 
     def _refresh_state(self, request: HttpRequest, requester: Requester, *, is_held: bool) -> Steps[HttpRequest]:
         """Renews the parts of the published state that the answer needs, and returns the request with the results."""
@@ -259,7 +272,7 @@ class RequestHandler:
             with suppress(Refused):  # the answer then has the last findings
                 yield from self._run_in_lane("catalogs", self._published_state.renew_observations, _REFRESH_WITHIN)
         if request.asks_for_primary and not is_held:
-            yield from self._await_primary()
+            yield from self._wait_for_start_or_promotion()
         if request.endpoint == schema.OVERVIEW:
             with suppress(Refused):  # the page then shows the age of the last poll, and has this one with its next request
                 yield from self._run_in_lane("etcd", self._published_state.renew_dcs_poll, _REFRESH_WITHIN)
@@ -321,9 +334,9 @@ class RequestHandler:
         if last is not None and is_recent and last.snapshot == self._published_state.read():
             return last.reply
         yield from self._with_positions(request, _POSITIONS_AGE_FOR_METRICS)
-        return (yield from self._run_in_lane("documents", partial(self._metrics_after, self.clock.now())))
+        return (yield from self._run_in_lane("documents", partial(self._metrics_newer_than, self.clock.now())))
 
-    def _metrics_after(self, moment: Instant) -> Reply:
+    def _metrics_newer_than(self, moment: Instant) -> Reply:
         """Returns metrics that were read after that moment. One text serves all scrapes that have waited for it."""
         if self._last_scrape is None or self._last_scrape.at <= moment:
             now = self.clock.now()
@@ -331,7 +344,7 @@ class RequestHandler:
             self._last_scrape = _Scrape(now, snapshot, Reply(200, metrics.render(snapshot, now), metrics.TYPE))
         return self._last_scrape.reply
 
-    def _await_primary(self) -> Steps[None]:
+    def _wait_for_start_or_promotion(self) -> Steps[None]:
         """Waits a moment for the end of a start or promotion. The server accepts writes before a cycle has seen that."""
         state = self._published_state
         until = Instant(self.clock.now() + BECOMING_PRIMARY)
@@ -341,20 +354,21 @@ class RequestHandler:
                 edition = yield from waits.delivery(partial(state.after_edition, edition), until)
 
     def _route(self, request: HttpRequest) -> Reply | AcceptedCommand:
+        """Returns the reply from the published state, or the validated command. A leader's ping gets the promise."""
         outcome = routes.answer(request, self._published_state.read(), self.clock.now(), self.clock.wall())
         return self._promise_reply(outcome) if isinstance(outcome, Ping) else outcome
 
     @property
-    def _me(self) -> str:
+    def _member_name(self) -> str:
         return str(self._published_state.last_view.me)
 
     def _with_members(self, request: HttpRequest, requester: Requester) -> HttpRequest:
         """Polls the other members, and returns the request with their answers and with what the client may do."""
         cluster = self._published_state.last_cluster
-        poll = NO_ANSWERS if cluster is None else self._members.poll(cluster, self._me)
+        poll = NO_ANSWERS if cluster is None else self._members.poll(cluster, self._member_name)
         return replace(request, poll=poll, permission=self._permission(requester))
 
-    def _try_candidates(self, switchover: FailoverRequest) -> None:
+    def _require_candidate_trials(self, switchover: FailoverRequest) -> None:
         """Has the candidates of an immediate switchover repeat their trials, so that their hazards are current.
 
         Raises Refused if a candidate has not tried all its databases.
@@ -381,12 +395,13 @@ class RequestHandler:
 
         A client whose account is too weak is refused as if it had sent none, so that a browser asks its user for another.
         """
-        refusal = partial(
+        refuse_switchover = partial(
             self.options.access.refusal, members=self._member_addresses, level=Level.OPERATE, endpoint=schema.SWITCHOVER
         )
-        if refusal(requester) is None:
+        if refuse_switchover(requester) is None:
             return None
-        return refusal(replace(requester, authorization=""))
+        anonymous_requester = replace(requester, authorization="")
+        return refuse_switchover(anonymous_requester)
 
     def _forward(self, request: HttpRequest, requester: Requester, name: str) -> Reply:
         """Forwards a command to another member, which checks it again."""
@@ -427,11 +442,8 @@ class RequestHandler:
         """Reads the server's positions again, if it answered in the last cycle. One query serves all waiting clients."""
         with suppress(ServerError):  # the cycles query the server too, and report the error
             server = self._published_state.read().view.server
-            if (
-                api_status.answers_queries(server)
-                and not server.problem
-                and self.clock.now() - self._positions_read_at >= max_age
-            ):
+            can_be_queried = api_status.answers_queries(server) and not server.problem
+            if can_be_queried and self.clock.now() - self._positions_read_at >= max_age:
                 positions = self._services.server.positions(_POSITIONS_QUERY_TIMEOUT)
                 self._positions_read_at = self.clock.now()
                 self._published_state.set_positions(positions, self._positions_read_at)

@@ -8,6 +8,7 @@ One that has stopped for wraparound is only good for reading. `/leader` needs on
 """
 
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from pgctl.agent.api import status as api_status
 from pgctl.agent.shared.published_state import AgentSnapshot
@@ -34,6 +35,15 @@ _CHECKS_BY_EXACT_PATH = {
 
 class BadQuery(Exception):
     """An invalid parameter of the query; the message names it."""
+
+
+class _Roles(NamedTuple):
+    """The roles in which a load balancer may use this member."""
+
+    is_leader: bool
+    is_primary: bool
+    is_standby_leader: bool
+    is_replica: bool
 
 
 def check_name(path: str) -> str:
@@ -68,33 +78,25 @@ def _check_results(
     query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant
 ) -> Mapping[str, bool]:
     """Returns the result of each check, by its name."""
-    view = snapshot.view
-    passes_probe = serving.reported_failure(view) is None
-    last_seen_phase = Phase.PRIMARY if snapshot.promoted else view.server.phase
-    is_phase_trusted = passes_probe and api_status.is_observed_recently(snapshot, now)
-    phase = last_seen_phase if is_phase_trusted else Phase.HUNG  # which is neither a primary nor a standby
+    passes_probe = serving.reported_failure(snapshot.view) is None
+    phase = _trusted_phase(snapshot, now) if passes_probe else Phase.HUNG
     is_running = passes_probe and report.state == State.RUNNING
     is_dcs_known = api_status.known_cluster(snapshot, now) is not None
-    is_standby_cluster = view.settings.standby_cluster is not None
-    has_lease = snapshot.lease.seconds_left(now) > 0
-    is_replica = is_running and _can_serve_reads(query, snapshot, report, now)
-    if view.settings.pause and not is_dcs_known:  # in maintenance mode a primary keeps running without the lease
-        is_primary = phase is Phase.PRIMARY and not api_status.is_upgrade_subscriber(view)
-        is_standby_leader = phase is Phase.STANDBY and report.role == Role.STANDBY_LEADER
-        is_leader = is_primary or is_standby_leader
+    serves_reads = is_running and _can_serve_reads(query, snapshot, report, now)
+    if snapshot.view.settings.pause and not is_dcs_known:
+        roles = _roles_without_lease(snapshot, report, phase, serves_reads=serves_reads)
     else:
-        is_leader = has_lease
-        is_primary = has_lease and not is_standby_cluster and phase is Phase.PRIMARY
-        is_standby_leader = has_lease and is_standby_cluster and phase is Phase.STANDBY
-        is_replica = is_replica and not (has_lease and is_standby_cluster)  # a standby leader is no replica
-    serves_as_leader = is_primary or is_standby_leader
-    wraparound = view.server.wraparound
+        roles = _roles_by_lease(snapshot, now, phase, serves_reads=serves_reads)
+
+    serves_as_leader = roles.is_primary or roles.is_standby_leader
+    is_replica = roles.is_replica
+    wraparound = snapshot.view.server.wraparound
     is_sync = bool(report.sync_standby)
     is_quorum = bool(report.quorum_standby)
     return {
-        "leader": is_leader,
-        "primary": is_primary and not (wraparound and wraparound.stopped),
-        "standby_leader": is_standby_leader,
+        "leader": roles.is_leader,
+        "primary": roles.is_primary and not (wraparound and wraparound.stopped),
+        "standby_leader": roles.is_standby_leader,
         "replica": is_replica,
         "read_only": serves_as_leader or is_replica,
         "health": is_running,
@@ -105,6 +107,38 @@ def _check_results(
         "read_only_sync": is_dcs_known and (serves_as_leader or (is_replica and is_sync)),
         "read_only_quorum": is_dcs_known and (serves_as_leader or (is_replica and is_quorum)),
     }
+
+
+def _trusted_phase(snapshot: AgentSnapshot, now: Instant) -> Phase:
+    """Returns the phase in which the server was last seen. If that no longer counts, it is HUNG, which fits no role."""
+    if not api_status.is_observed_recently(snapshot, now):
+        return Phase.HUNG
+    return Phase.PRIMARY if snapshot.promoted else snapshot.view.server.phase
+
+
+def _roles_by_lease(snapshot: AgentSnapshot, now: Instant, phase: Phase, *, serves_reads: bool) -> _Roles:
+    """Returns the member's roles in the usual case, in which only the holder of the lease is the leader."""
+    has_lease = snapshot.lease.seconds_left(now) > 0
+    is_standby_cluster = snapshot.view.settings.standby_cluster is not None
+    leads_standby_cluster = has_lease and is_standby_cluster
+    return _Roles(
+        is_leader=has_lease,
+        is_primary=has_lease and not is_standby_cluster and phase is Phase.PRIMARY,
+        is_standby_leader=leads_standby_cluster and phase is Phase.STANDBY,
+        is_replica=serves_reads and not leads_standby_cluster,
+    )
+
+
+def _roles_without_lease(snapshot: AgentSnapshot, report: MemberReport, phase: Phase, *, serves_reads: bool) -> _Roles:
+    """Returns the member's roles in a paused cluster whose DCS is unreachable. A primary then runs without the lease."""
+    is_primary = phase is Phase.PRIMARY and not api_status.is_upgrade_subscriber(snapshot.view)
+    is_standby_leader = phase is Phase.STANDBY and report.role == Role.STANDBY_LEADER
+    return _Roles(
+        is_leader=is_primary or is_standby_leader,
+        is_primary=is_primary,
+        is_standby_leader=is_standby_leader,
+        is_replica=serves_reads,
+    )
 
 
 def _can_serve_reads(query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> bool:
@@ -123,9 +157,9 @@ def _can_serve_reads(query: Mapping[str, str], snapshot: AgentSnapshot, report: 
 def _has_diverged_data(snapshot: AgentSnapshot) -> bool:
     """Whether the last decision was made on data that has diverged, or such data is being repaired or replaced now."""
     job = snapshot.view.job
-    decided = snapshot.decided_view
-    repairing = job is not None and not job.ended and isinstance(job.job, Rewind | Rebuild)
-    return repairing or (decided is not None and divergence.has_diverged(decided) is True)
+    decided_view = snapshot.decided_view
+    is_being_repaired = job is not None and not job.ended and isinstance(job.job, Rewind | Rebuild)
+    return is_being_repaired or (decided_view is not None and divergence.has_diverged(decided_view) is True)
 
 
 def is_alive(snapshot: AgentSnapshot, now: Instant) -> bool:

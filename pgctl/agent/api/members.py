@@ -63,36 +63,44 @@ class MemberPoller:
 
     def _ask(self, cluster: Cluster, me: str) -> MemberPoll:
         """Asks all other members, also those whose key has expired, and compares their answers with the last poll."""
-        began = self._clock.now()
-        last_poll = self._last_poll
-        others = {str(member.name): member for member in with_silent(cluster) if member.name != me}
-        asked = [member for member in others.values() if member.api_url]
-        answers = self._client.status(asked, budget=_TIMEOUT, path=self._path)
+        began_at = self._clock.now()
+        other_members = {str(member.name): member for member in with_silent(cluster) if member.name != me}
+        members_with_api = [member for member in other_members.values() if member.api_url]
+        answers = self._client.status(members_with_api, budget=_TIMEOUT, path=self._path)
         statuses = {status.name: replace(status, live=True) for status in answers}
-        unreachable = [name for name in others if name not in statuses or not answered(statuses[name])]
-        # An older poll proves nothing, because a member may have come back and gone again while nobody asked.
-        comparable_poll = last_poll if began - last_poll.at < _COMPARABLE_WITHIN else NO_ANSWERS
-        answered_last = {name for name in unreachable if answered(comparable_poll.statuses.get(name))}
-        silent_since = {}
-        for name in unreachable:
-            last_answer_at = comparable_poll.at if name in answered_last else began
-            silent_since[name] = comparable_poll.silent_since.get(name, last_answer_at)
-        seen_lost = frozenset(name for name in unreachable if name in answered_last or name in comparable_poll.seen_lost)
+        unreachable = [name for name in other_members if not answered(statuses.get(name))]
         listening_servers = listening(self._client, cluster.members, answers)
         has_primary = cluster.leader_name in listening_servers or any(status.primary for status in answers)
-        poll = MemberPoll(
+
+        # An older poll proves nothing, because a member may have come back and gone again while nobody asked.
+        recent_poll = self._last_poll if began_at - self._last_poll.at < _COMPARABLE_WITHIN else NO_ANSWERS
+        return MemberPoll(
             at=self._clock.now(),
             statuses=statuses,
-            silent_since=silent_since,
+            silent_since={name: _silent_since(name, recent_poll, began_at) for name in unreachable},
             listening=listening_servers,
+            primary_last_seen_at=None if has_primary else self._primary_last_seen_at(recent_poll),
             has_primary=has_primary,
-            seen_lost=seen_lost,
+            seen_lost=frozenset(name for name in unreachable if _was_loss_observed(name, recent_poll)),
         )
-        if has_primary:
-            return poll
-        if comparable_poll.has_primary:  # the primary was lost between the two polls
-            return poll._replace(primary_last_seen_at=comparable_poll.at)
-        return poll._replace(primary_last_seen_at=last_poll.primary_last_seen_at)
+
+    def _primary_last_seen_at(self, recent_poll: MemberPoll) -> Instant | None:
+        """Returns when a poll last showed a primary, now that the members have none."""
+        if recent_poll.has_primary:  # the primary was lost between the two polls
+            return recent_poll.at
+        return self._last_poll.primary_last_seen_at
+
+
+def _silent_since(name: str, recent_poll: MemberPoll, now: Instant) -> Instant:
+    """Returns when an unreachable member answered last, or else when it was first found unreachable."""
+    if name in recent_poll.silent_since:
+        return recent_poll.silent_since[name]
+    return recent_poll.at if answered(recent_poll.statuses.get(name)) else now
+
+
+def _was_loss_observed(name: str, recent_poll: MemberPoll) -> bool:
+    """Returns whether an unreachable member answered the recent poll, or an earlier one with no gap in the polls since."""
+    return answered(recent_poll.statuses.get(name)) or name in recent_poll.seen_lost
 
 
 def answered(status: PeerStatus | None) -> bool:

@@ -68,7 +68,7 @@ def _epoch_seconds(text: str | None) -> float:
         return 0.0
 
 
-def _version() -> str:
+def _padded_patroni_version() -> str:
     """Returns the compatible version of Patroni with two digits for each part: 4.1.0 becomes 040100."""
     return "".join(f"{int(part):02d}" for part in COMPATIBLE_VERSION.split("."))
 
@@ -78,7 +78,7 @@ def _patroni_samples(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
     role = api_status.role(snapshot, now)
     state = api_status.state(snapshot, now)
     report = api_status.summary(snapshot, now)
-    started = server.postmaster.start_time if server.postmaster else None
+    start_time = server.postmaster.start_time if server.postmaster else None
     replication = server.replication_state if server.phase is Phase.STANDBY else None
     states = [str(known_state) for known_state in State]
     replication_samples = [
@@ -86,9 +86,9 @@ def _patroni_samples(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
         Sample("patroni_postgres_in_archive_recovery", "1 if in archive recovery", replication == "in archive recovery"),
     ]
     return [
-        Sample("patroni_version", "Patroni version this member is compatible with", _version()),
+        Sample("patroni_version", "Patroni version this member is compatible with", _padded_patroni_version()),
         Sample("patroni_postgres_running", "1 if PostgreSQL is running", state == State.RUNNING),
-        Sample("patroni_postmaster_start_time", "Start of the postmaster, epoch seconds", _epoch_seconds(started)),
+        Sample("patroni_postmaster_start_time", "Start of the postmaster, epoch seconds", _epoch_seconds(start_time)),
         Sample("patroni_primary", "1 if the server is a primary", role == Role.PRIMARY),
         *_position_samples(server, role, report),
         *(replication_samples if server.version else []),
@@ -116,15 +116,15 @@ def _position_samples(server: ServerState, role: str, report: MemberReport) -> l
     replayed = server.replay_lsn or 0
     return [
         Sample("patroni_xlog_location", "Position of a primary in bytes", (server.lsn or 0) if is_primary else 0,
-               "counter"),
+               type="counter"),
         Sample("patroni_standby_leader", "1 if leader of a standby cluster", role == Role.STANDBY_LEADER),
         Sample("patroni_replica", "1 if the server is a replica", role == Role.REPLICA),
         Sample("patroni_sync_standby", "1 if a synchronous standby", bool(report.sync_standby)),
         Sample("patroni_quorum_standby", "1 if a quorum standby", bool(report.quorum_standby)),
         Sample("patroni_xlog_received_location", "Received position of a standby in bytes", received if is_standby else 0,
-               "counter"),
+               type="counter"),
         Sample("patroni_xlog_replayed_location", "Replayed position of a standby in bytes", replayed if is_standby else 0,
-               "counter"),
+               type="counter"),
         Sample("patroni_xlog_replayed_timestamp", "Last replayed commit, epoch seconds",
                _epoch_seconds(server.replay_timestamp) if is_standby else 0.0),
         Sample("patroni_xlog_paused", "1 if replay is paused", is_standby and server.replay_paused),
@@ -132,8 +132,8 @@ def _position_samples(server: ServerState, role: str, report: MemberReport) -> l
 
 
 def _is_failsafe_member(snapshot: AgentSnapshot) -> bool:
-    listed = snapshot.cluster.failsafe if snapshot.cluster else None
-    return listed is not None and snapshot.view.me in listed
+    failsafe_members = snapshot.cluster.failsafe if snapshot.cluster else None
+    return failsafe_members is not None and snapshot.view.me in failsafe_members
 
 
 def _archive_samples(server: ServerState) -> list[Sample]:
@@ -233,7 +233,7 @@ def _verdict_samples(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
 def _pgctl_samples(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
     view = snapshot.view
     decision = snapshot.decision
-    job = view.job.job.name if view.job is not None and not view.job.ended else ""
+    running_job_name = view.job.job.name if view.job is not None and not view.job.ended else ""
     return [
         Sample("pgctl_lease_seconds_left", "Seconds left of this member's lease on the leader key, 0 if it has none",
                float(snapshot.lease.seconds_left(now))),
@@ -242,8 +242,8 @@ def _pgctl_samples(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
         Sample("pgctl_rule_info", "1; the label names the rule of the last cycle", 1,
                labels={"rule": decision.rule if decision else ""}),
         Sample("pgctl_rule_seconds", "Seconds since when that rule has held", float(now - snapshot.rule_since)),
-        Sample("pgctl_job_info", "1 while a long job runs, which the label names", bool(job),
-               labels={"job": job}),
+        Sample("pgctl_job_info", "1 while a long job runs, which the label names", bool(running_job_name),
+               labels={"job": running_job_name}),
         *_archive_samples(view.server),
         *_backup_samples(snapshot),
         *_exhaustion_samples(snapshot),

@@ -80,7 +80,7 @@ def reading(
         cluster = cluster._replace(event_history=cluster.event_history._replace(reported=Reported(former)))
     answers = tuple(all_statuses(snapshot, poll, now, has_current_lsn=has_current_lsn).values())
     date = datetime.fromtimestamp(wall, UTC)
-    with_dcs = Reading(
+    last_reading = Reading(
         scope=snapshot.scope,
         now=date,
         cluster=cluster,
@@ -92,8 +92,13 @@ def reading(
         dcs=NOT_REPLICATED if snapshot.etcd_members else snapshot.dcs,
     )
     if api_status.known_cluster(snapshot, now) is not None and not view.dcs_problem:
-        return with_dcs
-    # This member cannot read the DCS. If no other member can either, the DCS itself is unavailable.
+        return last_reading
+    return _without_dcs(last_reading, snapshot, poll)
+
+
+def _without_dcs(last_reading: Reading, snapshot: AgentSnapshot, poll: MemberPoll) -> Reading:
+    """Returns the reading of a member that cannot read the DCS. If no other member can either, the error says so."""
+    view = snapshot.view
     other_statuses = [status for status in poll.statuses.values() if status.answered]
     loop_wait = view.settings.loop_wait
     is_dcs_outage = other_statuses and all(
@@ -102,9 +107,9 @@ def reading(
     error = StoreUnreachable(f"{'the members' if is_dcs_outage else view.me} cannot read the DCS", detail=view.dcs_problem)
     # The last reading is now only an earlier one, and the last poll of the DCS's servers is dropped as well.
     return replace(
-        with_dcs,
+        last_reading,
         cluster=None,
-        earlier_cluster=cluster,
+        earlier_cluster=last_reading.cluster,
         store_error=error,
         etcd_members=(),
         dcs=NOT_REPLICATED,
@@ -157,19 +162,26 @@ def overview(
         }
     if cluster is None:
         return document
+    return document | _cluster_fields(cluster, cluster_reading, snapshot, poll, now, wall)
+
+
+def _cluster_fields(
+    cluster: Cluster, cluster_reading: Reading, snapshot: AgentSnapshot, poll: MemberPoll, now: Instant, wall: Wall
+) -> Document:
+    """Returns the fields of `/overview` that exist only once this member has read the cluster from the DCS."""
     picture = cluster_reading.picture
     members = tuple(restarts.without_useless_restart(cluster, member) for member in picture.cluster.members)
-    cluster_fields = documents.write_cluster(picture.cluster._replace(members=members))
-    document |= {key: cluster_fields[key] for key in ("pause", "scheduled_switchover") if key in cluster_fields}
+    cluster_endpoint = documents.write_cluster(picture.cluster._replace(members=members))
+    fields: Document = {key: cluster_endpoint[key] for key in ("pause", "scheduled_switchover") if key in cluster_endpoint}
     if snapshot.cluster_read_at is not None:
-        document["store_read_at"] = _timestamp(snapshot.cluster_read_at, now, wall)
-    document["standby_cluster"] = cluster.settings.standby_cluster is not None
+        fields["store_read_at"] = _timestamp(snapshot.cluster_read_at, now, wall)
+    fields["standby_cluster"] = cluster.settings.standby_cluster is not None
     last_change = judge.last_leader_change(cluster)
-    document["last_change"] = event_text.document(cluster.event_history, last_change) if last_change else None
-    document["takeover"] = _takeover(cluster, poll, cluster_reading, now)
-    document["members"] = _member_rows(cluster_reading, poll, _mappings(cluster_fields["members"]), now)
-    document["problems"] = _problems(picture.cluster, poll, cluster_reading.answer_by_name, _member_problems(picture))
-    return document
+    fields["last_change"] = event_text.document(cluster.event_history, last_change) if last_change else None
+    fields["takeover"] = _takeover_fields(cluster, poll, cluster_reading, now)
+    fields["members"] = _member_rows(cluster_reading, poll, _json_objects(cluster_endpoint["members"]), now)
+    fields["problems"] = _problems(picture.cluster, poll, cluster_reading.answer_by_name, _member_problems(picture))
+    return fields
 
 
 def _timestamp(at: Instant, now: Instant, wall: Wall) -> str:
@@ -202,16 +214,16 @@ def _member_rows(
     for name, picture in sorted(cluster_reading.picture.members.items()):
         cluster_row = cluster_row_by_name.get(name, {"name": name})
         row = _member_row(cluster_row, picture, cluster_reading.answer_by_name.get(name))
-        rows.append(row | _silence(cluster_reading, poll, name, now))
+        rows.append(row | _silence_fields(cluster_reading, poll, name, now))
     return rows
 
 
-def _mappings(value: object) -> list[Mapping[str, object]]:
+def _json_objects(value: object) -> list[Mapping[str, object]]:
     """Returns the objects in a JSON list, with a type that mypy can check."""
     return [item for item in value if isinstance(item, Mapping)] if isinstance(value, list) else []
 
 
-def _takeover(cluster: Cluster, poll: MemberPoll, cluster_reading: Reading, now: Instant) -> Document:
+def _takeover_fields(cluster: Cluster, poll: MemberPoll, cluster_reading: Reading, now: Instant) -> Document:
     """Returns why each standby could not take over, which is an empty text if it could.
 
     If the leader's agent and server are both unreachable, `within_s` has the seconds until its lease expires.
@@ -255,7 +267,7 @@ def _member_row(cluster_row: Mapping[str, object], picture: MemberPicture, statu
     return row
 
 
-def _silence(cluster_reading: Reading, poll: MemberPoll, name: str, now: Instant) -> Document:
+def _silence_fields(cluster_reading: Reading, poll: MemberPoll, name: str, now: Instant) -> Document:
     """Returns the fields that say for how long a member has been unreachable, or none if it answers.
 
     Members are polled only while a client asks, so the loss may not have been observed. The time is then a lower bound,
@@ -266,13 +278,19 @@ def _silence(cluster_reading: Reading, poll: MemberPoll, name: str, now: Instant
     seconds = now - poll.silent_since[name]
     if name in poll.seen_lost:
         return {"silent_s": round(seconds)}
-    cluster = cluster_reading.picture.cluster
-    member_events = (event for event in reversed(cluster.event_history.events) if event.member == name)
-    last_event = next((event for event in member_events if event.what in (EventKind.JOINED, EventKind.GONE)), None)
-    is_gone = last_event is not None and last_event.what == EventKind.GONE and cluster.member(name) is None
-    if last_event is not None and is_gone and (gone_at := json_values.timestamp(last_event.at)[0]):
+    if gone_at := _key_vanished_at(cluster_reading.picture.cluster, name):
         seconds = max(seconds, (cluster_reading.now - gone_at).total_seconds())
     return {"silent_s": round(seconds), "silent_at_least": True}
+
+
+def _key_vanished_at(cluster: Cluster, name: str) -> datetime | None:
+    """Returns when the member's key vanished from the DCS, by the event history. None if it exists, or that is unknown."""
+    member_events = (event for event in reversed(cluster.event_history.events) if event.member == name)
+    last_event = next((event for event in member_events if event.what in (EventKind.JOINED, EventKind.GONE)), None)
+    if last_event is None or last_event.what != EventKind.GONE or cluster.member(name) is not None:
+        return None
+    vanished_at, _parse_error = json_values.timestamp(last_event.at)
+    return vanished_at
 
 
 def _problems(

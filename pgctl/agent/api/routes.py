@@ -110,13 +110,13 @@ class HttpRequest:
     @cached_property
     def is_health_check(self) -> bool:
         """Whether only the status code of the answer matters. Any path that is no known document or command is a check."""
-        is_check_path = self.endpoint in (schema.LIVENESS, schema.READINESS) or self.endpoint not in _KNOWN_READS
+        is_check_path = self.endpoint in (schema.LIVENESS, schema.READINESS) or self.endpoint not in _KNOWN_GET_PATHS
         return is_check_path and not (self.is_command or self.asks_members)
 
     @cached_property
     def asks_members(self) -> bool:
         """Whether the answer needs the present state of all members."""
-        return self.endpoint in _READERS_WITH_POLL and self.method in schema.READS
+        return self.endpoint in _GET_ROUTES_WITH_POLL and self.method in schema.READS
 
     @cached_property
     def for_member(self) -> str:
@@ -134,8 +134,10 @@ class HttpRequest:
 
         The *trials* test in each database what a change of primary needs.
         """
-        wait = json_values.seconds(json_values.load(self.query.get("trials", ""))) if self.detailed else None
-        return min(wait or 0.0, _MAX_TRIALS_WAIT_S)
+        if not self.detailed:
+            return 0.0
+        requested_s = json_values.seconds(json_values.load(self.query.get("trials", "")))
+        return min(requested_s or 0.0, _MAX_TRIALS_WAIT_S)
 
     @cached_property
     def is_routine(self) -> bool:
@@ -181,27 +183,28 @@ def answer(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wa
     if request.method not in schema.READS:
         return UNSUPPORTED
     if request.asks_members:
-        return _READERS_WITH_POLL[request.endpoint](request, snapshot, now, wall)
-    return _READERS.get(request.endpoint, _health)(request, snapshot, now)
+        return _GET_ROUTES_WITH_POLL[request.endpoint](request, snapshot, now, wall)
+    make_reply = _GET_ROUTES.get(request.endpoint, _health_check_reply)
+    return make_reply(request, snapshot, now)
 
 
-def _json(status: int, value: object) -> Reply:
+def _json_reply(status: int, value: object) -> Reply:
     """JSON with a space after `:` and `,`, as Patroni writes it."""
     return Reply(status, json.dumps(value, default=str), JSON)
 
 
-def _health(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
+def _health_check_reply(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
     try:
         is_healthy = api_health.passes_check(request.path, request.query, snapshot, api_status.summary(snapshot, now), now)
     except api_health.BadQuery as error:
         return Reply(400, str(error))
-    return _json(200 if is_healthy else 503, api_status.status(snapshot, now))
+    return _json_reply(200 if is_healthy else 503, api_status.status(snapshot, now))
 
 
 def check_status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> int:
     """Returns the status with which a health check would be answered, and saves the cost of its body."""
-    if request.endpoint in _READERS:
-        return _READERS[request.endpoint](request, snapshot, now).status
+    if request.endpoint in _GET_ROUTES:
+        return _GET_ROUTES[request.endpoint](request, snapshot, now).status
     try:
         is_healthy = api_health.passes_check(request.path, request.query, snapshot, api_status.summary(snapshot, now), now)
     except api_health.BadQuery:
@@ -209,19 +212,21 @@ def check_status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) ->
     return 200 if is_healthy else 503
 
 
-def _status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
-    return _json(200, api_status.status(snapshot, now, detailed=request.detailed, has_current_lsn=request.has_current_lsn))
+def _status_reply(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
+    return _json_reply(
+        200, api_status.status(snapshot, now, detailed=request.detailed, has_current_lsn=request.has_current_lsn)
+    )
 
 
-def _dcs_not_read(snapshot: AgentSnapshot) -> Reply:
+def _dcs_not_read_reply(snapshot: AgentSnapshot) -> Reply:
     cause = f": {snapshot.view.dcs_problem}" if snapshot.view.dcs_problem else ""
     return Reply(503, f"the DCS has not been read yet{cause}")
 
 
 def _stored_document(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
-    """A document from the last reading of the DCS: 200 while that is current, then 503 with the same body."""
+    """Answers with a document from the last reading of the DCS. The status is 503 once that reading is outdated."""
     if snapshot.cluster is None:
-        return _dcs_not_read(snapshot)
+        return _dcs_not_read_reply(snapshot)
     cluster = snapshot.cluster
     if request.has_access_file and request.endpoint == schema.CONFIG and cluster.config is not None:
         cluster = cluster._replace(config=secret_settings.for_access_files(cluster.config))
@@ -243,11 +248,11 @@ def _failsafe_topology(_: HttpRequest, snapshot: AgentSnapshot, _now: Instant) -
         return Reply(502, "failsafe_mode is disabled")
     if snapshot.cluster is None or snapshot.cluster.failsafe is None:
         return Reply(502, "the failsafe topology is not known")
-    return _json(200, dict(snapshot.cluster.failsafe))
+    return _json_reply(200, dict(snapshot.cluster.failsafe))
 
 
-def _overview(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply:
-    return _json(
+def _overview_reply(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply:
+    return _json_reply(
         200,
         overview.overview(snapshot, request.poll, now, wall, request.permission, has_current_lsn=request.has_current_lsn),
     )
@@ -258,7 +263,7 @@ def _switchover_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Ins
     cluster = snapshot.cluster
     statuses = overview.all_statuses(snapshot, request.poll, now)
     if cluster is None:
-        return _dcs_not_read(snapshot)
+        return _dcs_not_read_reply(snapshot)
     switchover = FailoverRequest(cluster.leader_name, request.query.get("candidate"))
     switchover_rejections = rejections(
         cluster, switchover, now=datetime.fromtimestamp(wall, UTC), statuses=statuses, failover=False, final=True
@@ -269,7 +274,7 @@ def _switchover_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Ins
     problems = tuple(
         f"{rejection.own_text or rejection.text}. {rejection.hint}".strip() for rejection in switchover_rejections
     )
-    return _json(200, forecast.document(cluster.scope, prediction._replace(steps=steps, problems=problems)))
+    return _json_reply(200, forecast.document(cluster.scope, prediction._replace(steps=steps, problems=problems)))
 
 
 def _as_sentence(text: str) -> str:
@@ -281,7 +286,7 @@ def _restart_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Instan
     cluster = snapshot.cluster
     name = request.query.get("member") or snapshot.view.me
     if cluster is None:
-        return _dcs_not_read(snapshot)
+        return _dcs_not_read_reply(snapshot)
     member = cluster.member(name)
     status = overview.all_statuses(snapshot, request.poll, now).get(name)
     if member is None:
@@ -291,7 +296,7 @@ def _restart_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Instan
     else:
         obstacles = {}
     prediction = forecast.of_restart(cluster, (member,) if member else (), obstacles)
-    return _json(200, forecast.document(cluster.scope, prediction))
+    return _json_reply(200, forecast.document(cluster.scope, prediction))
 
 
 _DOCUMENTS: Mapping[str, Callable[[Cluster], object]] = {
@@ -304,8 +309,8 @@ _DOCUMENTS: Mapping[str, Callable[[Cluster], object]] = {
     schema.CONFIG: lambda cluster: None if cluster.config is None else secret_settings.for_accounts(cluster.config),
 }
 """These functions make the documents that come from the last reading of the DCS alone."""
-_READERS: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant], Reply]] = {
-    schema.STATUS: _status,
+_GET_ROUTES: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant], Reply]] = {
+    schema.STATUS: _status_reply,
     schema.LIVENESS: lambda _, snapshot, now: Reply(200 if api_health.is_alive(snapshot, now) else 503),
     schema.READINESS: lambda request, snapshot, now: Reply(
         200 if api_health.is_ready(request.query, snapshot, now) else 503
@@ -313,19 +318,19 @@ _READERS: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant], Reply]] =
     **dict.fromkeys(_DOCUMENTS, _stored_document),
     schema.FAILSAFE: _failsafe_topology,
     schema.METRICS: lambda _, snapshot, now: Reply(200, metrics.render(snapshot, now), metrics.TYPE),
-    schema.EXPLAIN: lambda _, snapshot, now: _json(200, explanation_document.write(explain(snapshot, now))),
-    schema.PERMISSION: lambda *_: _json(200, {"permitted": True}),  # else it was refused
+    schema.EXPLAIN: lambda _, snapshot, now: _json_reply(200, explanation_document.write(explain(snapshot, now))),
+    schema.PERMISSION: lambda *_: _json_reply(200, {"permitted": True}),  # the access check has passed
     schema.PAGE: lambda *_: page.reply(),
     schema.LOGIN: lambda *_: Reply(303, "", headers={"Location": schema.PAGE[1:]}),  # the sender has logged in
 }
 """These functions answer GET from the published state. Any other path is a health check."""
-_KNOWN_READS = frozenset({*_READERS, schema.DCS})
+_KNOWN_GET_PATHS = frozenset({*_GET_ROUTES, schema.DCS})
 """This includes `/dcs`, which `handler` answers itself."""
 _FORWARDABLE_COMMANDS = (schema.RESTART, schema.RELOAD)
 """With `?member=NAME`, these commands are forwarded to that member."""
-_READERS_WITH_POLL: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant, Wall], Reply]] = {
-    schema.OVERVIEW: _overview,
+_GET_ROUTES_WITH_POLL: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant, Wall], Reply]] = {
+    schema.OVERVIEW: _overview_reply,
     schema.SWITCHOVER: _switchover_forecast,
     schema.RESTART: _restart_forecast,
 }
-"""The documents that need the current answers of all members."""
+"""These functions answer GET from the published state and from the current answers of all members."""

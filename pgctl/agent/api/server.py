@@ -109,16 +109,19 @@ class RestServer:
                 listening.listen(listener.backlog(section))
             return
         if not self._sockets:  # this is the first call
-            self._epoll = select.epoll()
-            self._wakeup = Wakeup()
-            self._epoll.register(self._wakeup, select.EPOLLIN)
-            self.handler.lanes.pool.fill()
-            self._thread.start()
+            self._start_thread()
         self._sockets = sockets
         done = threading.Event()
         self._post(partial(self._listen_on, sockets))
         self._post(done.set)
         done.wait(_THREAD_TIMEOUT_S)
+
+    def _start_thread(self) -> None:
+        self._epoll = select.epoll()
+        self._wakeup = Wakeup()
+        self._epoll.register(self._wakeup, select.EPOLLIN)
+        self.handler.lanes.pool.fill()
+        self._thread.start()
 
     def _post(self, work: Callable[[], None]) -> None:
         """Has the server's thread call `work`. Any thread may post, also after `stop`."""
@@ -148,26 +151,36 @@ class RestServer:
     def _serve_events(self) -> None:
         """Waits for epoll once, and then serves ready sockets, posted work, and connections that have timed out."""
         for descriptor, events in self._epoll.poll(max(0.0, self._next_deadline - self._clock.now())):
-            if connection := self.connections.get(descriptor):
-                if connection.wait.events:
-                    self._advance(connection)
-                # It waits for another thread, and its client has gone.
-                elif events & (select.EPOLLHUP | select.EPOLLERR):
-                    self._close(connection)
-            elif descriptor in self._listening:
-                self._accept(self._listening[descriptor])
-            elif descriptor == self._wakeup.fileno():
-                self._wakeup.clear()
+            self._serve_descriptor(descriptor, events)
         # Work that is posted meanwhile waits for the next round.
         for _ in range(len(self._posted)):
             self._posted.popleft()()
-        if (now := self._clock.now()) >= self._next_deadline:
-            overdue = [connection for connection in self.connections.values() if connection.wait.until <= now]
-            for connection in overdue:
-                self._advance(connection, TimeoutError())
-            self._next_deadline = min(
-                (connection.wait.until for connection in self.connections.values()), default=now + _MAX_POLL_WAIT_S
-            )
+        self._time_out_overdue_connections()
+
+    def _serve_descriptor(self, descriptor: int, events: int) -> None:
+        """Handles epoll's events for a connection, a listening socket or the wakeup."""
+        if connection := self.connections.get(descriptor):
+            waits_for_socket = bool(connection.wait.events)  # otherwise it waits for another thread
+            is_client_gone = bool(events & (select.EPOLLHUP | select.EPOLLERR))
+            if waits_for_socket:
+                self._advance(connection)
+            elif is_client_gone:
+                self._close(connection)
+        elif descriptor in self._listening:
+            self._accept(self._listening[descriptor])
+        elif descriptor == self._wakeup.fileno():
+            self._wakeup.clear()
+
+    def _time_out_overdue_connections(self) -> None:
+        """Raises TimeoutError in each connection whose wait has passed its deadline, and finds the next deadline."""
+        now = self._clock.now()
+        if now < self._next_deadline:
+            return
+        overdue = [connection for connection in self.connections.values() if connection.wait.until <= now]
+        for connection in overdue:
+            self._advance(connection, TimeoutError())
+        deadlines = (connection.wait.until for connection in self.connections.values())
+        self._next_deadline = min(deadlines, default=now + _MAX_POLL_WAIT_S)
 
     def _listen_on(self, sockets: list[socket.socket]) -> None:
         """Closes the present listening sockets, and accepts clients on `sockets` instead."""
@@ -180,6 +193,7 @@ class RestServer:
             self._epoll.register(listening, select.EPOLLIN)
 
     def _accept(self, listening: socket.socket) -> None:
+        """Accepts the waiting clients. If no descriptor is free, it closes an idle connection for the next attempt."""
         for _ in range(_ACCEPTED_AT_ONCE):
             try:
                 accepted, peer = listening.accept()
@@ -192,6 +206,7 @@ class RestServer:
             self._admit(accepted, str(peer[0]))
 
     def _admit(self, accepted: socket.socket, peer: str) -> None:
+        """Makes a connection of an accepted socket and begins to serve it, or else closes the socket."""
         try:
             self._free_connection_slot(peer)
             listener.tune(accepted)
@@ -208,7 +223,7 @@ class RestServer:
 
     def _free_connection_slot(self, peer: str) -> None:
         """Closes connections until one more of this address is within the limits. Raises OSError if none may be closed."""
-        descriptor_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]  # read each time: prlimit can change it
+        descriptor_limit, _hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)  # read each time: prlimit can change it
         max_connections = min(_MAX_CONNECTIONS, descriptor_limit // 2)
         max_per_address = max_connections * _MAX_SHARE_PER_ADDRESS
         # With fewer connections than one address may have, neither limit can be reached.

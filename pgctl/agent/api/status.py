@@ -18,6 +18,7 @@ from pgctl.model.failover import holdups
 from pgctl.model.members.member import Role
 from pgctl.model.reports import partner
 from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.observations import DiskSpace, JobProgress, KeptWal, ProbeTrouble, Replication, Sender, WalPositions
 from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.settings.settings_table import SyncMode
@@ -120,9 +121,6 @@ def status(
     view = snapshot.view
     server = snapshot.view.server
     own_status = candidates.own_status(view)  # this member as a candidate in an election
-    senders = None
-    if own_status.primary and own_status.senders is not None:
-        senders = tuple(Sender(sender.application_name, sender.state, sender.flush_lsn) for sender in own_status.senders)
     report = summary(snapshot, now)._replace(
         tags=dict(view.host.tags.published) | ({"nofailover": True} if own_status.withdrawn else {}),
         site=view.host.site,
@@ -143,7 +141,7 @@ def status(
         wraparound=server.wraparound,
         probe=_probe_trouble(view),
         wal_end=awaited.reported_wal_end(view),
-        senders=senders,
+        senders=_standby_positions(own_status),
         holdups=holdups.delaying_clients(server),
         final_lsn=own_status.final,
         detached=own_status.detached if server.phase is Phase.STANDBY else None,
@@ -162,7 +160,16 @@ def status(
     )
     if answers_queries(server):
         report = _with_server(report, server)
-    return report_document.write(_with_details(report, snapshot, now) if detailed else report)
+    if detailed:
+        report = _with_details(report, snapshot, now)
+    return report_document.write(report)
+
+
+def _standby_positions(own_status: PeerStatus) -> tuple[Sender, ...] | None:
+    """Returns how far each of this primary's standbys has flushed its WAL. None on a standby, or if that is not known."""
+    if not own_status.primary or own_status.senders is None:
+        return None
+    return tuple(Sender(sender.application_name, sender.state, sender.flush_lsn) for sender in own_status.senders)
 
 
 def _with_server(report: MemberReport, server: ServerState) -> MemberReport:
@@ -190,16 +197,17 @@ def _with_server(report: MemberReport, server: ServerState) -> MemberReport:
 
 
 def _with_details(report: MemberReport, snapshot: AgentSnapshot, now: Instant) -> MemberReport:
+    """Adds the fields that only overviews of the cluster show."""
     view = snapshot.view
     server = snapshot.view.server
-    link = partner.link_of(snapshot.contact, now)
+    link_to_other_site = partner.link_of(snapshot.contact, now)
     backup = server.last_backup
     return report._replace(
         lag=snapshot.lag(now),
         errors=(*snapshot.failures(), *(report.errors or ())),
         job=None if view.running is None else job_progress(snapshot, now),
         standbys_needed=_standbys_needed(server),
-        pair=None if link is None else partner.write_link(link),
+        pair=None if link_to_other_site is None else partner.write_link(link_to_other_site),
         alerts=snapshot.alerts,
         memory=view.host.memory or None,
         overrides=server.overrides if view.host.memory else None,
@@ -249,11 +257,14 @@ def _disk_space(view: View) -> dict[str, DiskSpace] | None:
     disk = view.server.disk
     if not disk:
         return None
-    data = {"data": space(disk.free, disk.total, wal=False)}
-    return data if disk.total == disk.wal_total else data | {"pg_wal": space(disk.wal_free, disk.wal_total, wal=True)}
+    space_by_directory = {"data": space(disk.free, disk.total, wal=False)}
+    if disk.wal_total != disk.total:
+        space_by_directory["pg_wal"] = space(disk.wal_free, disk.wal_total, wal=True)
+    return space_by_directory
 
 
 def _probe_trouble(view: View) -> ProbeTrouble | None:
+    """Returns why the test login or test write fails, or else why the server is too busy for it. None if it passes."""
     if failure := serving.reported_failure(view):
         return ProbeTrouble(failure.cause, str(failure), round(view.since(failure.since), 3))
     return ProbeTrouble(busy=view.server.probe.busy) if view.server.probe.busy else None
@@ -291,6 +302,7 @@ def promise_headers(snapshot: AgentSnapshot, now: Instant) -> dict[str, str]:
 
 
 def job_progress(snapshot: AgentSnapshot, now: Instant) -> JobProgress | None:
+    """Returns the progress of the job that is running or has just ended, or None if there is no job."""
     job = snapshot.view.job
     if job is None:
         return None

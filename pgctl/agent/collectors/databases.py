@@ -37,12 +37,12 @@ _CATALOGS_GOOD_FOR = 0.5
 _QUERIES_WITHIN = 10.0
 _HEALTHY_INTERVAL = 120.0
 """Seconds between two rounds while nothing is wrong or unknown, and so few databases exist that each still gets its turn."""
-_MOST_PAGES = 10
-_MOST_TABLES = 3
+_MAX_VERIFIED_PAGES = 10
+_MAX_PUBLISHED_TABLES = 3
 
 
 class Databases(Collector):
-    """This collector's session also takes the regular samples of `Subscriptions`: a login costs more than the queries."""
+    """Runs the rounds. Its session also takes the samples for `Subscriptions`, because a login costs more than queries."""
 
     name = "databases"
     every = 60.0
@@ -57,18 +57,19 @@ class Databases(Collector):
         self._last_full_round_key: object = None
         """The value of `_full_round_key` at the last full round."""
         self._catalogs_read_at = -_CATALOGS_GOOD_FOR
-        self._suspect_pages: deque[Page] = deque(maxlen=_MOST_PAGES)
+        self._suspect_pages: deque[Page] = deque(maxlen=_MAX_VERIFIED_PAGES)
         self._damaged_pages: tuple[Page, ...] = ()
         self._checksum_failures: tuple[ChecksumFailures, ...] | None = None
         """The server's counters of checksum failures, or None if this run could not read them."""
-        self._is_repair_new = False
-        """The last damaged page is gone, and the counters have not been read since."""
+        self._needs_counters_at_repair = False
+        """The last damaged page is gone, so the next reading of the counters becomes `_checksum_failures_at_repair`."""
         self._checksum_failures_at_repair: tuple[ChecksumFailures, ...] = ()
         """The server's counters when the last damaged page was repaired or dropped. The server never lowers them."""
 
     def condition(self, view: View) -> object:
-        server = super().condition(view)
-        return (server, _full_round_key(view)) if server else None
+        """Returns a value that changes with the server, and when a full round is due, so that each change causes a run."""
+        server_condition = super().condition(view)
+        return (server_condition, _full_round_key(view)) if server_condition else None
 
     def add_suspect_pages(self, pages: Iterable[Page]) -> None:
         """Plans a run that verifies these pages. Any thread may call this."""
@@ -85,12 +86,9 @@ class Databases(Collector):
             self._catalogs_read_at = clock.now()
 
     def collect(self, view: View, trigger: Trigger) -> float | None:
+        """Runs one round. Returns a longer interval until the next one if all is well, or else None for the usual one."""
         instance = self._services.server.configured()
-        if trigger is Trigger.FULL_REQUEST or _full_round_key(view) != self._last_full_round_key:
-            self._last_full_round_key = _full_round_key(view)
-            self._trials.request_all(instance.clock.now())
-        elif trigger is Trigger.ROUTINE_REQUEST:
-            self._trials.request_some()
+        self._request_trials(view, trigger, instance)
         if view.server.start_error:  # the cause may be gone although no configuration file has changed
             self._files.needs_recheck = True
         volumes = data_check.volumes(instance, tail.files(instance))
@@ -100,6 +98,14 @@ class Databases(Collector):
         self._verify_pages(view, instance)
         self._publish_checksum_failures(view)
         return _HEALTHY_INTERVAL if self._is_healthy(view) and self._trials.may_skip_a_round else None
+
+    def _request_trials(self, view: View, trigger: Trigger, instance: Instance) -> None:
+        """Widens this round if a client has asked for trials, the server has restarted, or a switchover is near."""
+        if trigger is Trigger.FULL_REQUEST or _full_round_key(view) != self._last_full_round_key:
+            self._last_full_round_key = _full_round_key(view)
+            self._trials.request_all(instance.clock.now())
+        elif trigger is Trigger.ROUTINE_REQUEST:
+            self._trials.request_some()
 
     def _is_healthy(self, view: View) -> bool:
         """Returns whether the server has answered this round, has no damaged page, and could start again."""
@@ -132,7 +138,9 @@ class Databases(Collector):
             collations.update(report.collations or {})
             unlogged_tables.extend(report.unlogged_tables or ())
         fields = MemberReport(
-            collations=collations, unlogged_tables=tuple(unlogged_tables[:_MOST_TABLES]), failed_trials=self._trials.failures
+            collations=collations,
+            unlogged_tables=tuple(unlogged_tables[:_MAX_PUBLISHED_TABLES]),
+            failed_trials=self._trials.failures,
         )
         self._publish(view, fields)
 
@@ -149,23 +157,23 @@ class Databases(Collector):
         """Verifies the suspect pages, and again those that were damaged, and publishes the result."""
         previously_damaged = self._damaged_pages
         suspects = [self._suspect_pages.popleft() for _ in range(len(self._suspect_pages))]
-        pages = list(dict.fromkeys((*previously_damaged, *suspects)))[:_MOST_PAGES]
+        pages = list(dict.fromkeys((*previously_damaged, *suspects)))[:_MAX_VERIFIED_PAGES]
         # `is_sound` returns None for a page that is empty or no longer exists, which is not damaged either.
         self._damaged_pages = tuple(page for page in pages if data_check.is_sound(instance.data_dir, page) is False)
         if previously_damaged and not self._damaged_pages:
-            self._is_repair_new = True
+            self._needs_counters_at_repair = True
         self._publish(view, MemberReport(damaged_pages=self._damaged_pages), "pages")
 
     def _publish_checksum_failures(self, view: View) -> None:
         """Publishes the server's counters. After a repair, a counter is left out until it rises or a page is damaged."""
         if self._checksum_failures is None:
             return
-        if self._is_repair_new:
+        if self._needs_counters_at_repair:
             self._checksum_failures_at_repair = self._checksum_failures
-            self._is_repair_new = False
-        failures = tuple(
-            row for row in self._checksum_failures if self._damaged_pages or row not in self._checksum_failures_at_repair
-        )
+            self._needs_counters_at_repair = False
+        failures = self._checksum_failures
+        if not self._damaged_pages:
+            failures = tuple(counter for counter in failures if counter not in self._checksum_failures_at_repair)
         self._publish(view, MemberReport(checksum_failures=failures), "checksum failures")
 
 

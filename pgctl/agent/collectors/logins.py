@@ -7,7 +7,6 @@ It also verifies this server's copy of each page that another member reports as 
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 
 from pgctl.agent.collectors import database_trials
 from pgctl.agent.collectors.collector import SOON, Collector, Trigger
@@ -36,8 +35,13 @@ _UNREACHED_EVERY = 15.0
 _MEMBERS_WITHIN = Seconds(1.0)
 _MOST_PAGES = 20
 
+_Failures = Mapping[tuple[str, str], FailedTrial]
+"""The key is the kind of trial and the name of the member."""
+
 
 class Logins(Collector):
+    """Tries the logins to each possible upstream, and publishes the failures."""
+
     name = "logins"
     every = 300.0
     """The interval is long, because each login costs both sides a TLS handshake and a password's hash."""
@@ -45,16 +49,19 @@ class Logins(Collector):
 
     def __init__(self, services: SharedServices) -> None:
         super().__init__(services)
-        self._failures: Mapping[tuple[str, str], FailedTrial] = {}
-        """The failures by trial and member. A trial whose outcome is unknown keeps the last one."""
+        self._failures: _Failures = {}
+        """The trials that fail at present. A trial whose outcome is unknown keeps its last failure."""
 
     def condition(self, view: View) -> object:
         """Returns a value that changes with this server and with the running upstreams, so that each change causes a run."""
-        running = [(member.name, member.conn_url) for member in _possible_upstreams(view) if member.state == State.RUNNING]
-        server = super().condition(view)
-        return (server, running) if server else None
+        running_upstreams = [
+            (member.name, member.conn_url) for member in _possible_upstreams(view) if member.state == State.RUNNING
+        ]
+        server_condition = super().condition(view)
+        return (server_condition, running_upstreams) if server_condition else None
 
     def collect(self, view: View, _trigger: Trigger) -> float | None:
+        """Runs the trials. While one fails, this returns a shorter interval until the next run."""
         instance = self._services.server.configured()
         members = _possible_upstreams(view)
         statuses = self._services.client.status(members, budget=_MEMBERS_WITHIN) if members else ()
@@ -65,7 +72,8 @@ class Logins(Collector):
         sound_pages = _find_sound_copies(instance, statuses)
         fields = MemberReport(failed_trials=tuple(self._failures.values()), sound_pages=sound_pages)
         self._publish(view, fields, adds_to=Databases.name)
-        if self._failures.keys() - previous_failures.keys():
+        has_new_failure = bool(self._failures.keys() - previous_failures.keys())
+        if has_new_failure:
             return SOON  # a new failure may be that of a server that was just being restarted
         intervals = (_REFUSED_EVERY if failure.sqlstate else _UNREACHED_EVERY for failure in self._failures.values())
         return min(intervals, default=None)
@@ -90,12 +98,19 @@ class Logins(Collector):
                     failures[key] = database_trials.without_secrets(instance, failure)
                     if trial == Trial.REPLICATION and not failure.sqlstate:  # the server was not reached at all
                         break
-        # A server refuses a password whose VALID UNTIL has passed as if it were wrong, so the expiry is looked up here.
-        if refused_roles := [failure.role for failure in failures.values() if failure.sqlstate]:
-            with suppress(ServerError):
-                expired = trials.expired_roles(instance, refused_roles)
-                failures = {key: failure._replace(expired=failure.role in expired) for key, failure in failures.items()}
-        self._failures = failures
+        self._failures = _with_expired_passwords(instance, failures)
+
+
+def _with_expired_passwords(instance: Instance, failures: _Failures) -> _Failures:
+    """Marks the failures of roles whose VALID UNTIL has passed. A server refuses such a password as if it were wrong."""
+    refused_roles = [failure.role for failure in failures.values() if failure.sqlstate]
+    if not refused_roles:
+        return failures
+    try:
+        expired_roles = trials.expired_roles(instance, refused_roles)
+    except ServerError:
+        return failures
+    return {key: failure._replace(expired=failure.role in expired_roles) for key, failure in failures.items()}
 
 
 def _is_server_running(member: Member, status: PeerStatus) -> bool:

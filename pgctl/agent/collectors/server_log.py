@@ -5,6 +5,7 @@ A *trouble* is a server that is neither primary nor streaming, a failing WAL arc
 
 from collections.abc import Callable
 from contextlib import suppress
+from typing import NamedTuple
 
 from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.collectors.databases import Databases
@@ -45,6 +46,7 @@ class ServerLog(Collector):
         self._watch = LogWatch(services.server, subscriptions.watch.note_logged)
 
     def condition(self, view: View) -> object:
+        """Returns a value that changes when the server restarts or a trouble begins or ends, which causes a run."""
         return view.server.postmaster, _troubles(view.server)
 
     def collect(self, view: View, _trigger: Trigger) -> float | None:
@@ -66,6 +68,14 @@ def _troubles(server: ServerState) -> dict[Subject, bool]:
     }
 
 
+class _UnconfirmedCrash(NamedTuple):
+    """The log has reported this crash, and there is no other evidence of it yet."""
+
+    message: ErrorMessage
+    logged_after: float
+    """This is the time of the last read of the log that did not have the message yet."""
+
+
 class LogWatch:
     """Follows the server's log, and counts its error messages by subject. One thread at a time may use it."""
 
@@ -79,8 +89,7 @@ class LogWatch:
         self._has_read_old_messages = False
         """False until the files have been read once with the present data directory. A crash in them is not recent."""
         self._read_at = 0.0
-        self._unconfirmed_crashes: list[tuple[ErrorMessage, float]] = []
-        """The messages of crashes that have no other evidence yet, each with the time of the read before it was logged."""
+        self._unconfirmed_crashes: list[_UnconfirmedCrash] = []
 
     def poll(self, view: View) -> tuple[ErrorMessage, ...]:
         """Reads what is new in the log, and returns the messages that explain the member's present troubles."""
@@ -94,15 +103,19 @@ class LogWatch:
         else:
             self._read_log(instance, now)
             self._confirm_crashes(instance, server.phase, now)
-        for subject, is_troubled in troubles.items():
-            if not is_troubled:
-                self._tally.forget(subject, before=now - view.settings.loop_wait - _SLACK)
-        self._tally.forget(Subject.CRASH, before=now - CRASHES_COUNT_FOR)
+        self._forget_old_messages(troubles, now, view.settings.loop_wait)
         troubled_subjects = [subject for subject, is_troubled in troubles.items() if is_troubled]
         messages: list[ErrorMessage] = []
         for subject in (*troubled_subjects, Subject.CRASH):
             messages.extend(self._tally.latest(subject))
         return tuple(messages)
+
+    def _forget_old_messages(self, troubles: dict[Subject, bool], now: float, loop_wait: float) -> None:
+        """Forgets the messages about subjects that have no trouble any more, and about crashes that are long past."""
+        for subject, is_troubled in troubles.items():
+            if not is_troubled:
+                self._tally.forget(subject, before=now - loop_wait - _SLACK)
+        self._tally.forget(Subject.CRASH, before=now - CRASHES_COUNT_FOR)
 
     def take_suspect_pages(self) -> list[Page]:
         pages = self.suspect_pages
@@ -116,7 +129,7 @@ class LogWatch:
             if message.subject != Subject.CRASH:
                 self._tally.add(message, now)
             elif self._has_read_old_messages:
-                self._unconfirmed_crashes.append((message, self._read_at))
+                self._unconfirmed_crashes.append(_UnconfirmedCrash(message, logged_after=self._read_at))
         if error := complaints.worker_error(logged):
             self._on_worker_error(error)
         pages = (*self.suspect_pages, *complaints.suspect_pages(logged))
@@ -134,11 +147,9 @@ class LogWatch:
         if self._unconfirmed_crashes and phase in (Phase.PRIMARY, Phase.STANDBY):
             with suppress(OSError):
                 evidence_at = instance.pid_file.stat().st_mtime + 1  # some file systems keep whole seconds
-        for message, logged_after in self._unconfirmed_crashes:
-            if logged_after <= evidence_at:
-                self._tally.add(message, now)
+        for crash in self._unconfirmed_crashes:
+            if crash.logged_after <= evidence_at:
+                self._tally.add(crash.message, now)
         # Only the messages that are neither confirmed nor too old keep waiting.
-        oldest = max(evidence_at, now - _CONFIRMED_WITHIN)
-        self._unconfirmed_crashes = [
-            (message, logged_after) for message, logged_after in self._unconfirmed_crashes if logged_after > oldest
-        ]
+        cutoff = max(evidence_at, now - _CONFIRMED_WITHIN)
+        self._unconfirmed_crashes = [crash for crash in self._unconfirmed_crashes if crash.logged_after > cutoff]

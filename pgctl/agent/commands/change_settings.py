@@ -48,31 +48,31 @@ def change(
     If the DCS has lost the settings, a patch applies to `settings_copy`, which is this member's copy of them.
     """
     cluster = store.read(budget=budget())
-    current = settings_copy if cluster.config is None else cluster.config
+    current_settings = settings_copy if cluster.config is None else cluster.config
     try:
         # A client may send back the placeholders that it was shown for secrets; they stand for the stored values.
-        body = secret_settings.restore(command.body, current or {})
+        body = secret_settings.restore(command.body, current_settings or {})
     except RequestRefused as error:
         return Reply(400, f"{error.message}. {error.hint}")
     if command.operation is operations.REPLACE_SETTINGS:
-        requested: Mapping[str, object] = body
-        kind = Change.REPLACEMENT
-    elif current is None:
+        requested_settings: Mapping[str, object] = body
+        change_kind = Change.REPLACEMENT
+    elif current_settings is None:
         return Reply(503, "the cluster has no usable configuration to change")
     else:
-        requested, _ = merge.patch_settings(current, body)
-        kind = config_owners.kind_of_patch(body)
+        requested_settings, _has_changed = merge.patch_settings(current_settings, body)
+        change_kind = config_owners.kind_of_patch(body)
     try:
         # In a pair of clusters at two sites, some settings belong to the agents or to the primary cluster's operator.
-        new_settings = config_owners.permitted_document(current, requested, kind)
+        new_settings = config_owners.permitted_document(current_settings, requested_settings, change_kind)
     except RequestRefused as error:
         return Reply(409, f"{error.message}. {error.hint}")
     success = Reply(200, json_values.dump(secret_settings.for_accounts(new_settings)), JSON)
     if cluster.config is not None and merge.equal_as_text(cluster.config, new_settings):
         return success  # nothing changes, so there is nothing to check or to write
-    if (refusal := _refuse_change(command, ask_server, current or {}, new_settings)) is not None:
+    if (refusal := _refuse_change(command, ask_server, current_settings or {}, new_settings)) is not None:
         return refusal
-    outcome = store.change_config(cluster, new_settings, kind, budget=budget(), by=command.requested_by)
+    outcome = store.change_config(cluster, new_settings, change_kind, budget=budget(), by=command.requested_by)
     if isinstance(outcome, Rejected):
         return Reply(409, f"the configuration was changed meanwhile: {outcome.reason}")
     return success
@@ -86,8 +86,8 @@ def check(command: Command[Document], ask_server: AskServer, forecast_change: As
     if not command.may_name_programs and (include_paths := program_settings.include_paths(command.body)):
         return Reply(403, f"not checked: {', '.join(include_paths)} {_NEEDS_AN_ACCOUNT}")
     section = _postgresql_section(command.body)
-    auth_rules = postgresql_section.changed_rules({}, section)
-    rejected = _rejected_parameters(ask_server, {}, command.body)
+    auth_rules = postgresql_section.changed_rules({}, section)  # compared with nothing, all rules count as changed
+    rejected = _rejected_parameters(ask_server, before={}, after=command.body)
     if auth_rules:
         rejected += ask_server(auth_rules)
     try:

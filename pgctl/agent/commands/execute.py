@@ -88,13 +88,14 @@ class CommandExecutor:
         self._reload = reload
         self._rejected_parameters = rejected_parameters
         self._forecast_change = forecast_change
-        self._begin_long = begin_long
+        self._begin_long_command = begin_long
         self.check_set_aside = check_set_aside
         self._command_deadline = Instant(0)
-        self._close_reason = ""
+        self._switchover_close_reason = ""
         """Why the switchover or failover that a client waits for was closed, if that is known."""
-        self._pending: list[PendingReply] = []
+        self._pending_replies: list[PendingReply] = []
         self.ended = EndedRequests(self.name, self.clock)
+        """The requests that were cancelled, replaced or dropped. The next cycle publishes an event for each."""
         self.requests = MemberRequests(jobs, self.ended, self.clock)
         self.schedule = RestartSchedule(self.ended)
         self._scheduled_request_id = 0
@@ -106,12 +107,12 @@ class CommandExecutor:
 
     @property
     def waiting_for_members(self) -> bool:
-        return any(pending.depends_on_members for pending in self._pending)
+        return any(pending.depends_on_members for pending in self._pending_replies)
 
     @property
     def forgotten(self) -> frozenset[str]:
         """Returns the members that are being forgotten. The next cycle keeps nothing for them, such as a slot."""
-        return frozenset(pending.member_to_forget for pending in self._pending if pending.member_to_forget)
+        return frozenset(pending.member_to_forget for pending in self._pending_replies if pending.member_to_forget)
 
     def wake_in(self) -> float | None:
         """Returns the seconds until a cycle is needed, for a scheduled restart, an event or to forget a member, or None."""
@@ -123,31 +124,35 @@ class CommandExecutor:
         """Carries out what can be done at once, and answers the command now or later. Never raises."""
         operation = command.operation
         level = logging.DEBUG if operation.path == schema.PAIR else logging.INFO  # a partner reports every few seconds
-        dry_run = "a dry run of " if operation.is_dry_run(command.body) else ""
-        log.log(level, "%s%s %s was requested", dry_run, operation.method, operation.path)
+        dry_run_prefix = "a dry run of " if operation.is_dry_run(command.body) else ""
+        log.log(level, "%s%s %s was requested", dry_run_prefix, operation.method, operation.path)
         try:
-            self._command_deadline = Instant(self.clock.now() + view.settings.ttl / 3)
-            handler = self._handlers[operation]
-            answer = handler.in_loop(self, command, view) if handler.in_loop else None
-            if answer is None and handler.beside_loop:  # long work, which runs in another thread
-                answer = self._begin_long(handler, command)
+            reply = self._call_handler(command, view)
         except Refused as refused:
-            answer = refused.reply
-        except StoreUnreachable as error:
-            answer = Reply(503, f"the DCS cannot be reached: {error}")
-        except OutcomeUnknown as error:
-            answer = Reply(503, f"the DCS did not answer, the outcome is not known: {error}")
+            reply = refused.reply
         except PgctlError as error:
-            answer = Reply.of_error(400 if isinstance(error, ConfigError) else 503, error)
+            reply = _error_reply(error)
         except Exception:
             log.exception("an unexpected error in %s", operation.path)
-            answer = Reply(500, "internal error: the member's log has the details")
-        if answer is not None:
-            command.reply(answer)
+            reply = Reply(500, "internal error: the member's log has the details")
+        if reply is not None:
+            command.reply(reply)
+
+    def _call_handler(self, command: Command[Any], view: View) -> Reply | None:
+        """Runs the part of the command's handler that belongs in the loop. Returns the reply, or None if that comes later.
+
+        If that part has no reply, the handler's long part begins in another thread, where it has one.
+        """
+        self._command_deadline = Instant(self.clock.now() + view.settings.ttl / 3)
+        handler = self._handlers[command.operation]
+        reply = handler.in_loop(self, command, view) if handler.in_loop else None
+        if reply is None and handler.beside_loop:
+            return self._begin_long_command(handler, command)
+        return reply
 
     def answer_later(self, command: Command[Any], find_reply: FindReply) -> None:
         """Answers the command after the first cycle in whose view `find_reply` finds a reply."""
-        self._pending.append(PendingReply(command, find_reply))
+        self._pending_replies.append(PendingReply(command, find_reply))
 
     # --- settings and the configuration -------------------------------------------------------------------------------
 
@@ -220,17 +225,17 @@ class CommandExecutor:
         outcome = self.store.write_failover_request(None, expect=cluster.revision("failover"), budget=self.budget())
         if isinstance(outcome, Applied) and cluster.failover_request is not None:
             self.ended.add(EventKind.CANCELLED, cluster.failover_request, ended_by=command.requested_by)
-            self._close_reason = ApiAnswer.WITHDRAWN
+            self._switchover_close_reason = ApiAnswer.WITHDRAWN
         return outcome
 
     def await_new_leader(self, command: Command[Any], request: FailoverRequest, former_leader: str | None) -> Reply | None:
         """Answers the command later, when another member is the leader or the request is closed."""
 
         def find_reply(view: View) -> Reply | None:
-            return results.switchover_reply(view, self._close_reason, request, former_leader)
+            return results.switchover_reply(view, self._switchover_close_reason, request, former_leader)
 
-        self._close_reason = ""
-        self._pending.append(PendingReply(command, find_reply, depends_on_members=True))
+        self._switchover_close_reason = ""
+        self._pending_replies.append(PendingReply(command, find_reply, depends_on_members=True))
         return None
 
     def forget(self, command: Command[Forget], view: View) -> Reply | None:
@@ -239,14 +244,14 @@ class CommandExecutor:
         name = command.body.member
         if (refusal := gone_member.blocker(cluster, view, name)) is not None:
             return Reply(409, refusal)
-        if name in cluster.drains:
+        if name in cluster.drains:  # None in place of the drain deletes it
             outcome = self.store.change_drain(cluster, name, None, budget=self.budget(), by=command.requested_by)
             if not isinstance(outcome, Applied):
                 return Reply(409, "another drain has begun or ended meanwhile")
         request = cluster.failover_request
         if request is not None and name in (request.leader, request.candidate):
             self.cancel_request(cluster, command)
-        self._pending.append(
+        self._pending_replies.append(
             PendingReply(command, lambda view: gone_member.reply_once_forgotten(view, name), member_to_forget=name)
         )
         return None
@@ -330,22 +335,26 @@ class CommandExecutor:
 
     def _advance_rolling_restart(self, view: View, job: JobState | None) -> None:
         """Takes the next step of a scheduled restart of several members. `view` must be of a cycle that has just ended."""
-        request_id = self._scheduled_request_id
-        # During this member's turn, a request that is no longer current has either become a job or ended without one.
-        if self.schedule.is_restarting and not self.requests.is_current(request_id):
-            if view.ended is not None and view.ended.job.request_id == request_id:
-                self.schedule.end_turn(succeeded=view.ended.achieved)
-            elif job is None or job.job.request_id != request_id:  # the request has ended without a job
-                self.schedule.end_turn(succeeded=False)
+        self._end_restart_turn_if_over(view, job)
         is_busy = self.requests.busy_reason(view) is not None
         if restart := self.schedule.advance_rolling_restart(view, busy=is_busy):
             self._request_scheduled(restart, view)
+
+    def _end_restart_turn_if_over(self, view: View, job: JobState | None) -> None:
+        """Ends this member's turn in a rolling restart if its job has ended, or if its request has ended without a job."""
+        request_id = self._scheduled_request_id
+        if not self.schedule.is_restarting or self.requests.is_current(request_id):
+            return
+        if view.ended is not None and view.ended.job.request_id == request_id:
+            self.schedule.end_turn(succeeded=view.ended.achieved)
+        elif job is None or job.job.request_id != request_id:  # no job was started for the request
+            self.schedule.end_turn(succeeded=False)
 
     def answer_pending(self, view: View, decision: Decision, job: JobState | None) -> None:
         """Answers the commands whose result the last cycle has shown. `job` is the job's state after that cycle."""
         self.ended.clear()
         close_reasons = (effect.reason for effect in decision.effects if isinstance(effect, CloseFailoverRequest))
-        self._close_reason = next(close_reasons, self._close_reason)
+        self._switchover_close_reason = next(close_reasons, self._switchover_close_reason)
         self.requests.note_cycle(decision, job)
         self._send_known_replies(view)
         self.requests.retire_current(view)
@@ -354,13 +363,22 @@ class CommandExecutor:
     def _send_known_replies(self, view: View) -> None:
         """Sends each reply that the view shows, and forgets the commands that are past their deadline."""
         still_pending = []
-        for pending in self._pending:
+        for pending in self._pending_replies:
             reply = pending.find_reply(view)
             if reply is not None:
                 pending.command.reply(reply)
             elif self.clock.now() < pending.command.deadline:
                 still_pending.append(pending)
-        self._pending = still_pending
+        self._pending_replies = still_pending
+
+
+def _error_reply(error: PgctlError) -> Reply:
+    """Returns the reply to a command that has failed with this error."""
+    if isinstance(error, StoreUnreachable):
+        return Reply(503, f"the DCS cannot be reached: {error}")
+    if isinstance(error, OutcomeUnknown):
+        return Reply(503, f"the DCS did not answer, the outcome is not known: {error}")
+    return Reply.of_error(400 if isinstance(error, ConfigError) else 503, error)
 
 
 def _upgrade_subscriber_refusal(view: View) -> str | None:

@@ -40,7 +40,10 @@ class WithdrawableJobs(Protocol):
 
 
 class MemberRequests:
-    """Only the loop's thread uses this. After each cycle it calls `note_cycle`, then `find_reply`, then `retire_current`."""
+    """Holds the current request, and finds the reply to it. Only the loop's thread uses this.
+
+    After each cycle that thread calls `note_cycle`, then `find_reply`, then `retire_current`.
+    """
 
     def __init__(self, jobs: WithdrawableJobs, ended: EndedRequests, clock: Clock) -> None:
         self._jobs = jobs
@@ -51,7 +54,7 @@ class MemberRequests:
         self._deadline = Instant(0)
         self._deferred: ReinitRequest | None = None
         """The last request that was deferred. The current request is deferred if it is this same object."""
-        self._last_started: MemberRequest | None = None
+        self._last_started_request: MemberRequest | None = None
         """The last request for which a job has started."""
         self._withdrawn_id = 0
         """The id of the last request that was withdrawn, or 0. Ids begin at 1."""
@@ -86,10 +89,11 @@ class MemberRequests:
         """Returns the request of that kind which is waiting for its job, or whose job is running."""
         if isinstance(self.current, kind):
             return self.current
-        running = self._jobs.running
-        started = self._last_started
-        is_running = isinstance(started, kind) and running is not None and running.job.request_id == started.id
-        return started if is_running else None
+        running_job = self._jobs.running
+        request = self._last_started_request
+        if not isinstance(request, kind) or running_job is None:
+            return None
+        return request if running_job.job.request_id == request.id else None
 
     def withdraw(self, request: MemberRequest, by: str) -> bool:
         """Ends an open request. Returns False if its job is past the point of no return."""
@@ -135,9 +139,10 @@ class MemberRequests:
             return
         job = self._job_after_cycle
         # A deferred reinitialization has no deadline. It expires when this member becomes the leader.
-        has_expired = self._is_past_deadline() if self.has_waiting_request else view.leads
+        is_deferred = request is self._deferred
+        has_expired = view.leads if is_deferred else self._is_past_deadline()
         if job is not None and job.job.request_id == request.id:
-            self._last_started = request
+            self._last_started_request = request
             self.current = None
         elif self._refusal is not None or has_expired:
             self._ended.add(EventKind.DROPPED, request, why=self._refusal or "the member was in no state for it")

@@ -105,7 +105,13 @@ class RestartSchedule:
             self.restart = None
         if restart.stage in (Stage.FAILED, Stage.RESTARTING):
             return None  # FAILED is final, and `end_turn` ends RESTARTING
-        stage = restart_turns.next_stage(restart, view, self._turn_history, busy=busy)
+        return self._move_to_next_stage(restart, view, self._turn_history, busy=busy)
+
+    def _move_to_next_stage(
+        self, restart: ScheduledRestart, view: View, history: restart_turns.TurnHistory, *, busy: bool
+    ) -> ScheduledRestart | None:
+        """Advances or drops the restart of a member that awaits its turn. Returns the restart if that turn begins now."""
+        stage = restart_turns.next_stage(restart, view, history, busy=busy)
         if isinstance(stage, Dropped):
             self._drop(restart, stage)
         elif stage is not None:

@@ -113,15 +113,15 @@ class Fence:
             if was_disarmed:  # set before `armed`, because other threads may call `alive` in between
                 self._armed_at = fence_record.now_ns()
             self._record.armed = True
-            self._record.deadline = _ns(deadline)
-            self._record.margin = _ns(margin)
+            self._record.deadline = _nanoseconds(deadline)
+            self._record.margin = _nanoseconds(margin)
             self._tick()
         if was_disarmed:  # a disarmed fence sleeps for longer between its checks
             self.wake()
 
     def wake(self) -> None:
         """Makes the fence check now, and then once a second."""
-        _, pid, _ = fence_record.read_mark(self._file)
+        pid = self._pid_in_mark()
         if pid and _is_fence(pid, self._run_dir):
             signals.send(pid, signals.SIGCONT)
 
@@ -129,8 +129,8 @@ class Fence:
         """Moves the deadline after the lease was extended. Does not arm a disarmed fence."""
         with self._lock:
             if self._record.armed:
-                self._record.deadline = _ns(deadline)
-                self._record.margin = _ns(margin)
+                self._record.deadline = _nanoseconds(deadline)
+                self._record.margin = _nanoseconds(margin)
             self._tick()
 
     def disarm(self) -> None:
@@ -151,6 +151,11 @@ class Fence:
         self._record.sequence += 1
         os.pwrite(self._file, self._record.pack(self._boot_id), 0)
 
+    def _pid_in_mark(self) -> int:
+        """Returns the pid of the fence that wrote the last mark. That process may have ended since."""
+        _marked_at, pid, _data_dir_checksum = fence_record.read_mark(self._file)
+        return pid
+
     def _is_lock_held(self) -> bool:
         """Returns whether some fence process holds the lock file of this run directory."""
         try:
@@ -167,7 +172,7 @@ class Fence:
 
     def _kill_stuck_fence(self) -> None:
         """Kills a fence that holds the lock but is stuck, or guards another data directory."""
-        _, pid, _ = fence_record.read_mark(self._file)
+        pid = self._pid_in_mark()
         start_ticks = signals.start_ticks(pid)
         if start_ticks and _is_fence(pid, self._run_dir):
             signals.send(pid, signals.SIGKILL, start_ticks)
@@ -202,7 +207,10 @@ class Fence:
     def _reap(self) -> None:
         """Collects the exit status of a fence that this process started."""
         with self._lock:
-            if self._child_pid and os.waitpid(self._child_pid, os.WNOHANG)[0]:
+            if not self._child_pid:
+                return
+            exited_pid, _status = os.waitpid(self._child_pid, os.WNOHANG)
+            if exited_pid:
                 self._child_pid = 0
 
 
@@ -223,5 +231,5 @@ def _is_fence(pid: int, run_dir: str) -> bool:
     return process.__file__.encode() in words and run_dir.encode() in words
 
 
-def _ns(seconds: float) -> int:
+def _nanoseconds(seconds: float) -> int:
     return int(seconds * SECOND)

@@ -60,9 +60,9 @@ class PromiseFile:
             record = disk_record.read(file.fileno(), _RECORD.size)
         if not record.startswith(_MAGIC + self._boot):
             return None
-        _, _, until, name = _RECORD.unpack(record)
-        leader = name.rstrip(b"\0").decode(errors="replace")
-        return Promise(Instant(until / SECOND), Ping(leader, conn_url="", api_url=""))
+        _magic, _boot_id, until_ns, padded_name = _RECORD.unpack(record)
+        leader = padded_name.rstrip(b"\0").decode(errors="replace")
+        return Promise(Instant(until_ns / SECOND), Ping(leader, conn_url="", api_url=""))
 
     def save(self, promise: Promise) -> None:
         name = (promise.ping.name if promise.ping else "").encode()[:64]

@@ -100,19 +100,19 @@ class PublishedState:
         serves: Callable[[Postmaster], bool] = lambda postmaster: True,
     ) -> None:
         """Starts with a blank view. `serves` tells whether a postmaster still serves clients."""
-        self._lag = LagRecord()
-        self._serves = serves
+        self._lag_record = LagRecord()
+        self._is_still_serving = serves
         self._tasks = tasks
-        blank = View(now, wall, host, ServerState(Phase.DOWN))
+        blank_view = View(now, wall, host, ServerState(Phase.DOWN))
         self._snapshot = AgentSnapshot(
             scope,
-            blank,
+            blank_view,
             cycle_done_at=now,
             rule_since=now,
-            lag=self._lag.read,
+            lag=self._lag_record.read,
             tasks=tasks.states,
             failures=tasks.failures.published,
-            leader_position_at=self._lag.leader_position_at,
+            leader_position_at=self._lag_record.leader_position_at,
         )
         self._lease = lease
         self._promise = promise
@@ -176,17 +176,17 @@ class PublishedState:
 
         It begins no edition, because `set_view` has begun one for this cycle's observation of the server.
         """
-        self._lag.note(view)
-        last = self._snapshot
-        is_same_rule = last.decision is not None and last.decision.rule == decision.rule
+        self._lag_record.note(view)
+        previous = self._snapshot
+        is_same_rule = previous.decision is not None and previous.decision.rule == decision.rule
         self._snapshot = _with_view(
-            last,
+            previous,
             view,
             decision=decision,
             decided_view=view,
             cycle_done_at=view.now if now is None else now,
-            rule_since=last.rule_since if is_same_rule else view.now,
-            writable_at=view.now if _has_running_primary(view) else last.writable_at,
+            rule_since=previous.rule_since if is_same_rule else view.now,
+            writable_at=view.now if _has_running_primary(view) else previous.writable_at,
         )
         self._tasks.follow(view)
 
@@ -222,12 +222,8 @@ class PublishedState:
         A server whose process has ended since, or is about to, is reported as stopping, so that no client is sent there.
         """
         snapshot = self._snapshot
-        positions, read_at = self._positions
         view = snapshot.view
-        server = view.server.with_positions(positions) if positions is not None and read_at >= view.now else view.server
-        running_postmaster = server.postmaster if server.phase in (Phase.PRIMARY, Phase.STANDBY) else None
-        if running_postmaster is not None and not self._serves(running_postmaster):
-            server = replace(server, phase=Phase.STOPPING)
+        server = self._present_server_state(view)
         if server is not view.server:
             view = replace(view, server=server)
         view_predates_promotion = self._promoted_at is not None and view.now <= self._promoted_at
@@ -244,6 +240,17 @@ class PublishedState:
             contact=self.contact,
             promoted=view_predates_promotion and server.phase is Phase.STANDBY,
         )
+
+    def _present_server_state(self, view: View) -> ServerState:
+        """Returns the view's server, with WAL positions that were read since, and as stopping if it no longer serves."""
+        server = view.server
+        positions, read_at = self._positions
+        if positions is not None and read_at >= view.now:
+            server = server.with_positions(positions)
+        was_serving = server.phase in (Phase.PRIMARY, Phase.STANDBY)
+        if was_serving and server.postmaster is not None and not self._is_still_serving(server.postmaster):
+            return replace(server, phase=Phase.STOPPING)
+        return server
 
 
 def _has_running_primary(view: View) -> bool:

@@ -49,7 +49,7 @@ class Task(NamedTuple):
     backoff: Backoff | None = None
     """This pause takes the place of `every` after a failure or a postponement."""
     covered_by: tuple[str, ...] = ()
-    """If one of these checks of the verdict has a finding, that explains a failure of this task, which then gets none."""
+    """These checks of the verdict can explain a failure of this task. While one has a finding, the failure is not shown."""
 
     @property
     def subject(self) -> Subject:
@@ -58,12 +58,13 @@ class Task(NamedTuple):
 
 
 class TaskResult(NamedTuple):
-    """This is the outcome of a task's last run. The task has failed `failures` times in a row."""
+    """This is the outcome of a task's last run."""
 
     began_at: Instant
     ended_at: Instant
     error: PgctlError | None = None
     failures: int = 0
+    """How many runs in a row have failed."""
     postponed: str | None = None
     """Why the last run has left work for later."""
 
@@ -220,16 +221,16 @@ class Tasks:
     def _note_failure(self, state: TaskState, began_at: Instant, raised: Exception) -> None:
         """Keeps the error, and logs it unless the last run had the same."""
         now = self._clock.now()
-        last = state.last or TaskResult(began_at, now)
+        previous_result = state.last or TaskResult(began_at, now)
         if isinstance(raised, PgctlError):
             error = PgctlError(self.failures.clean(str(raised)), hint=raised.hint)
-            if str(error) != str(last.error) and not self._is_stopped:
+            if str(error) != str(previous_result.error) and not self._is_stopped:
                 log.warning('the task "%s" failed: %s', state.task.name, error.with_hint)
         else:
             error = PgctlError(f"an unexpected {type(raised).__name__}", hint="The member's log has the details.")
-            if str(error) != str(last.error):
+            if str(error) != str(previous_result.error):
                 log.error('an unexpected error ended the task "%s"', state.task.name, exc_info=raised)
-        state.last = TaskResult(began_at, now, error, last.failures + 1)
+        state.last = TaskResult(began_at, now, error, failures=previous_result.failures + 1)
         self._publish_failure(state, error)
 
     def _publish_failure(self, state: TaskState, error: PgctlError) -> None:
@@ -241,7 +242,7 @@ class Tasks:
         if not self._is_cluster_whole():
             self.failures.clear(task.subject, task.name)
             return
-        # Unless the task is repeated, no later run may come to end its failure.
+        # A later run clears a repeated task's failure. Any other task may never run again, so its failure expires.
         expires_after = NEVER if state.condition_value else TOLERATED_S
         self.failures.note(
             task.subject, task.name, error, tolerated=TOLERATED_S, expires_after=expires_after, covered_by=task.covered_by

@@ -40,6 +40,8 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 @dataclass
 class _Host:
+    """This is what the probes have shown of one member's host."""
+
     places: tuple[Place, ...]
     """These are the host names and ports at which the member's kernel answers."""
     addresses: list[Place] = field(default_factory=list)
@@ -59,7 +61,7 @@ class _Probe(NamedTuple):
     socket: socket.socket
     host: _Host
     address: Place
-    sent: Instant
+    sent_at: Instant
 
 
 class HostWatch:
@@ -104,6 +106,12 @@ class HostWatch:
         now = self._clock.now()
         unchanged_hosts = {name: host for name, host in self._hosts.items() if host.places == watch.hosts.get(name)}
         self._hosts = {name: unchanged_hosts.get(name) or _Host(places) for name, places in watch.hosts.items()}
+        self._send_due_probes(watch, now)
+        self._note_silence(watch)
+        self._note_isolation(watch)
+        self._wait_for_next_turn(now)
+
+    def _send_due_probes(self, watch: Watch, now: Instant) -> None:
         for host in self._hosts.values():
             if now >= host.next_probe_at:
                 self._refresh_addresses(host, now)
@@ -111,12 +119,17 @@ class HostWatch:
                 # interval.
                 is_long_silent = host.unanswered > 2 * watch.silent_after
                 self._send_probe(host, now, retry_soon=host.answered and not is_long_silent)
-        self._note_silence(watch)
-        self._note_isolation(watch)
+
+    def _wait_for_next_turn(self, turn_began_at: Instant) -> None:
+        """Collects the probes' results until the next probe is due.
+
+        While a host is silent, the first result ends the wait, because it may end that silence.
+        """
         while True:
-            next_probe_at = min((host.next_probe_at for host in self._hosts.values()), default=now + RETRY_INTERVAL)
+            probe_times = (host.next_probe_at for host in self._hosts.values())
+            next_probe_at = min(probe_times, default=turn_began_at + RETRY_INTERVAL)
             has_probe_ended = self._await_probe_results(max(0.0, next_probe_at - self._clock.now()))
-            if not has_probe_ended or self.silent:  # while no host is silent, an answer leaves nothing to judge
+            if not has_probe_ended or self.silent:
                 return
 
     def _refresh_addresses(self, host: _Host, now: Instant) -> None:
@@ -157,18 +170,21 @@ class HostWatch:
         for descriptor, _ in ended:
             self._finish_probe(descriptor, self._probes[descriptor].socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
         now = self._clock.now()
-        for descriptor in [descriptor for descriptor, probe in self._probes.items() if now - probe.sent > _PROBE_TIMEOUT_S]:
-            self._close(descriptor)
+        for descriptor, probe in list(self._probes.items()):
+            if now - probe.sent_at > _PROBE_TIMEOUT_S:
+                self._close(descriptor)
         return bool(ended)
 
     def _finish_probe(self, descriptor: int, error: int) -> None:
-        _, host, address, sent = self._close(descriptor)
+        """Closes a probe that has ended with this errno, and records it if the host has answered."""
+        probe = self._close(descriptor)
+        host = probe.host
         if error in _ERRNOS_OF_AN_ANSWER:
             host.answered = True
             host.unanswered = 0
             host.silent = False
-            host.next_probe_at = sent + PROBE_INTERVAL
-            host.addresses.sort(key=lambda candidate: candidate != address)  # moves this address to the front
+            host.next_probe_at = probe.sent_at + PROBE_INTERVAL
+            host.addresses.sort(key=lambda candidate: candidate != probe.address)  # moves this address to the front
 
     def _close(self, descriptor: int) -> _Probe:
         self._poll.unregister(descriptor)
@@ -206,6 +222,7 @@ class HostWatch:
                 self._on_isolated()
 
     def _have_all_hosts_missed(self, probes: int) -> bool:
+        """Returns whether every host has missed more than so many probes in a row, and at least one counts as silent."""
         return bool(self.silent) and all(host.unanswered > probes for host in self._hosts.values())
 
     def _is_dcs_reachable(self, watch: Watch) -> bool:

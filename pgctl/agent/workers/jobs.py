@@ -1,11 +1,14 @@
 """Runs the one long job, such as a clone or a promotion, in a thread. It reads no view and decides nothing.
 
-Invariant: a job that makes the server writable checks the lease again right before its point of no return (`may_write`),
-because the driver's check at the start may be long ago. A job that is refused there has changed nothing, except that it may
-have stopped the server. The end of a job always wakes the loop.
+Invariant: a job that makes the server writable checks the lease again right before it does so (`may_write`), because the
+driver's check at the start may be long ago. A job that is refused there has changed nothing, except that it may have stopped
+the server. The end of a job always wakes the loop.
 
 A job can end early in two ways. The agent may *cancel* it at any time, and it then ends at its next safe point. An operator
-may *withdraw* it only while it is still preparing, before its point of no return.
+may *withdraw* it, but only while it is still preparing.
+
+A promotion is *irrevocable* once it has passed its last check of the lease. Cancelling the job no longer keeps PostgreSQL
+from promoting then; only a stop of the server does.
 """
 
 import logging
@@ -28,8 +31,8 @@ from pgctl.primitives.units import Instant, Seconds, show_duration
 
 log = logging.getLogger(__name__)
 
-PROMOTED_WITHIN = 5.0
-"""Seconds that a promotion past its point of no return gets to finish, even if it is cancelled."""
+SLOW_PROMOTION_S = 5.0
+"""A promotion is slow if its job began more than this many seconds ago."""
 _STOP_TIMEOUT_S = 2.0
 """Seconds until the server is killed. A server that waits for restore_command may ignore signals."""
 
@@ -53,12 +56,12 @@ class Jobs:
         self._clock = steps.clock
         self._state: JobState | None = None
         self._cancelled = threading.Event()
-        self._later_conf: ServerConfig | None = None
+        self._latest_conf: ServerConfig | None = None
         self._lock = threading.Lock()
-        """It guards changes of the state, so that either `withdraw` or the job's point of no return comes first."""
-        self._is_past_point_of_no_return = False
-        self._failed_requests: set[str] = set()
-        """The names of the requested jobs that have failed since the last success."""
+        """It guards changes of the state, so that `withdraw` and `_end_preparation` cannot both succeed."""
+        self._is_withdrawable = True
+        self._failed_operator_jobs: set[str] = set()
+        """The names of the jobs that an operator requested, and that have failed since any job last succeeded."""
         self._pool = pool
         self._call: Call[None] | None = None
 
@@ -68,8 +71,8 @@ class Jobs:
         if running is not None:
             return f"{running.job.name} {ApiAnswer.BUSY}"
         self._cancelled = threading.Event()
-        self._later_conf = None
-        self._is_past_point_of_no_return = not job.is_withdrawable  # such a job has no preparation
+        self._latest_conf = None
+        self._is_withdrawable = job.is_withdrawable
         self._state = JobState(job, self._clock.now())
         log.info("%s starts  rule=%s", job.name, job.rule)
         try:
@@ -95,7 +98,7 @@ class Jobs:
 
     def note_conf(self, conf: ServerConfig) -> None:
         """Tells the running job of the configuration that a cycle is about to write."""
-        self._later_conf = conf
+        self._latest_conf = conf
 
     def latest(self) -> JobState | None:
         """Returns the running job, or an ended one that has not been dropped by `forget` yet."""
@@ -109,20 +112,20 @@ class Jobs:
     def cancel(self, why: str) -> None:
         """Asks the job to end at its next safe point.
 
-        A promotion may still happen as long as the server runs. If it takes too long, the server is stopped.
+        An irrevocable promotion has no safe point left. If it is already slow, the server is stopped to end it.
         """
         running = self.running
         if running is None or self._cancelled.is_set():
             return
         log.info("%s is cancelled: %s", running.job.name, why)
         self._cancelled.set()
-        if running.irrevocable and self._clock.now() - running.started > PROMOTED_WITHIN:
+        if running.irrevocable and self._clock.now() - running.started > SLOW_PROMOTION_S:
             Call(self._stop_server, "end of promotion")
 
     def withdraw(self) -> bool:
-        """Cancels the job at an operator's request. Returns False if there is none, or it is past its point of no return."""
+        """Cancels the job at an operator's request. Returns False if there is none, or its preparation is over."""
         with self._lock:
-            if self._state is None or self._is_past_point_of_no_return:
+            if self._state is None or not self._is_withdrawable:
                 return False
             self._state = replace(self._state, withdrawn=True)
         self.cancel(ApiAnswer.WITHDRAWN)
@@ -169,28 +172,33 @@ class Jobs:
             self._note_end(result or job.name, failure)
 
     def _note_failure(self, job: Job, failure: PgctlError) -> None:
-        """Publishes the failure for the verdict. It replaces the failure of an earlier request for the same kind of job."""
+        """Publishes the job's failure for the verdict, under `Subject.JOB`.
+
+        The next success of any job clears that subject. But an operator must still see that a requested job has failed, so
+        such a failure then moves to `Subject.REQUEST`. It stays there until a job of the same kind succeeds, or is requested
+        and fails again.
+        """
         failures = self._steps.server.failures
         failures.note(Subject.JOB, job.name, failure)
         if job.request_id or job.by:  # an operator has asked for the job, through this member or otherwise
             failures.clear(Subject.REQUEST, job.name)
-            self._failed_requests.add(job.name)
+            self._failed_operator_jobs.add(job.name)
 
     def _note_success(self, job: Job) -> None:
-        """Clears the published failures of jobs that the agent began by itself.
+        """Clears the published failures of jobs, except those of other kinds of job that an operator requested.
 
-        The failure of a job that an operator requested stays, under `Subject.REQUEST`, until a job of that kind succeeds. A
-        clone and a reinitialization count as one kind.
+        A clone and a reinitialization count as one kind.
         """
         failures = self._steps.server.failures
-        while self._failed_requests:
-            failures.move(Subject.JOB, self._failed_requests.pop(), Subject.REQUEST)
+        while self._failed_operator_jobs:
+            failures.move(Subject.JOB, self._failed_operator_jobs.pop(), Subject.REQUEST)
         failures.clear(Subject.JOB)
         names_of_same_kind = (Clone.name, Rebuild.name) if isinstance(job, Clone | Rebuild) else (job.name,)
         for name in names_of_same_kind:
             failures.clear(Subject.REQUEST, name)
 
     def _note_end(self, result: str, failure: PgctlError | None) -> None:
+        """Stores the job's outcome in its state, and wakes the loop."""
         clean = self._steps.server.failures.clean
         message = result if failure is None else PgctlError(clean(str(failure)), hint=failure.hint).with_hint
         self._change_state(
@@ -207,16 +215,19 @@ class Jobs:
         self._steps.wake()
 
     def _steps_for_new_job(self, cancelled: threading.Event) -> Steps:
+        """Returns the steps with the callbacks through which one job reports progress and learns that it is cancelled."""
         steps = replace(
-            self._steps, cancelled=cancelled.is_set, change=self._change_state, later_conf=lambda: self._later_conf
+            self._steps, cancelled=cancelled.is_set, change=self._change_state, later_conf=lambda: self._latest_conf
         )
-        return replace(steps, commit=self._commit, server=steps.server.for_job(steps.tell, steps.cancelled))
+        return replace(steps, commit=self._end_preparation, server=steps.server.for_job(steps.tell, steps.cancelled))
 
-    def _commit(self) -> bool:
-        """Passes the job's point of no return, unless the job was withdrawn first. Returns whether it has passed it."""
+    def _end_preparation(self) -> bool:
+        """Ends the time in which an operator may withdraw the job. Returns False if the job is withdrawn already."""
         with self._lock:
-            self._is_past_point_of_no_return = self._state is not None and not self._state.withdrawn
-            return self._is_past_point_of_no_return
+            if self._state is None or self._state.withdrawn:
+                return False
+            self._is_withdrawable = False
+            return True
 
     def _change_state(self, change: Callable[[JobState], JobState]) -> None:
         self.progressed_at = self._clock.now()

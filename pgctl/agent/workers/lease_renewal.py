@@ -35,11 +35,13 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class LoopProgress:
-    """`last_turn` is when the loop last began a cycle, `last_cycle` when it last completed one."""
+    """The loop reports this to show that it is not stuck."""
 
     settings: Settings
     last_turn: Instant
+    """When the loop last began a cycle."""
     last_cycle: Instant
+    """When the loop last completed a cycle."""
 
 
 class LeaseRenewer(threading.Thread):
@@ -77,15 +79,14 @@ class LeaseRenewer(threading.Thread):
         was_loop_stuck = progress.last_turn - previous.last_turn > progress.settings.ttl
         has_ttl_changed = progress.settings.ttl != previous.settings.ttl
         has_cycle_ended = progress.last_cycle != previous.last_cycle
-        if (
-            was_loop_stuck
-            or has_ttl_changed
-            or (has_cycle_ended and lease_renewal.is_due_after_cycle(self._status(), self._status_at_last_renewal))
-        ):
+        if was_loop_stuck or has_ttl_changed or (has_cycle_ended and self._is_renewal_due_after_cycle()):
             self._wake.set()
 
+    def _is_renewal_due_after_cycle(self) -> bool:
+        return lease_renewal.is_due_after_cycle(self._status(), self._status_at_last_renewal)
+
     def run(self) -> None:
-        Pool(spare=2).reserve()  # for a request, and the lookup of its host
+        Pool(spare=2).reserve()  # keeps threads for a request to the DCS, and for the lookup of its host
         while not self._stopped.is_set():
             try:
                 self._renew_until_stopped()
@@ -112,6 +113,7 @@ class LeaseRenewer(threading.Thread):
         return self._status()
 
     def _status(self) -> LeaseStatus:
+        """Returns the facts by which `ha.lease_renewal` decides when the next renewal is due."""
         progress = self._progress
         lease = self._lease.read()
         ttl = progress.settings.ttl
@@ -178,6 +180,7 @@ class LeaseRenewer(threading.Thread):
         return leadership_deadline
 
     def _move_fence(self, lease: Lease | None) -> None:
+        """Gives the fence the deadline of a leader's changed lease. `lease` is None if nothing has changed."""
         if lease is not None and lease.held:
             margin = self._progress.settings.margin if lease.margin is None else lease.margin
             self._fence.move(lease.deadline, Seconds(margin))

@@ -46,9 +46,9 @@ class PoolerWorker:
         """`await_balancers` waits briefly until the load balancers know whether this member is the leader."""
         self._server = server
         self._await_balancers = await_balancers
-        self._paused: tuple[Pooler, ...] = ()
+        self._paused_poolers: tuple[Pooler, ...] = ()
         self._pool = pool
-        self._resumes: tuple[Call[None], ...] = ()
+        self._resume_calls: tuple[Call[None], ...] = ()
         self._stop_resuming = threading.Event()
         """Setting it ends the present attempts to resume. Each new round of attempts gets a new event."""
         self._resumed_for_promotion = False
@@ -61,9 +61,9 @@ class PoolerWorker:
             return ""
         self._stop_resuming.set()
         self._resumed_for_promotion = False
-        for resume in self._resumes:  # a resume in flight would undo the pause
+        for resume in self._resume_calls:  # a resume in flight would undo the pause
             resume.ended.wait()
-        self._paused = poolers
+        self._paused_poolers = poolers
         outcomes = self._server.pause_poolers(poolers, TRANSACTIONS_WITHIN)
         if not may_write():  # the lease is ending, so the next primary may have sent its resume already
             self.resume()
@@ -87,17 +87,17 @@ class PoolerWorker:
         if action == "on_stop" or role == "demoted":
             self._stop_resuming.set()
         elif not is_already_resumed:
-            self._resume(self._paused if role == "replica" else self._server.poolers)
+            self._begin_resuming(self._paused_poolers if role == "replica" else self._server.poolers)
 
     def resume_after_promotion(self) -> None:
         """Resumes the poolers at once, unless a callback may have to move an address first. Then `tell` does it."""
         if self._server.poolers and not self._server.has_callback("on_role_change"):
-            self._resume(self._server.poolers)
+            self._begin_resuming(self._server.poolers)
             self._resumed_for_promotion = True
 
     def resume(self) -> None:
         """Resumes the poolers, as the server was not stopped after all."""
-        self._resume(self._paused)
+        self._begin_resuming(self._paused_poolers)
 
     def resume_before_promotion(self) -> None:
         """Resumes the poolers before there is a primary, so that their connections wait for it in HAProxy.
@@ -109,40 +109,43 @@ class PoolerWorker:
             self.await_balancers_dropping_primary()
             self._server.resume_pooler(pooler)
 
-        for pooler in self._paused:
+        for pooler in self._paused_poolers:
             self._resume_in_thread(partial(resume_once, pooler))
 
-    def _resume(self, poolers: Iterable[Pooler]) -> None:
+    def _begin_resuming(self, poolers: Iterable[Pooler]) -> None:
+        """Ends the earlier attempts to resume, and begins to resume each of these poolers until it answers."""
         self._stop_resuming.set()
-        self._paused = ()
+        self._paused_poolers = ()
         self._stop_resuming = threading.Event()
         for pooler in poolers:
             self._resume_in_thread(partial(self._keep_resuming, pooler, self._stop_resuming))
 
     def _resume_in_thread(self, resume: Callable[[], None]) -> None:
         new_call = Call(resume, "pooler", self._pool)
-        self._resumes = (*(call for call in self._resumes if not call.ended.is_set()), new_call)
+        self._resume_calls = (*(call for call in self._resume_calls if not call.ended.is_set()), new_call)
 
     def _keep_resuming(self, pooler: Pooler, stop_resuming: threading.Event) -> None:
         """Waits briefly for a running callback and for the load balancers, and then resumes the pooler until that works."""
         self._server.callback_ended(_CALLBACK_TIMEOUT)
         self._await_balancers(True)  # until they know that this member is the leader
-        failures = self._server.failures
         task_name = f"resume the pooler {pooler}"
         last_problem = ""
         while not stop_resuming.is_set() and (problem := self._server.resume_pooler(pooler)) is not None:
             if problem != last_problem:
                 log.warning("pooler %s cannot be resumed, and is asked again until it answers: %s", pooler, problem)
             if pooler in self._server.poolers:  # one that was taken out of the configuration is not reported
-                error = ServerError(problem, hint=_HINT)
-                failures.note(
-                    Subject.TASK,
-                    task_name,
-                    error,
-                    tolerated=_FAILURE_TOLERATED_S,
-                    expires_after=_FAILURE_EXPIRES_AFTER_S,
-                    covered_by=_COVERED_BY,
-                )
+                self._publish_failure(task_name, problem)
             last_problem = problem
             stop_resuming.wait(_RETRY_INTERVAL_S)
-        failures.clear(Subject.TASK, task_name)
+        self._server.failures.clear(Subject.TASK, task_name)
+
+    def _publish_failure(self, task_name: str, problem: str) -> None:
+        """Reports a failed resume for the verdict, where it becomes a finding if it lasts."""
+        self._server.failures.note(
+            Subject.TASK,
+            task_name,
+            ServerError(problem, hint=_HINT),
+            tolerated=_FAILURE_TOLERATED_S,
+            expires_after=_FAILURE_EXPIRES_AFTER_S,
+            covered_by=_COVERED_BY,
+        )

@@ -23,7 +23,7 @@ log = logging.getLogger(__name__)
 _CANCEL_CHECK_INTERVAL = Seconds(0.1)
 _TIME_TO_ANSWER = 0.3
 """A candidate stops reading so many seconds before its time is up."""
-_UNKNOWN_ROUTE = (404, 501)
+_STATUSES_OF_UNKNOWN_ROUTE = (404, 501)
 
 
 def warm_candidates(
@@ -42,6 +42,7 @@ def warm_candidates(
 def _request_prewarming(
     services: SharedServices, candidates: Collection[str], cancelled: Cancelled, tell_step: Callable[[str], None]
 ) -> None:
+    """Lists the hot pages, sends the list to all candidates at once, and logs their answers. Raises PgctlError."""
     cluster = services.published_state.last_cluster
     if cluster is None or not cluster.settings.prewarm_timeout:
         return
@@ -49,13 +50,22 @@ def _request_prewarming(
     deadline = services.clock.now() + timeout
     known_candidates = (cluster.member_of_pair(name) for name in candidates)
     members = [member for member in known_candidates if member and member.api_url]
-    regions = prewarm.list_hot_regions(services.server.configured(), timeout, cancelled) if members else []
+    if not members:
+        return
+    regions = prewarm.list_hot_regions(services.server.configured(), timeout, cancelled)
     time_left = Seconds(deadline - services.clock.now())
     if not regions or time_left <= 0:
         return
     tell_step(f"waiting for {show_list([member.name for member in members])} to read the hot pages; clients continue")
     calls = [ApiCall.for_operation(member, operations.PREWARM, Prewarm(time_left, regions)) for member in members]
-    begun_calls = [(call, services.client.begin(call, budget=time_left)) for call in calls]
+    _send_and_log(services, calls, time_left, deadline, cancelled)
+
+
+def _send_and_log(
+    services: SharedServices, calls: list[ApiCall], budget: Seconds, deadline: float, cancelled: Cancelled
+) -> None:
+    """Begins all calls, and logs the outcome of each. It waits until the deadline at most, and not once it is cancelled."""
+    begun_calls = [(call, services.client.begin(call, budget=budget)) for call in calls]
     for call, pending in begun_calls:
         result = pending.answer(Seconds(0))
         while result is None and services.clock.now() < deadline:
@@ -68,7 +78,7 @@ def _request_prewarming(
 def _describe(result: CallResult) -> str:
     if result.response is None:
         return f"may not have read the hot pages: {result.problem}"
-    if result.response.status in _UNKNOWN_ROUTE:
+    if result.response.status in _STATUSES_OF_UNKNOWN_ROUTE:
         return "cannot read the hot pages, because it runs Patroni or an earlier pgctl"
     if (answer := operations.PREWARM.read_answer(result.response.text)) is None:
         return f"could not read the hot pages: {result.response.text.strip()}"
@@ -83,10 +93,10 @@ def read_pages(services: SharedServices, command: Command[Prewarm]) -> Prewarmed
 
     It fills at most half of the memory, because otherwise the last pages would evict the first and hottest ones.
     """
-    size, complete = prewarm.read_into_cache(
-        services.server.instance.data_dir,
-        command.body.regions,
-        services.published_state.last_view.host.memory // 2,
-        lambda: services.tasks.stopped() or services.clock.now() >= command.deadline - _TIME_TO_ANSWER,
-    )
+
+    def must_stop() -> bool:
+        return services.tasks.stopped() or services.clock.now() >= command.deadline - _TIME_TO_ANSWER
+
+    max_bytes = services.published_state.last_view.host.memory // 2
+    size, complete = prewarm.read_into_cache(services.server.instance.data_dir, command.body.regions, max_bytes, must_stop)
     return Prewarmed(size, complete)

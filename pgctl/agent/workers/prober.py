@@ -76,14 +76,16 @@ class Prober:
             login=failure, write=self._write_error or self._failure_if_stuck, busy="" if failure else login.detail
         )
         is_failing = result.login or result.write or server.phase is Phase.HUNG
-        now = self._clock.now()
         # A tenth is taken off, so that a cycle that comes slightly early does not put the probe off until the next cycle.
         interval = _INTERVAL_WHILE_FAILING_S if is_failing else 0.9 * settings.probe_interval
-        if now - self._last_began_at >= interval:
-            probe = partial(self._probe, postmaster, login, failure, is_wal_advancing=is_wal_advancing)
-            if self._tasks.run_now("probe", probe):
-                self._last_began_at = now
+        self._begin_if_due(partial(self._probe, postmaster, login, failure, is_wal_advancing=is_wal_advancing), interval)
         return result
+
+    def _begin_if_due(self, probe: Callable[[], None], interval: float) -> None:
+        """Begins the probe as a task, if the last one began at least `interval` seconds ago and has ended."""
+        now = self._clock.now()
+        if now - self._last_began_at >= interval and self._tasks.run_now("probe", probe):
+            self._last_began_at = now
 
     def _probe(
         self, postmaster: Postmaster, last_login: LoginProbe, failure: FailedProbe | None, *, is_wal_advancing: bool
@@ -94,17 +96,20 @@ class Prober:
         """
         try:
             instance = self._instance()
-            error = None if is_wal_advancing else self._write(postmaster, instance.wal_dir)
-            if self._log_in(instance, postmaster, last_login, failure).slow and not is_wal_advancing:
-                error = error or self._write(postmaster, instance.data_dir)  # which may be on another disk
+            needs_test_write = not is_wal_advancing
+            error = self._test_write(postmaster, instance.wal_dir) if needs_test_write else None
+            login = self._test_login(instance, postmaster, last_login, failure)
+            if login.slow and needs_test_write and error is None:
+                error = self._test_write(postmaster, instance.data_dir)  # which may be on another disk
             if error is None:
                 self._write_error = None
-            else:
-                self._write_error = self._write_error or error  # the first error says since when writes have failed
+            elif self._write_error is None:  # the first error is kept, because it says since when writes have failed
+                self._write_error = error
         finally:
             self._failure_if_stuck = None
 
-    def _write(self, postmaster: Postmaster, directory: Path) -> FailedProbe | None:
+    def _test_write(self, postmaster: Postmaster, directory: Path) -> FailedProbe | None:
+        """Writes a block to the directory, and returns the failure if there is one."""
         if not postmasters.is_alive(postmaster):  # the directory may be a job's by now
             return None
         disk_failure = FailedProbe(Cause.DISK, self._clock.now())
@@ -112,7 +117,7 @@ class Prober:
         error = serving.write_block(directory)
         return None if error is None else disk_failure._replace(detail=error)
 
-    def _log_in(
+    def _test_login(
         self, instance: Instance, postmaster: Postmaster, last_login: LoginProbe, failure: FailedProbe | None
     ) -> LoginProbe:
         """Makes a test login, stores its outcome for the loop, and returns it. `failure` is that of the last login."""

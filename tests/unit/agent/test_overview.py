@@ -146,7 +146,7 @@ def test_a_member_has_been_unreachable_at_least_since_it_left_the_dcs() -> None:
     gone = Event((readings.NOW - timedelta(seconds=47)).isoformat(), "gone", "c")
     known = readings.read(cluster("a", "b", leader="a", event_history=EventHistory((gone,))))
     poll = MemberPoll(silent_since={"c": Instant(998)})
-    assert api_overview._silence(known, poll, "c", Instant(1000)) == {"silent_s": 47, "silent_at_least": True}
+    assert api_overview._silence_fields(known, poll, "c", Instant(1000)) == {"silent_s": 47, "silent_at_least": True}
 
 
 def test_a_dead_agent_is_no_dead_server(agent: Agent) -> None:

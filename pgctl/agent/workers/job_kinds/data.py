@@ -51,10 +51,7 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     must_delete_data_first = _must_delete_data_first(steps, job, can_set_aside=can_set_aside)
     sets_data_aside = can_set_aside and not must_delete_data_first
     steps.pass_point_of_no_return()
-    if job.only_copy:  # the leader may lack commits, but the timelines do not show which, so the loss is unknown
-        steps.change(lambda state: replace(state, lost=_UNKNOWN_LOSS))
-    elif job.own_wal and not job.former and job.source is not None:  # a former major version's data lose nothing
-        steps.note_own_wal(job.source)  # counts the WAL that is given up, for the event history
+    _note_wal_to_be_lost(steps, job)
     # With `drain`, clients that are just logging in get a second to leave. A standby does that anyway, but this server may
     # be the subscriber of an upgrade, which is out of recovery.
     steps.stop_at_once(drain=True)
@@ -73,6 +70,14 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     start_message = _clone_and_start(steps, job.source, job.conf)
     aside_message = f"the {'former' if job.former else 'diverged'} data is in {aside_path}"
     return f"{start_message}; {aside_message}" if start_message else aside_message
+
+
+def _note_wal_to_be_lost(steps: Steps, job: Rebuild) -> None:
+    """Records, for the event history, how much WAL is given up with the present data."""
+    if job.only_copy:  # the leader may lack commits, but the timelines do not show which, so the loss is unknown
+        steps.change(lambda state: replace(state, lost=_UNKNOWN_LOSS))
+    elif job.own_wal and not job.former and job.source is not None:  # a former major version's data lose nothing
+        steps.note_own_wal(job.source)
 
 
 def _must_delete_data_first(steps: Steps, job: Rebuild, *, can_set_aside: bool) -> bool:

@@ -97,6 +97,7 @@ def _checkpoint_and_await_candidate(steps: Steps, checkpoint_within: float, cand
 
 
 def _checkpoint(steps: Steps, within: float) -> bool:
+    """Makes a checkpoint. Returns False if it has made no progress for `within` seconds."""
     steps.tell_step(holdups.CHECKPOINT_STEP)
     return steps.server.checkpoint(deadline=steps.after(within))
 
@@ -124,16 +125,16 @@ def _await_replay(steps: Steps, candidate: str, status: PeerStatus, longest_repl
     """
     catch_up: CatchUp | None = None
     announced_backlog = 0
-    unreachable_at = steps.after(replay.STALLED_AFTER_S)
+    position_due_by = steps.after(replay.STALLED_AFTER_S)
     while not steps.cancelled() and not _is_waiting_useless(status):
         if status.lsn is not None and status.replayed is not None:
-            unreachable_at = steps.after(replay.STALLED_AFTER_S)
+            position_due_by = steps.after(replay.STALLED_AFTER_S)
             sample = Sample(steps.clock.now(), status.lsn, status.replayed)
             catch_up = catch_up.after(sample) if catch_up else CatchUp(best=sample, previous=sample, latest=sample)
             if catch_up.is_done:
                 return
             if catch_up.is_stalled:
-                _accept_backlog(candidate, catch_up, longest_replay)
+                _refuse_or_log_backlog(candidate, catch_up, longest_replay)
                 return
             # The command prints each new text, so the figure changes only when the backlog has halved.
             if not announced_backlog or sample.backlog < announced_backlog / 2:
@@ -141,7 +142,7 @@ def _await_replay(steps: Steps, candidate: str, status: PeerStatus, longest_repl
             steps.tell_step(
                 f"waiting until {candidate} has replayed {show_bytes(announced_backlog)} of WAL; clients continue"
             )
-        elif steps.clock.now() >= unreachable_at:
+        elif steps.clock.now() >= position_due_by:
             raise NotBegun(f"the server was left running: {candidate} {status.why_unreachable}")
         steps.clock.sleep(_POLL_INTERVAL)
         status = steps.ask_member(candidate)
@@ -156,7 +157,7 @@ def _is_waiting_useless(status: PeerStatus) -> bool:
     return status.replay_held or (bool(status.holdups) and not replay.backlog_steps(status.lsn, status.replayed))
 
 
-def _accept_backlog(candidate: str, catch_up: CatchUp, longest_replay: float) -> None:
+def _refuse_or_log_backlog(candidate: str, catch_up: CatchUp, longest_replay: float) -> None:
     """Logs the write downtime that the candidate's unreplayed WAL will cause.
 
     Raises NotBegun if it exceeds `longest_replay`.
@@ -179,16 +180,15 @@ def _end_transactions(steps: Steps) -> bool:
     """
     steps.tell_step("waiting for open transactions; clients continue")
     try:
-        ended = steps.server.end_transactions(
-            TRANSACTIONS_WITHIN if steps.server.poolers else _TRANSACTIONS_WITHIN_WITHOUT_POOLER
-        )
+        grace_s = TRANSACTIONS_WITHIN if steps.server.poolers else _TRANSACTIONS_WITHIN_WITHOUT_POOLER
+        sessions = steps.server.end_transactions(grace_s)
     except ServerError as error:
         log.info("could not end the open transactions before the stop: %s", error)
         return False
-    steps.note_disconnected(ended.terminated, "the shutdown")
-    if ended.stuck:
+    steps.note_disconnected(sessions.terminated, "the shutdown")
+    if sessions.stuck:
         raise NotBegun(
-            f"the server was left running: {holdups.show(ended.stuck)} does not end when it is terminated",
+            f"the server was left running: {holdups.show(sessions.stuck)} does not end when it is terminated",
             hint="Writes would wait for it. Try again once it is gone; `kill -9` ends it, with a crash recovery.",
         )
-    return bool(ended.terminated)
+    return bool(sessions.terminated)

@@ -40,30 +40,38 @@ def restart(steps: Steps, job: Restart) -> str:
     if job.request_id:
         server.insist()  # an operator's restart tries the new parameters even if a start has failed with them
     if not job.at_once:
-        if job.primary:
-            steps.leave_server_to_rules()
-            planned_stop.await_standbys(steps, job.standbys)
-        planned_stop.prepare(steps, max(job.timeout, holdups.CHECKPOINT_WITHIN), optional=job.primary)
+        _prepare_restart(steps, job)
     steps.pass_point_of_no_return()
     with steps.poolers_paused(job.primary):
         deadline = steps.after(job.timeout)
         if job.at_once:
             steps.stop_at_once()
         else:
-            stop_timeout = min(job.timeout, job.stop_timeout)
-            steps.shut_down(
-                stop_timeout,
-                steps.holdup_watcher(),
-                drain=not job.primary,  # clients that are just logging in get a second to leave
-                patient=not job.firm,  # progress extends the timeout, unless an operator has set it (`firm`)
-                before_signal=steps.take_server_back,
-            )
+            _shut_down_for_restart(steps, job)
     steps.tell_step("waiting for the server to start")
     if job.primary:
         steps.start_primary(steps.later_conf() or job.conf, deadline)  # a rule may have changed it during the preparation
     else:
         steps.start_standby_and_wait(job.conf, deadline)
     return str(server.failed_start() or "")
+
+
+def _prepare_restart(steps: Steps, job: Restart) -> None:
+    """Makes the checkpoint while clients continue. A primary first waits for its standbys' replay. Raises NotBegun."""
+    if job.primary:
+        steps.leave_server_to_rules()
+        planned_stop.await_standbys(steps, job.standbys)
+    planned_stop.prepare(steps, max(job.timeout, holdups.CHECKPOINT_WITHIN), optional=job.primary)
+
+
+def _shut_down_for_restart(steps: Steps, job: Restart) -> None:
+    steps.shut_down(
+        min(job.timeout, job.stop_timeout),
+        steps.holdup_watcher(),
+        drain=not job.primary,  # clients that are just logging in get a second to leave
+        patient=not job.firm,  # progress extends the timeout, unless an operator has set it (`firm`)
+        before_signal=steps.take_server_back,
+    )
 
 
 def copy_slots(steps: Steps, job: CopySlots) -> None:
@@ -80,19 +88,7 @@ def stop(steps: Steps, job: Stop) -> str:
     """
     server = steps.server
     if job.checkpoint:
-        if job.handover:
-            steps.leave_server_to_rules()
-        if job.optional:  # a switchover, which may take its time and may be given up
-            steps.warm_candidates([job.candidate], steps.cancelled, steps.tell_step)
-        planned_stop.prepare(
-            steps,
-            job.checkpoint_timeout,
-            optional=job.optional,
-            candidate=job.candidate,
-            longest_replay=job.longest_replay,
-        )
-        if job.optional and job.other_site:  # the link to another site may be slow
-            planned_stop.send_padding_ahead(steps, job.candidate)
+        _prepare_stop(steps, job)
     steps.pass_point_of_no_return()
     if job.keep:  # the next leader does not have these data, so they must later be set aside and not rewound
         server.keep_data()
@@ -109,6 +105,20 @@ def stop(steps: Steps, job: Stop) -> str:
     if job.resume_poolers:  # the next leader is in another cluster, and will not resume these poolers
         steps.poolers.resume_before_promotion()
     return f"state={control_data.state!r}" if control_data else ""
+
+
+def _prepare_stop(steps: Steps, job: Stop) -> None:
+    """Makes the checkpoint while clients continue, and gets a switchover's candidate ready. Raises NotBegun."""
+    is_switchover = job.optional  # only a switchover may take its time, and may be given up
+    if job.handover:
+        steps.leave_server_to_rules()
+    if is_switchover:
+        steps.warm_candidates([job.candidate], steps.cancelled, steps.tell_step)
+    planned_stop.prepare(
+        steps, job.checkpoint_timeout, optional=job.optional, candidate=job.candidate, longest_replay=job.longest_replay
+    )
+    if is_switchover and job.other_site:  # the link to another site may be slow
+        planned_stop.send_padding_ahead(steps, job.candidate)
 
 
 def _shutdown_watcher(steps: Steps, job: Stop) -> Callable[[], None]:

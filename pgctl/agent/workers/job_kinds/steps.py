@@ -34,6 +34,7 @@ Then the rules take over, because the standby may never become consistent withou
 _SHARED_MEMORY_FREE_WITHIN = 10.0
 """Children of a killed postmaster hold its shared memory for a moment."""
 _COUNT_WAL_WITHIN = 10.0
+_IMMEDIATE_STOP_WITHIN = 10.0
 _RETRY_INTERVAL = Seconds(0.05)
 
 
@@ -54,6 +55,7 @@ class Steps:
     warm_candidates: Callable[[list[str], Callable[[], bool], Callable[[str], None]], None] = lambda *_: None
     """Has a switchover's candidates read this server's cached pages. It takes their names, `cancelled` and `tell_step`."""
     ask_member: Callable[[str], PeerStatus] = lambda name: PeerStatus(name, reachable=False)
+    """Returns the present status of the member with this name."""
     call_standbys: Callable[[], None] = lambda: None
     """Asks the synchronous standbys to reconnect now."""
     cancelled: Callable[[], bool] = lambda: False
@@ -62,7 +64,7 @@ class Steps:
     later_conf: Callable[[], ServerConfig | None] = lambda: None
     """Returns the configuration that a cycle has written since this job began, if one has."""
     commit: Callable[[], bool] = lambda: True
-    """Makes the job's request final. Returns False if that was withdrawn first."""
+    """Ends the time in which an operator may withdraw the job. Returns False if the job is withdrawn already."""
 
     def after(self, seconds: float) -> Instant:
         """Returns the deadline that is so many seconds from now."""
@@ -77,7 +79,7 @@ class Steps:
     def leave_server_to_rules(self) -> None:
         """Lets the rules look after a primary for as long as it serves, while this job prepares its stop.
 
-        They go on to replace a lost synchronous standby, and to stop a primary that has lost the leader lock. So the
+        The rules may then still replace a lost synchronous standby, or stop a primary that has lost the leader lock. So the
         job's configuration may be outdated by the time of `take_server_back`, and a start must use `later_conf`.
         """
         self.change(lambda state: replace(state, taken=Owns.NOTHING))
@@ -119,7 +121,8 @@ class Steps:
             return replace(state, message=step)
 
         self.change(with_step)
-        if previous_messages != [step]:
+        is_step_new = step not in previous_messages
+        if is_step_new:
             self.wake()
 
     def tell_state(self, member_state: State) -> None:
@@ -157,8 +160,8 @@ class Steps:
     def slow_receiver_watcher(self, candidate: str = "", *, patient: bool = False) -> Callable[[], None]:
         """Returns a function to call repeatedly during a shutdown, which disconnects WAL receivers that delay it.
 
-        They would hold up the shutdown checkpoint. The `candidate` gets more time than the others, and with `patient` as
-        much as it needs.
+        A slow receiver would hold up the shutdown checkpoint. The switchover's `candidate` gets more time than the other
+        receivers, and with `patient` as much as it needs.
         """
         try:
             end_slow_receivers = self.server.watch_shutdown(candidate, patient=patient)
@@ -277,7 +280,7 @@ class Steps:
         That is for a server that serves no client, or whose data are to be replaced. With `drain`, clients that are just
         logging in get a second to leave.
         """
-        self.server.stop(StopMode.IMMEDIATE, deadline=self.after(10.0), drain=drain)
+        self.server.stop(StopMode.IMMEDIATE, deadline=self.after(_IMMEDIATE_STOP_WITHIN), drain=drain)
 
     @contextmanager
     def poolers_paused(self, should_pause: bool = True) -> Iterator[None]:
