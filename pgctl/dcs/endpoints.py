@@ -9,7 +9,7 @@ only a request notices the loss. A watch that stayed on the lost host would miss
 """
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import TypeVar
 from urllib.parse import urlsplit
@@ -82,7 +82,10 @@ class Endpoints:
 
     def ask_last(self, url: str) -> None:
         """Moves `url` to the end of the order in which the servers are asked."""
-        self._urls = tuple(sorted(self._urls, key=lambda known: known == url))
+        self._urls = tuple(sorted(self._urls, key=lambda known: known == url))  # False sorts before True
+
+    def _ask_first(self, url: str) -> None:
+        self._urls = tuple(sorted(self._urls, key=lambda known: known != url))
 
     def return_to_local(self, read: Callable[[str, Seconds], object]) -> None:
         """Every ten seconds, tries `read` at the only server on this host, and asks that server first if it answers.
@@ -99,7 +102,7 @@ class Endpoints:
 
         def prefer_if_it_answers() -> None:
             read(local_urls[0], _LOCAL_WITHIN)  # an error just ends this background call
-            self._urls = tuple(sorted(self._urls, key=lambda known: known != local_urls[0]))
+            self._ask_first(local_urls[0])
 
         with suppress(RuntimeError):  # no more threads can be started
             Call(prefer_if_it_answers, "local dcs")
@@ -168,9 +171,7 @@ class Endpoints:
             remaining_s = deadline - began
             if remaining_s <= 0 and unanswered_waits:  # the servers that were not asked go first in the next round
                 break
-            share_count = min(len(urls) - asked_count, max(_MAX_SHARES, len(self._configured_urls)))
-            share_s = remaining_s / share_count if repeatable else remaining_s
-            timeout = Seconds(min(remaining_s, max(share_s, self._min_timeout(url))))
+            timeout = self._timeout(url, remaining_s, unasked_count=len(urls) - asked_count, repeatable=repeatable)
             try:
                 answer = call(url, timeout)
             except NotSent as error:
@@ -187,14 +188,27 @@ class Endpoints:
                 self._close_streams_to_other_servers()
                 return answer
             self.ask_last(url)
-        self._min_timeouts |= {url: max(2 * waited, self._min_timeout(url)) for url, waited in unanswered_waits.items()}
+        self._raise_min_timeouts_after_silence(unanswered_waits)
         self._needs_discovery = True
         raise failure or NotSent("no server is configured")
 
+    def _timeout(self, url: str, remaining_s: float, *, unasked_count: int, repeatable: bool) -> Seconds:
+        """Returns the server's share of the remaining time, or its minimum timeout if that is longer and still fits."""
+        share_count = min(unasked_count, max(_MAX_SHARES, len(self._configured_urls)))
+        share_s = remaining_s / share_count if repeatable else remaining_s
+        return Seconds(min(remaining_s, max(share_s, self._min_timeout(url))))
+
     def _set_min_timeouts_after_answer(self, urls: Sequence[str], answering_url: str, duration_s: float) -> None:
-        """Gives all of `urls` twice the answer's duration, up to the limit or the answering server's higher minimum."""
+        """Sets the minimum timeout of all `urls` to twice the answer's duration.
+
+        The limit is `_MAX_TIMEOUT_FROM_SLOW_ANSWER`, or the answering server's minimum timeout if that is higher already.
+        """
         limit_s = max(_MAX_TIMEOUT_FROM_SLOW_ANSWER, self._min_timeout(answering_url))
         self._min_timeouts = dict.fromkeys(urls, min(2 * duration_s, limit_s))
+
+    def _raise_min_timeouts_after_silence(self, unanswered_waits: Mapping[str, float]) -> None:
+        """Gives each server that did not reply at least twice the time that was waited for it."""
+        self._min_timeouts |= {url: max(2 * waited, self._min_timeout(url)) for url, waited in unanswered_waits.items()}
 
     def _min_timeout(self, url: str) -> float:
         return self._min_timeouts.get(url, 0.0)

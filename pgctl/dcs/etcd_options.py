@@ -39,14 +39,8 @@ def read_options(section: str, options: Mapping[str, object], *, is_agent: bool 
     """
     domain, _ = srv_domain(options)
     uses_dns = domain != ""
-    configured = None if uses_dns else _first_set(options, "proxy", "hosts", "host", "url")
-    scheme = str(options.get("protocol") or "http")
-    port = str(options.get("port") or _PORT)
-    try:
-        endpoints = [urlsplit(host if "://" in host else f"{scheme}://{host}") for host in json_values.listed(configured)]
-        urls = tuple(f"{url.scheme}://{addresses.join(_host(url), url.port or int(port))}" for url in endpoints)
-    except ValueError as error:
-        raise ConfigError(f"{section}: {error}", hint="Write endpoints as host:port or http://host:port.") from error
+    configured_hosts = None if uses_dns else _first_set(options, "proxy", "hosts", "host", "url")
+    endpoints, urls = _parse_endpoints(section, configured_hosts, options)
     if not urls and not uses_dns:
         raise ConfigError(
             f"{section}.hosts is missing", hint=f"List etcd's client addresses: {section}: {{hosts: [a:2379]}}."
@@ -65,6 +59,20 @@ def read_options(section: str, options: Mapping[str, object], *, is_agent: bool 
         prefer_local=is_agent,
         uses_proxies=uses_proxies,
     )
+
+
+def _parse_endpoints(
+    section: str, hosts: object, options: Mapping[str, object]
+) -> tuple[list[SplitResult], tuple[str, ...]]:
+    """Returns the endpoints as written, perhaps with credentials, and as URLs like `http://a:2379`. Raises ConfigError."""
+    scheme = str(options.get("protocol") or "http")
+    port = str(options.get("port") or _PORT)
+    try:
+        endpoints = [urlsplit(host if "://" in host else f"{scheme}://{host}") for host in json_values.listed(hosts)]
+        urls = tuple(f"{url.scheme}://{addresses.join(_host(url), url.port or int(port))}" for url in endpoints)
+    except ValueError as error:
+        raise ConfigError(f"{section}: {error}", hint="Write endpoints as host:port or http://host:port.") from error
+    return endpoints, urls
 
 
 def srv_domain(options: Mapping[str, object]) -> tuple[str, str]:

@@ -6,7 +6,7 @@ These rules hold for every DCS:
 - A missing answer neither extends nor ends the lease.
 - Only one thread at a time puts keys on the lease or moves them. A renewal may run concurrently.
 - The leader lock ends with the lease that carries the leader key. A member key may be written on a new lease before the end
-  of the old one is noticed. The next renewal then reports that end, and does not count for the old lease.
+  of the old one is noticed. The next renewal then reports that the lease has ended, although the new one is alive.
 
 Every DCS that grants leases of a fixed length uses `GrantedLease`. Each lease that the DCS hands out is a *grant*. When the
 ttl changes, the process gets a new grant and writes each of its keys again on it. The old grant is released when all keys
@@ -31,6 +31,8 @@ Id = TypeVar("Id", bound=Hashable)
 """A DCS's id of a lease: a number in etcd, a session in Consul and ZooKeeper."""
 
 LEASE_ENDED = Rejected("the lease has ended")
+_ATTACH_ATTEMPTS = 2
+"""A key is tried on the current lease and, if the DCS no longer knows that one, on a new lease."""
 
 
 class LeaseMutex:
@@ -69,9 +71,9 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
         """Held to read or change the grants; notified of each change."""
         self._grants: tuple[Grant[Id], ...] = ()
         """The last is in use. Keys are being moved away from the others."""
-        self._may_hold_lock = False
+        self._may_hold_leader_lock = False
         """Whether the leader key may be on one of the grants."""
-        self._has_unreported_loss = False
+        self._has_unreported_lock_loss = False
         """Whether the leader key ended with its lease, and no renewal has reported that yet."""
         self.rewrite: Callable[[Grant[Id], Instant], Mapping[str, Revision]] = lambda grant, end: {}
         """Set by the `Store`: writes all our keys again on that lease, and returns their new revisions."""
@@ -108,26 +110,26 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
         lease. If the DCS no longer knows the lease, it is replaced once.
         """
         with self.exclusive_use(budget) as end:
-            for _ in range(2):
+            for _ in range(_ATTACH_ATTEMPTS):
                 grant = self._usable_grant(ttl, end, extend=is_leader_key)
                 if is_leader_key:
-                    self._may_hold_lock = True  # set first: the key may be written although the answer is lost
+                    self._may_hold_leader_lock = True  # set first: the key may be written although the answer is lost
                 try:
-                    answer = write(grant, end)
+                    result = write(grant, end)
                 except LeaseGone:
                     self._forget(grant.id)
-                else:
-                    if is_leader_key:
-                        with self._changed:
-                            self._may_hold_lock = isinstance(answer, Applied)
-                            self._has_unreported_loss = False
-                    return answer._replace(deadline=grant.deadline) if isinstance(answer, Applied) else answer
+                    continue
+                if is_leader_key:
+                    with self._changed:
+                        self._may_hold_leader_lock = isinstance(result, Applied)
+                        self._has_unreported_lock_loss = False
+                return result._replace(deadline=grant.deadline) if isinstance(result, Applied) else result
         raise _new_lease_lost_error()
 
     def note_lock_released(self) -> None:
         """Notes that the leader key is released, whether or not the DCS deletes it."""
         with self._changed:
-            self._may_hold_lock = False
+            self._may_hold_leader_lock = False
 
     def renew(self, ttl: Seconds, budget: Seconds) -> WriteResult:
         """Extends the lease with its keys. Returns LEASE_ENDED if there is no lease, or the leader key has been lost.
@@ -136,22 +138,23 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
         the call waits for exclusive use of the lease.
         """
         grants = self._live_grants()
-        if self._consume_lock_loss():  # after `_live_grants`: the loss is recorded before a new grant is in use
+        # The grants are read first. Another thread notes a loss before it adds a grant, so no loss can be missed this way.
+        if self._consume_lock_loss():
             return LEASE_ENDED
         if len(grants) == 1 and grants[0].ttl == ttl:
             return self._renew_grant(grants[0], ttl, Instant(self._clock.now() + budget))
         if not grants:
             return LEASE_ENDED
         with self.exclusive_use(budget) as end:
-            answer = self._extend(ttl, end)
-        return LEASE_ENDED if self._consume_lock_loss() else answer
+            result = self._extend(ttl, end)
+        return LEASE_ENDED if self._consume_lock_loss() else result
 
     def _consume_lock_loss(self) -> bool:
         """Returns whether the leader key was lost with its lease, and clears that note: each loss is reported once."""
         with self._changed:
-            was_lost = self._has_unreported_loss
-            self._has_unreported_loss = False
-            self._may_hold_lock = self._may_hold_lock and not was_lost
+            was_lost = self._has_unreported_lock_loss
+            self._has_unreported_lock_loss = False
+            self._may_hold_leader_lock = self._may_hold_leader_lock and not was_lost
             return was_lost
 
     def _usable_grant(self, ttl: Seconds, end: Instant, *, extend: bool) -> Grant[Id]:
@@ -164,7 +167,7 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
     def _add_grant(self, ttl: Seconds, end: Instant) -> Grant[Id]:
         """Gets a new grant, which becomes the one in use."""
         if not self._live_grants():  # all keys have ended with the earlier grants
-            self._has_unreported_loss = self._may_hold_lock
+            self._has_unreported_lock_loss = self._may_hold_leader_lock
         grant = self._grant(ttl, end)
         with self._changed:
             self._grants = (*self._grants, grant)
@@ -177,12 +180,12 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
             return LEASE_ENDED
         if grants[-1].ttl != ttl:
             return self._move_keys(self._add_grant(ttl, end), end)
-        answer = self._renew_grant(grants[-1], ttl, end)
+        result = self._renew_grant(grants[-1], ttl, end)
         grants = self._live_grants()
         is_move_unfinished = len(grants) > 1
-        if isinstance(answer, Applied) and is_move_unfinished:
+        if isinstance(result, Applied) and is_move_unfinished:
             return self._move_keys(grants[-1], end)
-        return answer
+        return result
 
     def _renew_grant(self, grant: Grant[Id], ttl: Seconds, end: Instant) -> WriteResult:
         """Renews one grant. If another thread renewed it meanwhile, the later deadline counts."""
@@ -206,7 +209,7 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
         return LEASE_ENDED
 
     def _is_renewal_in_time(self, grant: Grant[Id]) -> bool:
-        """Returns whether a renewal that was answered just now still counts. Some kinds of DCS override this."""
+        """Returns whether a renewal that was answered just now extends the grant. A subclass may refuse a late answer."""
         return True
 
     def _forget(self, lease: Id) -> None:
@@ -222,8 +225,8 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
         except LeaseGone as error:
             self._forget(new_grant.id)  # the old ones are still there, with the keys that have not moved
             raise _new_lease_lost_error() from error
-        is_lock_missing = self._may_hold_lock and keys.LEADER not in moved_revisions
-        self._has_unreported_loss = self._has_unreported_loss or is_lock_missing
+        is_lock_missing = self._may_hold_leader_lock and keys.LEADER not in moved_revisions
+        self._has_unreported_lock_loss = self._has_unreported_lock_loss or is_lock_missing
         # The older grants are empty now. If no key was moved, the new grant is empty too.
         grants_without_keys = [grant.id for grant in self._grants if not moved_revisions or grant.id != new_grant.id]
         for lease in grants_without_keys:
@@ -250,13 +253,13 @@ class LeasedStore(Store, Generic[Id]):
 
     def hold(self, name: str, *, ttl: Seconds, guard: Mapping[str, Revision] = NO_GUARD, budget: Seconds) -> WriteResult:
         def acquire(grant: Grant[Id], end: Instant) -> WriteResult:
-            answer = self._write_key(grant, keys.LEADER, name, {keys.LEADER: ABSENT, **guard}, end)
-            if isinstance(answer, Applied):
-                return answer
+            result = self._write_key(grant, keys.LEADER, name, {keys.LEADER: ABSENT, **guard}, end)
+            if isinstance(result, Applied):
+                return result
             # The write was rejected: a guard has changed, or the leader key exists, perhaps from an earlier call of ours.
             leader = self._read_items(end).get(keys.LEADER)
             if leader is None:
-                return answer
+                return result
             is_already_ours = leader.mine and leader.value == name
             return Applied(leader.revision) if is_already_ours else held_by(leader.value)
 
@@ -266,13 +269,14 @@ class LeasedStore(Store, Generic[Id]):
         self, key: str, value: str | None, expect: Revision | None, ttl: Seconds | None, budget: Seconds
     ) -> WriteResult:
         def write(grant: Grant[Id] | None, end: Instant) -> WriteResult:
-            return self._write_key(grant, key, value, {} if expect is None else {key: expect}, end)
+            expected_revisions = {} if expect is None else {key: expect}
+            return self._write_key(grant, key, value, expected_revisions, end)
 
         if ttl is not None:
             return self._lease.attach(write, ttl=ttl, is_leader_key=key == keys.LEADER, budget=budget)
         if value is None and key == keys.LEADER:
             self._lease.note_lock_released()
-        return write(None, self._end_of_budget(budget))
+        return write(grant=None, end=self._end_of_budget(budget))
 
     @abstractmethod
     def _write_key(
@@ -291,10 +295,10 @@ class LeasedStore(Store, Generic[Id]):
         new_revisions = {}
         for key, item in self._read_items(end).items():
             if item.mine:
-                answer = self._write_key(grant, key, item.value, {key: item.revision}, end)
-                if isinstance(answer, Rejected):
-                    raise StoreUnreachable("a key could not be put on another lease", detail=answer.reason)
-                new_revisions[key] = answer.revision
+                result = self._write_key(grant, key, item.value, {key: item.revision}, end)
+                if isinstance(result, Rejected):
+                    raise StoreUnreachable("a key could not be put on another lease", detail=result.reason)
+                new_revisions[key] = result.revision
         return new_revisions
 
     def _read_items(self, end: Instant) -> Mapping[str, Item]:

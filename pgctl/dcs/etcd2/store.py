@@ -119,11 +119,12 @@ class Etcd2Lease(LeaseMutex):
 
     def extend(self, ttl: Seconds, end: Instant) -> None:
         """Extends the existing keys to `ttl` from now, or starts a lease of that length."""
-        sent = self._clock.now()
-        if not self._keys or not isinstance(self._refresh(ttl, end), Applied):
+        sent_at = self._clock.now()
+        was_refreshed = bool(self._keys) and isinstance(self._refresh(ttl, end), Applied)
+        if not was_refreshed:
             with self._state_lock:
                 self._keys.clear()
-                self._deadline = Instant(sent + ttl)
+                self._deadline = Instant(sent_at + ttl)
 
     def write(self, key: str, value: str, ttl: int, index: Revision | None, end: Instant) -> Etcd2Node | None:
         """Writes a key on the lease, if its last change is at `index` (ABSENT: it must not exist; None: no condition).
@@ -157,7 +158,7 @@ class Etcd2Lease(LeaseMutex):
 
     def _refresh(self, ttl: Seconds, end: Instant) -> WriteResult:
         """Refreshes the leader key first: the lease ends with it, so it must not wait behind the others."""
-        sent = self._clock.now()
+        sent_at = self._clock.now()
         with self._state_lock:
             leader_key_first = sorted(self._keys.items(), key=lambda item: item[0] != self._leader_key)
         last_index = store.NO_REVISION
@@ -172,7 +173,7 @@ class Etcd2Lease(LeaseMutex):
         with self._state_lock:
             if not self._keys:
                 return LEASE_ENDED
-            self._deadline = Instant(sent + ttl)
+            self._deadline = Instant(sent_at + ttl)
         return Applied(last_index, self._deadline)
 
     def _refresh_key(self, key: str, leased: LeasedKey, ttl: int, end: Instant) -> Etcd2Node | None:
@@ -182,7 +183,8 @@ class Etcd2Lease(LeaseMutex):
         """
 
         def refresh_if_at(index: Revision | None) -> Etcd2Node | None:
-            if not index:  # _UNKNOWN_INDEX: reporting a failed comparison makes `write_compared` read the key's index
+            if not index:
+                # The index is unknown. After a failed comparison `write_compared` reads it, and calls this function again.
                 return None
             return self._client.refresh(key, ttl, index, end=end)
 
@@ -206,6 +208,8 @@ class Etcd2Lease(LeaseMutex):
 
 _HISTORY_CLEARED = 401
 """etcd's error code for a watch that begins before the oldest change that it remembers."""
+_ANY_KEY: frozenset[str] = frozenset()
+"""A watch reports this empty set if any key may have changed."""
 
 
 class Etcd2Store(Store):
@@ -292,36 +296,44 @@ class Etcd2Store(Store):
         """
 
         def open_stream(revision: Revision, timeout: Seconds) -> OpenedStream:
-            url, stream = self._client.open_watch(self._base, revision, timeout)
-            header = stream.headers.get("x-etcd-index", "0")
-            if not header.isdecimal():
-                stream.close()
-                raise NoReply(f"{url} gave an answer that is not etcd's", detail=f"x-etcd-index: {header[:200]}")
-            current_index = Revision(int(header))
-            if revision == START_OVER:
-                changed(frozenset())  # any key may have changed
-                return OpenedStream(url, stream, since=current_index)
-            if current_index < revision:  # etcd was replaced, and its index restarted
-                stream.close()
-                return open_stream(START_OVER, timeout)
-            return OpenedStream(url, stream, since=revision)
+            return self._open_watch(revision, timeout, changed)
 
         def handle_line(line: bytes, revision: Revision) -> Revision:
-            try:
-                document = json.loads(line)
-                if document.get("errorCode") == _HISTORY_CLEARED:
-                    return START_OVER
-                node = document["node"]
-                key = str(node["key"])
-                modified = Revision(int(node["modifiedIndex"]))
-            except (ValueError, KeyError, TypeError, AttributeError) as error:
-                raise NoReply("etcd ended the watch", detail=line.decode("utf-8", "replace")[:200]) from error
-            name = key.removeprefix(f"{self._base}/")
-            is_whole_directory = name == key  # the change is not below the cluster's path, so it may affect any key
-            changed(frozenset() if is_whole_directory else frozenset({name}))
-            return max(modified, revision)
+            return self._report_event(line, revision, changed)
 
         self._streams.follow(since, open_stream, handle_line, budget=budget, ask_last=self._client.ask_last, max_lines=1)
+
+    def _open_watch(self, revision: Revision, timeout: Seconds, changed: Listener) -> OpenedStream:
+        """Opens a watch for changes after `revision`. For START_OVER it begins now, and reports that any key has changed."""
+        url, stream = self._client.open_watch(self._base, revision, timeout)
+        header = stream.headers.get("x-etcd-index", "0")
+        if not header.isdecimal():
+            stream.close()
+            raise NoReply(f"{url} gave an answer that is not etcd's", detail=f"x-etcd-index: {header[:200]}")
+        current_index = Revision(int(header))
+        if revision == START_OVER:
+            changed(_ANY_KEY)
+            return OpenedStream(url, stream, since=current_index)
+        if current_index < revision:  # etcd was replaced, and its index restarted
+            stream.close()
+            return self._open_watch(START_OVER, timeout, changed)
+        return OpenedStream(url, stream, since=revision)
+
+    def _report_event(self, line: bytes, revision: Revision, changed: Listener) -> Revision:
+        """Reports the key that this line of a watch names, and returns the revision from which to watch next."""
+        try:
+            document = json.loads(line)
+            if document.get("errorCode") == _HISTORY_CLEARED:
+                return START_OVER
+            node = document["node"]
+            path = str(node["key"])
+            modified = Revision(int(node["modifiedIndex"]))
+        except (ValueError, KeyError, TypeError, AttributeError) as error:
+            raise NoReply("etcd ended the watch", detail=line.decode("utf-8", "replace")[:200]) from error
+        key = path.removeprefix(f"{self._base}/")
+        is_whole_directory = key == path  # the change is not below the cluster's path, so it may affect any key
+        changed(_ANY_KEY if is_whole_directory else frozenset({key}))
+        return max(modified, revision)
 
     def servers(self, *, budget: Seconds) -> DcsServers:
         return self._client.poll_members(self._end_of_budget(budget))

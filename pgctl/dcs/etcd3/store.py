@@ -68,7 +68,7 @@ class Etcd3Lease(GrantedLease[int]):
         The lease counts from that confirmation (p in the proof above), so its age is subtracted from the granted time.
         """
         began = self._clock.now()
-        max_read_age_s = ttl * (_LEADER_READ_AGE if self._may_hold_lock else _FOLLOWER_READ_AGE)
+        max_read_age_s = ttl * (_LEADER_READ_AGE if self._may_hold_leader_lock else _FOLLOWER_READ_AGE)
         oldest_usable_confirmation = began - max_read_age_s
         needs_confirmation_since = oldest_usable_confirmation
         while True:

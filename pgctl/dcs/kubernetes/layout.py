@@ -56,6 +56,7 @@ _KEYS_BY_SUFFIX: Mapping[str, tuple[str, ...]] = {
 """Suffix of an object's name → the keys on it."""
 _SUFFIX_BY_KEY = {key: suffix for suffix, object_keys in _KEYS_BY_SUFFIX.items() for key in object_keys}
 """The same table in reverse. It has exactly the keys that Patroni knows, except those of members."""
+_INVALID_IN_OBJECT_NAME = re.compile("[^a-z0-9.]+")
 _PREFIX = "pgctl/"
 _KEY_ANNOTATION = f"{_PREFIX}key"
 """On the object of a key that Patroni does not know, this names the key. The annotation `value` holds its value."""
@@ -147,22 +148,23 @@ class Layout:
     @property
     def own_labels(self) -> Texts:
         """The labels of every object of this cluster."""
-        return {**self.labels, **({self.scope_label: self.scope} if self.scope else {})}
+        scope_labels = {self.scope_label: self.scope} if self.scope else {}
+        return {**self.labels, **scope_labels}
 
     def object_of(self, key: str) -> ObjectRef:
         """Returns the object that carries the key."""
         if (member := keys.member_name(key)) is not None:
             return ObjectRef("pods", member)
         if self.leases and key == keys.LEADER:
-            return ObjectRef("leases", self._base)
+            return ObjectRef("leases", self._name_prefix)
         key = public_name(key)
-        suffix = _SUFFIX_BY_KEY.get(key) or re.sub("[^a-z0-9.]+", "-", key.lower())
+        suffix = _SUFFIX_BY_KEY.get(key) or _INVALID_IN_OBJECT_NAME.sub("-", key.lower())
         if suffix == "leader" and self.endpoints:  # these Endpoints have the name of the Service for the primary
-            return ObjectRef(self.resource, self._base)
-        return ObjectRef(self.resource, f"{self._base}-{suffix}")
+            return ObjectRef(self.resource, self._name_prefix)
+        return ObjectRef(self.resource, f"{self._name_prefix}-{suffix}")
 
     @property
-    def _base(self) -> str:
+    def _name_prefix(self) -> str:
         """The beginning of the names of the cluster's objects. A name cannot have a slash."""
         return self.scope.replace("/", "-")
 
@@ -193,7 +195,7 @@ class Layout:
 
     def possible_keys(self, metadata: ObjectMetadata) -> tuple[str, ...]:
         """Returns the keys that this object may carry."""
-        scope = self._base or metadata.labels.get(self.scope_label, "").replace("/", "-")
+        scope = self._name_prefix or metadata.labels.get(self.scope_label, "").replace("/", "-")
         if metadata.ref.name == scope:  # the leader's Endpoints or Lease, whose name has no suffix
             return _KEYS_BY_SUFFIX["leader"]
         if patroni_keys := _KEYS_BY_SUFFIX.get(metadata.ref.name.removeprefix(f"{scope}-")):
@@ -205,15 +207,23 @@ class Layout:
 def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | None]:
     """Returns the annotations that set `key` to `value`, or delete it if `value` is None. None removes an annotation.
 
-    Deleting the leader key leaves the annotations about its lease. As with Patroni, the next holder counts `transitions` on.
+    Deleting the leader key leaves the annotations about its lease. As with Patroni, the next holder increments
+    `transitions`.
     """
     if keys.member_name(key) is not None:
         return {"status": value, f"{_PREFIX}member": None if value is None else stamp}
     stamp_annotation: dict[str, str | None] = {f"{_PREFIX}{_annotation_name(key)}": None if value is None else stamp}
-    if key not in _SPREAD_KEYS:
-        key_annotation: dict[str, str | None] = {} if key in _SUFFIX_BY_KEY else {_KEY_ANNOTATION: key}
-        return {**stamp_annotation, **key_annotation, _annotation_name(key): value}
-    # A spread key: all its annotations are removed, except those for which the new document has a field.
+    if key in _SPREAD_KEYS:
+        return _spread_key_annotations(key, value, stamp_annotation)
+    is_patroni_key = key in _SUFFIX_BY_KEY
+    key_annotation: dict[str, str | None] = {} if is_patroni_key else {_KEY_ANNOTATION: key}
+    return {**stamp_annotation, **key_annotation, _annotation_name(key): value}
+
+
+def _spread_key_annotations(
+    key: str, value: str | None, stamp_annotation: Mapping[str, str | None]
+) -> dict[str, str | None]:
+    """Returns an annotation for each field of the JSON document `value`, and removes the key's other annotations."""
     cleared_fields: dict[str, str | None] = dict.fromkeys(_SPREAD_KEYS[key])
     new_fields = _spread_document(value, _SPREAD_KEYS[key])
     whole_text = value if new_fields is None else None  # a value that cannot be spread is stored whole
@@ -320,7 +330,8 @@ def _read_spread_key(annotations: Texts, key: str) -> StoredKey | None:
     document = {name: _parse_annotation(name, value) for name, value in fields.items()}
     digest_and_requester = annotations.get(_REQUESTER_ANNOTATION, "")
     if key == keys.FAILOVER and digest_and_requester.startswith(_request_digest(annotations)):
-        document[_BY_FIELD] = digest_and_requester.partition(" ")[2]
+        _, _, requester = digest_and_requester.partition(" ")
+        document[_BY_FIELD] = requester
     return _stored_key(annotations, key, json.dumps(document, separators=(",", ":"), ensure_ascii=False))
 
 

@@ -47,27 +47,32 @@ Subsets = Callable[[Instant], list[object] | None]
 class HeldLock:
     """A leader lock that may be ours: a write to acquire it was sent on this `version` of its object (0 if there was none).
 
-    `guard` has the revisions that must be compared again before the leader lock is used. It is None once they have been.
+    `unconfirmed_guard` has the revisions that must be compared again before the leader lock is used. It is None once they
+    have been.
     """
 
     name: str
     version: int
-    guard: Mapping[str, Revision] | None
+    unconfirmed_guard: Mapping[str, Revision] | None
 
 
 class KubernetesLease(LeaseMutex):
     """A lease that exists only in this process, and that the leader extends by renewing the leader key.
 
-    If the leader lock is on a Lease object, `claims` keeps members that use ConfigMaps from taking it (`configmap_claim`).
+    If the leader lock is on a Lease object, `configmap_claim` keeps members that use ConfigMaps from taking it.
     """
 
     def __init__(
-        self, kubernetes_objects: KubernetesObjects, clock: Clock, subsets: Subsets, claims: ConfigMapClaim | None
+        self,
+        kubernetes_objects: KubernetesObjects,
+        clock: Clock,
+        read_subsets: Subsets,
+        configmap_claim: ConfigMapClaim | None,
     ) -> None:
         super().__init__(clock)
         self._objects = kubernetes_objects
-        self._subsets = subsets
-        self._claims = claims
+        self._read_subsets = read_subsets
+        self._configmap_claim = configmap_claim
         self._state_lock = threading.RLock()
         self._grant: Grant[str] | None = None
         self._leader_lock: HeldLock | None = None
@@ -104,13 +109,13 @@ class KubernetesLease(LeaseMutex):
         self._leader_lock = None
 
     def acquire(
-        self, name: str, ttl: Seconds, guard: Mapping[str, Revision], expect: Revision | None, budget: Seconds
+        self, name: str, ttl: Seconds, guard: Mapping[str, Revision], take_over: Revision | None, budget: Seconds
     ) -> WriteResult:
         """Acquires the leader lock for the member `name`: reads the cluster, writes the leader key, and rechecks `guard`.
 
         There are four cases:
 
-        - With `expect`, a leader key of that revision, which an earlier process left, is taken over. `guard` is not used.
+        - With `take_over`, a leader key of that revision, which an earlier process left, is taken over. `guard` is not used.
         - A free leader lock is taken if every key of `guard` is at its revision.
         - A leader lock that is ours already is renewed, so the call may be repeated.
         - Any other leader lock is another member's, and the result is Rejected.
@@ -119,32 +124,27 @@ class KubernetesLease(LeaseMutex):
             self._objects.observed.ttl = ttl  # used for a leader key that does not state its own
             self._objects.read_cluster(end)
             lease = self.current_or_new_grant(ttl)._replace(ttl=ttl)
-            subsets = self._subsets(end)
+            subsets = self._read_subsets(end)
             sent_at = self._clock.now()
 
-            def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
+            def plan_acquisition(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
                 """Decides what to write on the leader's object. It is called again if that object has changed meanwhile."""
                 nonlocal sent_at
                 leader_key = self._objects.key(keys.LEADER)
                 # If an earlier attempt has left its guards unconfirmed, they still have to be compared.
-                guard_to_recheck = self._leader_lock.guard if self._leader_lock else {}
-                if expect:  # take over the key of an earlier process
-                    if leader_key is None or leader_key.revision != expect:
-                        return store.COMPARISON_FAILED
-                elif leader_key is None:  # the leader lock is free
-                    if self._claims and (rejection := self._claims.claim(name, end)):
-                        return rejection
-                    if not self._are_guards_unchanged(guard):
-                        return store.COMPARISON_FAILED
-                    guard_to_recheck = guard
-                elif not self.owns(leader_key) or leader_key.value != name:
-                    return store.held_by(leader_key.value)
+                earlier_guard = self._leader_lock.unconfirmed_guard if self._leader_lock else {}
+                if rejection := self._reject_acquisition(name, leader_key, guard, take_over, end):
+                    return rejection
                 sent_at = self._clock.now()  # the deadline counts from the last attempt to write
-                if leader_key and metadata and not expect:  # the leader lock is ours already
-                    return self._renewal_change(ttl, subsets)
-                return self._prepare_acquisition(name, lease, metadata, subsets, guard_to_recheck)
+                if take_over:
+                    return self._prepare_acquisition(name, lease, metadata, subsets, earlier_guard)
+                if leader_key is None:  # the leader lock is free
+                    return self._prepare_acquisition(name, lease, metadata, subsets, guard)
+                if metadata is None:  # the leader lock is ours, but another program has deleted its object
+                    return self._prepare_acquisition(name, lease, metadata, subsets, earlier_guard)
+                return self._renewal_change(ttl, subsets)
 
-            outcome = self._objects.write_checked(keys.LEADER, plan, end)
+            outcome = self._objects.write_checked(keys.LEADER, plan_acquisition, end)
             if isinstance(outcome, Rejected):
                 self._forget_lock_if_refused()
                 return outcome
@@ -152,6 +152,25 @@ class KubernetesLease(LeaseMutex):
                 return store.COMPARISON_FAILED
             self._extend(lease.id, ttl, sent_at)
             return Applied(self._objects.layout.stored_keys(outcome)[keys.LEADER].revision, Instant(sent_at + ttl))
+
+    def _reject_acquisition(
+        self,
+        name: str,
+        leader_key: StoredKey | None,
+        guard: Mapping[str, Revision],
+        take_over: Revision | None,
+        end: Instant,
+    ) -> Rejected | None:
+        """Returns why `acquire` may not write the leader key, or None. For a free lock it also claims the ConfigMap."""
+        if take_over:
+            is_expected_key = leader_key is not None and leader_key.revision == take_over
+            return None if is_expected_key else store.COMPARISON_FAILED
+        if leader_key is None:
+            if self._configmap_claim is not None and (rejection := self._configmap_claim.claim(name, end)):
+                return rejection
+            return None if self._are_guards_unchanged(guard) else store.COMPARISON_FAILED
+        is_ours = self.owns(leader_key) and leader_key.value == name
+        return None if is_ours else store.held_by(leader_key.value)
 
     def renew(self, ttl: Seconds, budget: Seconds) -> WriteResult:
         """Renews the leader lock. A process that does not hold it has nothing to send."""
@@ -162,24 +181,30 @@ class KubernetesLease(LeaseMutex):
             return LEASE_ENDED
         self._objects.observed.ttl = ttl
         if (held := self._leader_lock) is not None:
-            subsets = self._subsets(end)
+            subsets = self._read_subsets(end)
 
-            def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
+            def plan_renewal(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
                 if not self._is_ours():
                     return LEASE_ENDED
                 if metadata is None:  # another program has deleted the object, which does not free the leader lock
-                    return self._prepare_acquisition(held.name, lease._replace(ttl=ttl), None, subsets, held.guard)
+                    return self._prepare_acquisition(
+                        held.name, lease._replace(ttl=ttl), metadata, subsets, held.unconfirmed_guard
+                    )
                 return self._renewal_change(ttl, subsets)
 
-            if isinstance(self._objects.write_checked(keys.LEADER, plan, end, repeatable=True), Rejected):
+            outcome = self._objects.write_checked(keys.LEADER, plan_renewal, end, repeatable=True)
+            if isinstance(outcome, Rejected):
                 self._forget_lock_if_refused()
-                # The lease ends with the leader lock, unless another thread has begun a new lease or a new acquisition.
-                with self._state_lock:
-                    if self._grant is not None and self._grant.id == lease.id and self._leader_lock is None:
-                        self._grant = None
+                self._end_lease_without_lock(lease.id)
                 return LEASE_ENDED
         self._extend(lease.id, ttl, sent_at)
         return Applied(store.NO_REVISION, Instant(sent_at + ttl))
+
+    def _end_lease_without_lock(self, lease_id: str) -> None:
+        """Ends the lease that has lost the leader lock, unless another thread has begun a new lease or acquisition."""
+        with self._state_lock:
+            if self._grant is not None and self._grant.id == lease_id and self._leader_lock is None:
+                self._grant = None
 
     def _is_ours(self) -> bool:
         """Returns whether the DCS showed the leader lock as ours when it was last read."""
@@ -211,19 +236,21 @@ class KubernetesLease(LeaseMutex):
         That is noted before the change is sent, because the change may be applied and never answered.
         """
         self._leader_lock = HeldLock(name, metadata.version if metadata else 0, guard)
-        before = metadata.annotations if metadata else None
+        former_annotations = metadata.annotations if metadata else None
         now = self._objects.stamps.time()
         seconds = math.ceil(lease.ttl)
-        return ObjectChange(layouts.acquisition_annotations(name, lease.id, seconds, now, before), subsets=subsets)
+        return ObjectChange(
+            layouts.acquisition_annotations(name, lease.id, seconds, now, former_annotations), subsets=subsets
+        )
 
     def _renewal_change(self, ttl: Seconds, subsets: list[object] | None) -> ObjectChange:
         return ObjectChange({"ttl": str(math.ceil(ttl)), "renewTime": self._objects.stamps.time()}, subsets=subsets)
 
-    def _extend(self, token: str, ttl: Seconds, sent_at: Instant) -> None:
-        """Sets the deadline of the lease with the id `token` to `ttl` after `sent_at`, unless a newer lease exists."""
+    def _extend(self, lease_id: str, ttl: Seconds, sent_at: Instant) -> None:
+        """Sets the deadline of the lease `lease_id` to `ttl` after `sent_at`, unless a newer lease exists."""
         with self._state_lock:
-            if self._grant is None or self._grant.id == token:
-                self._grant = Grant(token, ttl, Instant(sent_at + ttl))
+            if self._grant is None or self._grant.id == lease_id:
+                self._grant = Grant(lease_id, ttl, Instant(sent_at + ttl))
 
     def _are_guards_unchanged(self, guard: Mapping[str, Revision]) -> bool:
         stored_keys = {key: self._objects.key(key) for key in guard}
@@ -236,21 +263,21 @@ class KubernetesLease(LeaseMutex):
         If they do not, it releases the leader lock. Raises OutcomeUnknown.
         """
         held = self._leader_lock
-        if held is None or held.guard is None:  # nothing is left to compare
+        if held is None or held.unconfirmed_guard is None:  # nothing is left to compare
             return True
 
         def is_claim_confirmed(name: str) -> bool:
-            return self._claims is None or self._claims.confirm(name, end) is None
+            return self._configmap_claim is None or self._configmap_claim.confirm(name, end) is None
 
         def plan_release(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
             return objects.removal(self._objects.layout, keys.LEADER) if self._is_ours() else LEASE_ENDED
 
         try:
-            if held.guard:  # without guards, only the claim is checked
+            if held.unconfirmed_guard:  # without guards, only the claim is checked
                 self._objects.read_cluster(end)
-            if self._are_guards_unchanged(held.guard) and is_claim_confirmed(held.name):
+            if self._are_guards_unchanged(held.unconfirmed_guard) and is_claim_confirmed(held.name):
                 if self._is_ours():  # otherwise our write may still arrive, after the guards have changed
-                    self._leader_lock = replace(held, guard=None)
+                    self._leader_lock = replace(held, unconfirmed_guard=None)
                 return True
             self._objects.write_checked(keys.LEADER, plan_release, end)
         except StoreUnreachable as error:

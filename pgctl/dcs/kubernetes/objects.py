@@ -10,6 +10,7 @@ import os
 import threading
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime, timedelta
+from http import HTTPStatus
 from typing import NamedTuple
 from urllib.parse import quote
 
@@ -59,7 +60,7 @@ class KubernetesObjects:
         try:
             document = self._client.call("GET", self._path(ref), end)
         except KubernetesRefusal as error:
-            if error.code != 404:
+            if error.code != HTTPStatus.NOT_FOUND:
                 raise
             self.observed.note_removed(ref, self.observed.newest_version(ref.resource))
             return None
@@ -72,10 +73,10 @@ class KubernetesObjects:
 
     def read_all(self, resource: str, end: Instant) -> int:
         """Reads the cluster's objects of one resource, and returns the list's version. Raises StoreUnreachable."""
-        newest = self.observed.newest_version(resource)
+        newest_seen = self.observed.newest_version(resource)
         document = self._client.call("GET", list_path(self._client.namespace, resource, self.layout), end)
         version = number(fields(document.get("metadata")).get("resourceVersion"))
-        if version < newest:  # a list sees all earlier writes, so the server's storage was replaced
+        if version < newest_seen:  # a list sees all earlier writes, so the server's storage was replaced
             self.observed.clear()
         listed = (metadata_of(item, resource) for item in rows(document.get("items")))
         self.observed.note_list(resource, listed, version, self._clock.now())
@@ -103,7 +104,7 @@ class KubernetesObjects:
         try:
             document = self._client.call("POST", self._path(ref._replace(name="")), end, body=body, repeatable=False)
         except KubernetesRefusal as error:
-            if error.code == 404:
+            if error.code == HTTPStatus.NOT_FOUND:
                 raise StoreUnreachable(
                     "Kubernetes refused the request",
                     detail=error.detail,
@@ -114,7 +115,8 @@ class KubernetesObjects:
 
     def _request_body(self, ref: ObjectRef, change: ObjectChange, metadata: Mapping[str, str]) -> Mapping[str, object]:
         annotations, spec = _split_off_spec(ref, change.annotations)
-        labels = {**({} if ref.resource == "pods" else self.layout.own_labels), **(change.labels or {})}
+        cluster_labels = {} if ref.resource == "pods" else self.layout.own_labels
+        labels = {**cluster_labels, **(change.labels or {})}
         subsets = {} if change.subsets is None else {"subsets": change.subsets}
         return {"metadata": {**metadata, "annotations": annotations, "labels": labels}, **spec, **subsets}
 
@@ -154,16 +156,22 @@ class KubernetesObjects:
                     return self.create(ref, change, end)
                 return self.write(ref, change, end, version=current.version, repeatable=repeatable)
             except KubernetesRefusal as error:
-                if error.code not in (404, 409):
+                if error.code not in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
                     raise
-                outdated = current
-                current = self.read(ref, end)
+                current = self._read_after_refusal(ref, current, error, end)
                 is_fresh = True
-                if current is not None and current == outdated:  # the reading still shows the version that was refused
-                    raise StoreUnreachable(
-                        "the Kubernetes API server is out of date", detail=f"it gave an old version of {ref.name}"
-                    ) from error
         raise StoreUnreachable("Kubernetes is too busy", detail=f"other clients wrote {ref.name} first each time")
+
+    def _read_after_refusal(
+        self, ref: ObjectRef, outdated: ObjectMetadata | None, refusal: KubernetesRefusal, end: Instant
+    ) -> ObjectMetadata | None:
+        """Reads the object again. Raises StoreUnreachable if it is still the `outdated` one that the server has refused."""
+        current = self.read(ref, end)
+        if current is not None and current == outdated:
+            raise StoreUnreachable(
+                "the Kubernetes API server is out of date", detail=f"it gave an old version of {ref.name}"
+            ) from refusal
+        return current
 
     def _record_answer(self, document: Document, resource: str) -> ObjectMetadata:
         metadata = metadata_of(document, resource)
@@ -177,11 +185,13 @@ class KubernetesObjects:
 def removal(layout: Layout, key: str) -> ObjectChange:
     """Returns the change that deletes a key. For the leader key it also empties the Endpoints."""
     is_service_endpoints = layout.endpoints and key == keys.LEADER
-    return ObjectChange(layouts.annotations_for(key, None, ""), subsets=[] if is_service_endpoints else None)
+    return ObjectChange(layouts.annotations_for(key, value=None, stamp=""), subsets=[] if is_service_endpoints else None)
 
 
 class WriteStamps:
-    """Makes strictly increasing times, and unique tokens from them. They are never compared with a clock.
+    """Makes the values that tell one write from all others: strictly increasing times, and unique tokens made of them.
+
+    Readers only check whether such a value has changed, and never compare it with a clock.
 
     Each `Store` object has one. `name` tells processes on different hosts apart.
     """
@@ -190,19 +200,19 @@ class WriteStamps:
         self._clock = clock
         self._name = f"{name or 'ctl'}.{os.getpid()}.{next(_store_numbers)}"
         self._lock = threading.Lock()
-        self._last = 0
+        self._last_microseconds = 0
 
     def token(self) -> str:
-        return f"{self._name}.{self._next()}"
+        return f"{self._name}.{self._next_microseconds()}"
 
     def time(self) -> str:
         """Returns a time in ISO 8601 and UTC. Each is later than the last, even if the clock stops or goes back."""
-        return (_EPOCH + timedelta(microseconds=self._next())).isoformat(timespec="microseconds")
+        return (_EPOCH + timedelta(microseconds=self._next_microseconds())).isoformat(timespec="microseconds")
 
-    def _next(self) -> int:
+    def _next_microseconds(self) -> int:
         with self._lock:
-            self._last = max(int(self._clock.wall() * 1e6), self._last + 1)
-            return self._last
+            self._last_microseconds = max(int(self._clock.wall() * 1e6), self._last_microseconds + 1)
+            return self._last_microseconds
 
 
 def list_path(namespace: str, resource: str, layout: Layout) -> str:
@@ -230,18 +240,18 @@ def _split_off_spec(
 def metadata_of(document: Document, resource: str) -> ObjectMetadata:
     """Extracts an object's metadata. The fields of a Lease become annotations, and a pod's whole document is kept too."""
     metadata = fields(document.get("metadata"))
-    annotations = _texts(metadata.get("annotations"))
+    annotations = _string_map(metadata.get("annotations"))
     if resource == "leases":
         annotations = {**annotations, **layouts.lease_annotations(fields(document.get("spec")))}
     return ObjectMetadata(
         ref=ObjectRef(resource, str(metadata.get("name"))),
         version=number(metadata.get("resourceVersion")),
         annotations=annotations,
-        labels=_texts(metadata.get("labels")),
+        labels=_string_map(metadata.get("labels")),
         uid=str(metadata.get("uid") or ""),
         pod=document if resource == "pods" else {},
     )
 
 
-def _texts(value: object) -> Mapping[str, str]:
+def _string_map(value: object) -> Mapping[str, str]:
     return {name: str(text) for name, text in fields(value).items()}

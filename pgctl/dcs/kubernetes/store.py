@@ -2,8 +2,8 @@
 
 The layout is Patroni's, so both can share a cluster. All keys except members' are on objects of one kind, so one list reads
 them consistently. Members are read afterwards. The leader lock may be on a Lease instead, which is read after what leaders
-write; `configmap_claim` says why that is safe. Nothing expires by itself: `lease` describes how the leader lock is kept, and
-`observed` has the proof.
+write; the module `configmap_claim` says why that is safe. Nothing expires by itself: the module `lease` describes how the
+leader lock is kept, and the module `observed` has the proof. A parameter `end` is the deadline of the call.
 
 This member's pod has labels such as `role=primary`, by which a Service finds it. They are written with its document, and
 corrected at each renewal of the lease. The leader also takes the primary's label off other pods, because a former leader
@@ -60,11 +60,11 @@ class KubernetesStore(Store):
         self._logged_rejection = ""
         """The last logged reason why this member cannot be the leader."""
         self._objects = KubernetesObjects(client, self._layout, self._member, clock)
-        self._claims = ConfigMapClaim(self._objects) if self._layout.leases else None
-        """None unless the leader lock is on a Lease. Its *claim* keeps members that use ConfigMaps from taking the lock."""
-        self._lease = KubernetesLease(self._objects, clock, self._subsets, self._claims)
+        self._configmap_claim = ConfigMapClaim(self._objects) if self._layout.leases else None
+        """Keeps members that use ConfigMaps from taking the leader lock while that is on a Lease. None without a Lease."""
+        self._lease = KubernetesLease(self._objects, clock, self._leader_subsets, self._configmap_claim)
         self._services = EndpointsServices(client, self._layout, options.ports, clock)
-        self._slice = LeaderSlice(client, self._layout, options.ports, clock)
+        self._endpoint_slice = LeaderSlice(client, self._layout, options.ports, clock)
         self._last_snapshot: Snapshot | None = None
         self._closed = False
         self._watches: set[KubernetesWatch] = set()
@@ -80,44 +80,56 @@ class KubernetesStore(Store):
     def hold(
         self, name: str, *, ttl: Seconds, guard: Mapping[str, Revision] = store.NO_GUARD, budget: Seconds
     ) -> WriteResult:
-        return self._reject_mixed_layouts() or self._acquire_lock(name, ttl, guard, None, budget)
+        if rejection := self._reject_mixed_layouts():
+            return rejection
+        return self._acquire_lock(name, ttl, guard=guard, take_over=None, budget=budget)
 
     def _write(
         self, key: str, value: str | None, expect: Revision | None, ttl: Seconds | None, budget: Seconds
     ) -> WriteResult:
+        """Writes a key, or deletes it if `value` is None. With `expect`, the key must be at that revision.
+
+        A key with a `ttl` belongs to this process's lease, and is marked with the lease's id.
+        """
         end = self._end_of_budget(budget)
         if value is None:
             return self._remove(key, expect, end)
         if ttl is None:
-            return self._write_compared(key, expect, self._key_change(key, value, self._objects.stamps.token()), end)
+            change = self._key_change(key, value, writer_id=self._objects.stamps.token())
+            return self._write_if_at_revision(key, expect, change, end)
         if key == keys.LEADER:
-            return self._acquire_lock(value, ttl, store.NO_GUARD, expect, budget)
+            return self._acquire_lock(value, ttl, guard=store.NO_GUARD, take_over=expect, budget=budget)
         lease = self._lease.current_or_new_grant(ttl)
-        outcome = self._write_compared(key, expect, self._key_change(key, value, lease.id), end)
+        outcome = self._write_if_at_revision(key, expect, self._key_change(key, value, writer_id=lease.id), end)
         return outcome._replace(deadline=lease.deadline) if isinstance(outcome, Applied) else outcome
 
     def _acquire_lock(
-        self, name: str, ttl: Seconds, guard: Mapping[str, Revision], expect: Revision | None, budget: Seconds
+        self, name: str, ttl: Seconds, *, guard: Mapping[str, Revision], take_over: Revision | None, budget: Seconds
     ) -> WriteResult:
+        """Acquires the leader lock for the member `name`, and then routes clients to this pod.
+
+        `guard` maps other keys to the revisions that they must still have. `take_over` is the revision of a leader key that
+        an earlier process has left, if this one is to take that key over.
+        """
         end = self._end_of_budget(budget)
-        outcome = self._lease.acquire(name, ttl, guard, expect, budget)
+        outcome = self._lease.acquire(name, ttl, guard, take_over, budget)
         if isinstance(outcome, Applied):
             self._point_service_at(self._own_address(end), end)
             self._unlabel_former_leaders(self._routing_end(end))
         return outcome
 
     def _remove(self, key: str, expect: Revision | None, end: Instant) -> WriteResult:
-        """Deletes a key. For the leader key it first takes this pod out of the Service, and afterwards drops the claim."""
+        """Deletes a key. For the leader key it first empties the Service, and afterwards releases the ConfigMap too."""
         if key == keys.LEADER:
-            self._point_service_at(None, end)
+            self._point_service_at(address=None, end=end)
         outcome: WriteResult = Applied(store.ABSENT)
         # An unconditional deletion has nothing to do if the key's object does not exist, and must not create it.
         if expect is not None or self._objects.read(self._layout.object_of(key), end) is not None:
-            outcome = self._write_compared(key, expect, objects.removal(self._layout, key), end)
+            outcome = self._write_if_at_revision(key, expect, objects.removal(self._layout, key), end)
         if key == keys.LEADER and isinstance(outcome, Applied):
             self._lease.forget_lock()
-            if self._claims:
-                self._claims.release(end)
+            if self._configmap_claim is not None:
+                self._configmap_claim.release(end)
         return outcome
 
     def renew(self, *, ttl: Seconds, budget: Seconds) -> WriteResult:
@@ -132,10 +144,10 @@ class KubernetesStore(Store):
         leader = self._lease.leader_name()  # None unless this process holds the leader lock
         if leader and self._layout.endpoints:
             self._services.create_missing(self._objects.observed.objects("endpoints"), routing_end)
-        if leader and self._claims:
-            if self._slice.is_check_due:
+        if leader and self._configmap_claim is not None:
+            if self._endpoint_slice.is_check_due:
                 self._point_service_at(self._own_address(routing_end), routing_end)
-            if rejection := self._claims.restore(leader, routing_end):  # another member leads by the ConfigMap
+            if rejection := self._configmap_claim.restore(leader, routing_end):  # another member leads by the ConfigMap
                 self._lease.forget_lock()
                 return rejection
         return outcome
@@ -175,22 +187,28 @@ class KubernetesStore(Store):
             watch.close()
         self._client.close()
 
-    def _write_compared(self, key: str, expect: Revision | None, change: ObjectChange, end: Instant) -> WriteResult:
-        def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
+    def _write_if_at_revision(self, key: str, expect: Revision | None, change: ObjectChange, end: Instant) -> WriteResult:
+        """Applies `change` to the key's object if the key is at the revision `expect`, or in any case if that is None."""
+
+        def change_or_rejection(_metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
             stored = self._objects.key(key)
             revision = stored.revision if stored else store.ABSENT
             if expect is None or expect == revision:
                 return change
             return store.COMPARISON_FAILED
 
-        outcome = self._objects.write_checked(key, plan, end)
+        outcome = self._objects.write_checked(key, change_or_rejection, end)
         if isinstance(outcome, Rejected):
             return outcome
         written = self._layout.stored_keys(outcome).get(key)
         return Applied(written.revision if written else store.ABSENT)
 
-    def _key_change(self, key: str, value: str, stamp: str) -> ObjectChange:
-        annotations = layouts.annotations_for(key, value, stamp)
+    def _key_change(self, key: str, value: str, *, writer_id: str) -> ObjectChange:
+        """Returns the change that sets a key, and stores the unique `writer_id` of this write or of its lease beside it.
+
+        This member's own key also sets its pod's labels, and names the resource on which the member keeps the cluster.
+        """
+        annotations = layouts.annotations_for(key, value, writer_id)
         if key != keys.member(self._member):
             return ObjectChange(annotations)
         return ObjectChange({**annotations, layouts.KEPT_ON: self._layout.resource}, self._labels(value))
@@ -212,7 +230,7 @@ class KubernetesStore(Store):
                 return Rejected(reason)
         return None
 
-    def _subsets(self, end: Instant) -> list[object] | None:
+    def _leader_subsets(self, end: Instant) -> list[object] | None:
         """Returns the subsets that point the leader's Endpoints at this pod.
 
         Returns None if the cluster does not use Endpoints, or while the pod's address is unknown.
@@ -233,18 +251,21 @@ class KubernetesStore(Store):
         return service.endpoint_address(pod, ip, self._layout.object_of(keys.LEADER).name) if ip else None
 
     def _point_service_at(self, address: Mapping[str, object] | None, end: Instant) -> None:
-        """With a Lease, points the Service at this address or at nothing. A failure is retried at the next renewal."""
-        if self._claims and self._member:
+        """Points the leader's Service at `address`, or at nothing for None, if the leader lock is on a Lease.
+
+        A failure is retried at the next renewal.
+        """
+        if self._layout.leases and self._member:
             with contextlib.suppress(PgctlError):
-                self._slice.point(address, lambda: self._lease.leader_name() is not None, self._routing_end(end))
+                self._endpoint_slice.point(address, lambda: self._lease.leader_name() is not None, self._routing_end(end))
 
     def _labels(self, document: str) -> Labels:
-        """Returns the labels of this member's own pod, with its document."""
+        """Returns the labels that this member's pod should have, given the JSON `document` that the member publishes."""
         is_leader = self._lease.leader_name() == self._member
         return kubernetes_options.pod_labels(self._options.label_names, document, is_leader=is_leader)
 
     def _correct_labels(self, end: Instant) -> None:
-        """Corrects the labels that the pod had when last read. A failure is retried at the next renewal."""
+        """Relabels this member's pod if its labels were wrong when last read. A failure is retried at the next renewal."""
         ref = ObjectRef("pods", self._member)
         pod = self._objects.observed.metadata(ref)
         # The annotation `status` holds the member's document, from which the labels follow.

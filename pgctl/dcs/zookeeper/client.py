@@ -35,9 +35,9 @@ from pgctl.primitives.units import Instant, Seconds
 
 _CLOSE_WITHIN = 2.0
 _RESOLVE_WITHIN = 0.5
-_SHORTEST_CONNECT = 2.0
+_MIN_CONNECT_TIMEOUT = 2.0
 """The least time that a server gets to answer a new connection."""
-_SHORTEST_SILENCE = 0.8
+_MIN_SILENCE_LIMIT = 0.8
 """The least time without an answer before a server is given up."""
 _PINGS_KEPT = 64
 """How many answered pings are remembered. Fewer than that are answered during one renewal."""
@@ -63,7 +63,7 @@ _NO_ANSWER = ConnectFailure("the server does not answer")
 class ZookeeperConnection:
     """Connects in the background. The server ends an inactive session after `granted_timeout` seconds.
 
-    With `reopens`, an expired session is replaced by a new one.
+    `timeout` is the session timeout that is asked for. With `reopens`, an expired session is replaced by a new one.
     """
 
     def __init__(self, options: Mapping[str, Any], timeout: Seconds, clock: Clock, *, reopens: bool) -> None:
@@ -73,7 +73,7 @@ class ZookeeperConnection:
         self._timeout = timeout
         self._clock = clock
         self._reopens = reopens
-        self._reconnecting = threading.Lock()
+        self._client_lock = threading.Lock()
         self.connect_failure = _NO_ANSWER
         self.silent_since: Instant | None = None
         """When the oldest unanswered request was sent."""
@@ -82,8 +82,8 @@ class ZookeeperConnection:
         self._answered_pings: tuple[tuple[Instant, Instant], ...] = ()
         """When each of the last answered pings was sent, and answered."""
         self._last_ping: Any = None
-        self._session_login: tuple[int, bytes] | None = None
-        """The session's id and password, with which a new client resumes it."""
+        self._session_id_and_password: tuple[int, bytes] | None = None
+        """A new client resumes the session with these."""
         self.granted_timeout = timeout
         self.lost = False
         """Whether the server has reported that the session expired."""
@@ -145,7 +145,8 @@ class ZookeeperConnection:
 
         That is a ping that was answered no later than `answered_by`, or the start of the last successful connection.
         """
-        return max([self._connected_at, *(sent for sent, answered in self._answered_pings if answered <= answered_by)])
+        pings_sent_at = [sent_at for sent_at, answered_at in self._answered_pings if answered_at <= answered_by]
+        return max([self._connected_at, *pings_sent_at])
 
     def note_silence(self, asked_at: Instant) -> None:
         """Notes that a request sent at `asked_at` timed out, and leaves a server that has been silent for too long.
@@ -154,25 +155,26 @@ class ZookeeperConnection:
         enough to notice that a server's host is gone. If only one host is configured, the limit is a third of the
         timeout. Connecting again may help even then, because one name may stand for several servers.
         """
-        self.silent_since = asked_at if self.silent_since is None else self.silent_since
+        if self.silent_since is None:
+            self.silent_since = asked_at
         has_other_hosts = len(self._client.hosts) > 1
         max_silence_s = self._timeout / 8 if has_other_hosts else self._timeout / 3
-        if self._clock.now() - self.silent_since >= max(_SHORTEST_SILENCE, max_silence_s):
+        if self._clock.now() - self.silent_since >= max(_MIN_SILENCE_LIMIT, max_silence_s):
             self.silent_since = None
             _hang_up(self._client)
 
     def log_in_with(self, options: Mapping[str, Any]) -> None:
         """Connects again with these credentials and certificates; the session stays."""
-        with self._reconnecting:
+        with self._client_lock:
             self._options = dict(options)
-            if not self.abandoned and (self._reopens or not self.lost):
+            if not self._has_ended_permanently():
                 _close_silently(self._client)
                 self._start_client()
 
     def abandon(self) -> None:
         """Closes only the connection, and lets the session and its keys expire. May be called twice."""
         self.abandoned = True
-        with self._reconnecting:
+        with self._client_lock:
             self._connected.set()  # ends every wait
             _close_silently(self._client)
 
@@ -189,7 +191,11 @@ class ZookeeperConnection:
     def _start_client(self) -> None:
         retry = KazooRetry(max_tries=-1, delay=0.1, backoff=2, max_delay=1.0, max_jitter=0.4)
         self._client = KazooClient(
-            timeout=self._timeout, connection_retry=retry, logger=_log, client_id=self._session_login, **self._options
+            timeout=self._timeout,
+            connection_retry=retry,
+            logger=_log,
+            client_id=self._session_id_and_password,
+            **self._options,
         )
         self._last_ping = None  # a former client may never answer it
         self._client.add_listener(self._on_state_change)
@@ -198,20 +204,22 @@ class ZookeeperConnection:
 
     def _restart_if_given_up(self) -> None:
         """Starts a new client if kazoo has given up."""
-        with self._reconnecting:
-            routine = self._client._connection._connection_routine
-            has_given_up = routine is not None and not routine.is_alive()
-            has_ended_permanently = self.abandoned or (self.lost and not self._reopens)
-            if has_ended_permanently or not has_given_up:
+        with self._client_lock:
+            kazoo_thread = self._client._connection._connection_routine
+            has_given_up = kazoo_thread is not None and not kazoo_thread.is_alive()
+            if self._has_ended_permanently() or not has_given_up:
                 return
             _close_silently(self._client)
             self._start_client()
+
+    def _has_ended_permanently(self) -> bool:
+        return self.abandoned or (self.lost and not self._reopens)
 
     def _on_state_change(self, state: str) -> None:
         """Notes an expired session. kazoo also reports LOST when it is stopped or its login fails, which is no expiry."""
         if state == KazooState.LOST and self._client._state == KeeperState.EXPIRED_SESSION:
             self.lost = True
-            self._session_login = None
+            self._session_id_and_password = None
             if not self._reopens:
                 self._client._stopped.set()  # or kazoo would open a new session
         self.on_change()
@@ -228,9 +236,10 @@ class ZookeeperConnection:
             except Exception as error:
                 self.connect_failure = ConnectFailure(reason_of(error), hint_for(error))
                 raise
-            read_timeout_ms = result[0]  # kazoo sets this to two thirds of the timeout that the server has granted
+            # kazoo sets its read timeout to two thirds of the timeout that the server has granted.
+            read_timeout_ms = result[0]
             self.granted_timeout = Seconds(read_timeout_ms * 1.5 / 1000)
-            self._session_login = self._client.client_id
+            self._session_id_and_password = self._client.client_id
             self._connected_at = began_at
             self.connect_failure = _NO_ANSWER
             return result
@@ -254,7 +263,7 @@ class ZookeeperConnection:
         """
         invoke = connection._invoke
         create = connection.handler.create_connection
-        limit_s = max(_SHORTEST_CONNECT, self._timeout / 6)
+        limit_s = max(_MIN_CONNECT_TIMEOUT, self._timeout / 6)
 
         def invoke_limited(timeout: float, *arguments: Any, **keywords: Any) -> Any:
             return invoke(min(timeout, limit_s), *arguments, **keywords)
@@ -296,7 +305,7 @@ def _hang_up(client: Any) -> None:
 
 
 def reason_of(error: BaseException) -> str:
-    """Describes the innermost cause of an error in a few words. It stops at a refusal of credentials."""
+    """Describes the innermost cause of an error in a few words. A refusal of credentials counts as the innermost cause."""
     while not hint_for(error) and (inner := error.__cause__ or error.__context__) is not None:
         error = inner
     text = str(getattr(error, "verify_message", "") or getattr(error, "strerror", "") or error)

@@ -54,9 +54,9 @@ def read_tree(session: ZookeeperSession, base: str, end: Instant) -> tuple[Mappi
         session.catch_up(end)
         revision = Revision(session.last_transaction)
         nodes = read_nodes(session, base, end)
-        document_keys = [key for key in nodes if keys.member_name(key) is None]
-        stats = session.read_all([methodcaller("exists_async", f"{base}/{key}") for key in document_keys], end)
-        keys_and_stats = zip(document_keys, stats, strict=True)
+        cluster_keys = [key for key in nodes if keys.member_name(key) is None]
+        stats = session.read_all([methodcaller("exists_async", f"{base}/{key}") for key in cluster_keys], end)
+        keys_and_stats = zip(cluster_keys, stats, strict=True)
         is_unchanged = all(stat is not None and stat.mzxid == nodes[key].revision for key, stat in keys_and_stats)
         if is_unchanged:
             return nodes, revision
@@ -66,7 +66,7 @@ def read_tree(session: ZookeeperSession, base: str, end: Instant) -> tuple[Mappi
 def read_namespace(
     session: ZookeeperSession, base: str, end: Instant
 ) -> tuple[Mapping[str, Znode], Revision, frozenset[str]]:
-    """Returns the keys of all clusters, the last transaction before, and the clusters that an ACL hides.
+    """Returns the keys of all clusters, the last transaction before they were read, and the clusters that an ACL hides.
 
     The keys are not of one instant, because among many clusters some key changes all the time. Raises StoreUnreachable.
     """
@@ -105,7 +105,8 @@ def read_nodes(
             if isinstance(answer, Exception):  # the node is hidden, or does not exist
                 continue
             data, stat = answer
-            is_directory = stat.numChildren or key.rpartition("/")[2] in _DIRECTORIES  # of this or another cluster
+            _, _, node_name = key.rpartition("/")
+            is_directory = stat.numChildren or node_name in _DIRECTORIES
             if is_directory:
                 parents.append(path)
             if data or not is_directory:
@@ -173,28 +174,40 @@ def write_node(
     node = compared_nodes[path]
     data = (value or "").encode()
     if node is None:  # a transaction does not create parents
-        session.read(methodcaller("ensure_path_async", path.rpartition("/")[0]), end)
+        parent_path, _, _ = path.rpartition("/")
+        session.read(methodcaller("ensure_path_async", parent_path), end)
 
     def commit(client: Any) -> Any:
         transaction = client.transaction()
         for other_path, other_node in compared_nodes.items():
-            if other_path != path and other_node is not None:
-                transaction.check(other_path, other_node.version)
-            elif other_path != path:  # ZooKeeper has no check for absence, but only an absent node can be created
-                transaction.create(other_path, b"")
-                transaction.delete(other_path)
+            if other_path != path:
+                _add_comparison(transaction, other_path, other_node)
         if node is not None and value is None and not node.children:
             transaction.delete(path, node.version)
         elif node is not None and (not ephemeral or node.owner == session.id):
             transaction.set_data(path, data, node.version)
         else:  # the node is new, or has to change its owner, which only creating it again can do
-            if node is not None:
-                transaction.delete(path, node.version)
-            transaction.create(path, b"", ephemeral=ephemeral)
-            transaction.set_data(path, data, 0)  # a new node has version 0; only this step returns its revision
+            _add_creation(transaction, path, data, replaced_node=node, ephemeral=ephemeral)
         return transaction.commit_async()
 
     answers = session.write(commit, end)
     if any(isinstance(answer, Exception) for answer in answers):
         return None
     return Revision(getattr(answers[-1], "mzxid", session.last_transaction))  # the answer to a deletion has no `mzxid`
+
+
+def _add_comparison(transaction: Any, path: str, node: Znode | None) -> None:
+    """Makes the transaction fail unless `path` is still as it was read: at the version of `node`, or absent for None."""
+    if node is not None:
+        transaction.check(path, node.version)
+    else:  # ZooKeeper has no check for absence, but only an absent node can be created
+        transaction.create(path, b"")
+        transaction.delete(path)
+
+
+def _add_creation(transaction: Any, path: str, data: bytes, *, replaced_node: Znode | None, ephemeral: bool) -> None:
+    """Makes the transaction create a node with `data`, after deleting `replaced_node` if there is one."""
+    if replaced_node is not None:
+        transaction.delete(path, replaced_node.version)
+    transaction.create(path, b"", ephemeral=ephemeral)
+    transaction.set_data(path, data, 0)  # a new node has version 0; only this step returns its revision

@@ -40,18 +40,19 @@ def upgrade(executor: CommandExecutor, command: Command[Upgrade], view: View) ->
     cluster = executor.read_cluster()
     if (why := _upgrade_blocker(cluster, view, request.to)) is not None:
         return Reply(409, why)
+    system_identifier = view.server.system_identifier or ""
     plan = UpgradePlan(
         to=request.to,
         method=request.method,
         leader=view.me,
-        old=view.server.system_identifier or "",
+        old=system_identifier,
         by=command.requested_by,
-        former=(view.server.version or 0) // 10000,
+        former=_running_major(view),
     )
     if plan.method == LIVE:
         requested_primary = request.new_primary
         candidates = [requested_primary] if requested_primary else None
-        new_primary, copies = assignment.assign(cluster, view.me, with_space=request.copies, candidates=candidates)
+        new_primary, copies = assignment.assign(cluster, view.me, members_with_space=request.copies, candidates=candidates)
         if new_primary is None and requested_primary:
             return Reply(409, f"{requested_primary} does not stream, or may not be the leader afterwards")
         if new_primary is None:
@@ -71,24 +72,30 @@ def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> R
         return Reply(409, "no upgrade is under way")
     if not view.leads:
         return Reply(409, "only the leader can cancel an upgrade")
-    is_handing_over = view.busy and not plan.fault  # `busy`: a job controls the server, and not the rules
+    job_owns_server = view.busy
+    is_handing_over = job_owns_server and not plan.fault
     if not plan.revocable or plan.stops_for_pg_upgrade(view.me) or is_handing_over:
         return Reply(409, f"it is too late: {plan.leader} is switching to PostgreSQL {plan.to}")
-    # `abandoned` returns None if the upgrade is being given up already.
-    plan = plan.abandoned(f"it was cancelled by {command.requested_by or 'an operator'}") or plan
-    return _POSSIBLE if command.body.dry_run else _write_plan(executor, view.cluster, plan, plan.fault)
+    abandoned_plan = plan.abandoned(f"it was cancelled by {command.requested_by or 'an operator'}")
+    if abandoned_plan is not None:  # otherwise the upgrade is being given up already
+        plan = abandoned_plan
+    if command.body.dry_run:
+        return _POSSIBLE
+    return _write_plan(executor, view.cluster, plan, message=plan.fault)
 
 
 def fall_back(executor: CommandExecutor, command: Command[DryRun], view: View) -> Reply:
     """Writes the plan by which this member, with the former version, takes over from a lost primary of the new version."""
     view = with_reading(view, executor.read_cluster())
-    if why := fallback.blocker(view):
-        return Reply(409, why)
+    if blocker := fallback.blocker(view):
+        return Reply(409, blocker)
     requester = command.requested_by or "an operator"
-    lost_plan = view.cluster.upgrade
-    why = f"{lost_plan.new_primary} was lost with PostgreSQL {lost_plan.to}, and {requester} gave it up"
-    plan = lost_plan.fallen_back(FORCED, why)._replace(by=requester)
-    return _POSSIBLE if command.body.dry_run else _write_plan(executor, view.cluster, plan, plan.fault)
+    upgrade_plan = view.cluster.upgrade
+    reason = f"{upgrade_plan.new_primary} was lost with PostgreSQL {upgrade_plan.to}, and {requester} gave it up"
+    fallback_plan = upgrade_plan.fallen_back(FORCED, reason)._replace(by=requester)
+    if command.body.dry_run:
+        return _POSSIBLE
+    return _write_plan(executor, view.cluster, fallback_plan, message=fallback_plan.fault)
 
 
 def check_rollback(services: SharedServices, command: Command[DryRun]) -> str:
@@ -102,7 +109,9 @@ def roll_back(executor: CommandExecutor, command: Command[RollBack], view: View)
     """Requests the rollback to the former version, whose server has received all writes since the upgrade."""
     cluster = executor.read_cluster()
     _require_rollback_server(cluster, view)
-    copies = assignment.standbys_able_to_clone(cluster, (view.me, cluster.upgrade.keeper), command.body.copies)
+    copies = assignment.standbys_able_to_clone(
+        cluster, leaders=(view.me, cluster.upgrade.keeper), members_with_space=command.body.copies
+    )
     plan = cluster.upgrade.reversed(Step.FOLLOWING)._replace(by=command.requested_by, copies=copies)
     return _write_plan(executor, cluster, plan, f"rollback to PostgreSQL {plan.to} requested")
 
@@ -117,21 +126,26 @@ def require_ended(change: ChangeRequest[None]) -> None:
 def end_rollback(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
     """Gives up the possibility of a rollback, so that the member with the former version becomes a standby again.
 
-    This is the first half of `pgctl upgrade --finish`. Only the leader does it, after a completed upgrade. If no member
-    keeps the former version any more, it merely clears the recorded error of the rollback.
-
-    It returns None unless it has given up a rollback that a member kept, and `remove_former` then answers the request.
+    This is the first half of `pgctl upgrade --finish`. It returns the reply to the request, or None to pass the request on
+    to the second half, `remove_former`.
     """
     if not was_read(view):
         return Reply(503, "the DCS cannot be read, and only it says whether the former version is still needed")
     plan = view.cluster.upgrade
-    has_rollback_error = bool(plan.rollback_step and plan.fault)
-    has_rollback = bool(plan.keeper) or has_rollback_error
-    if view.cluster.leader_name != view.me or plan.step != Step.DONE or not has_rollback:
+    if view.cluster.leader_name != view.me or plan.step != Step.DONE:  # only the leader ends it, after a completed upgrade
         return None
-    ended_plan = plan._replace(rollback_step=Step.GIVEN_UP, fault="", by=command.requested_by)
-    reply = _write_plan(executor, view.cluster, ended_plan, f"{plan.keeper} gets PostgreSQL {plan.to}")
-    return reply if plan.keeper else None
+    if plan.keeper:
+        return _write_end_of_rollback(executor, view.cluster, command.requested_by)
+    has_rollback_error = bool(plan.rollback_step and plan.fault)
+    if has_rollback_error:  # no member keeps the former version any more, so the write only clears the error
+        _write_end_of_rollback(executor, view.cluster, command.requested_by)
+    return None
+
+
+def _write_end_of_rollback(executor: CommandExecutor, cluster: Cluster, requested_by: str) -> Reply:
+    plan = cluster.upgrade
+    ended_plan = plan._replace(rollback_step=Step.GIVEN_UP, fault="", by=requested_by)
+    return _write_plan(executor, cluster, ended_plan, f"{plan.keeper} gets PostgreSQL {plan.to}")
 
 
 def remove_former(services: SharedServices, _command: Command[None]) -> str:
@@ -141,6 +155,7 @@ def remove_former(services: SharedServices, _command: Command[None]) -> str:
 
 
 def _write_plan(executor: CommandExecutor, cluster: Cluster, plan: UpgradePlan, message: str) -> Reply:
+    """Writes the plan unless another was written since `cluster` was read, and replies with `message` on success."""
     written = executor.store.write_upgrade(plan, expect=cluster.revision("upgrade"), budget=executor.budget())
     if isinstance(written, Rejected):
         return Reply(409, f"another upgrade was requested meanwhile: {written.reason}")
@@ -161,8 +176,14 @@ def _require_rollback_server(cluster: Cluster, view: View) -> Upstream:
     return server
 
 
+def _running_major(view: View) -> int:
+    """Returns the major version of the local server, such as 17 for 170004; 0 if it is unknown."""
+    return (view.server.version or 0) // 10000
+
+
 def _upgrade_blocker(cluster: Cluster, view: View, to: int) -> str | None:
-    running_major = (view.server.version or 0) // 10000
+    """Returns what prevents an upgrade to the major version `to` at the moment, or None."""
+    running_major = _running_major(view)
     if (why := _general_blocker(cluster, view)) is not None:
         return why
     if cluster.settings.pair is not None:

@@ -14,6 +14,7 @@ from pgctl.model.features.upgrade import UpgradeProgress
 from pgctl.model.server.server_config import StopMode
 from pgctl.primitives.errors import ServerError
 from pgctl.upgrade.agent.on_server import data_upgrade, live_upgrade
+from pgctl.upgrade.postgresql.handover import Handover
 from pgctl.upgrade.rules.jobs import (
     BuildUpgrade,
     ChangeOver,
@@ -31,6 +32,7 @@ from pgctl.upgrade.rules.jobs import (
 
 log = logging.getLogger(__name__)
 
+_NO_DEADLINE = None
 _STEP_TIMEOUT = 600.0
 _SHORT_STEP_TIMEOUT = 60.0
 _LONG_STEP_TIMEOUT = 86400.0
@@ -49,7 +51,7 @@ def upgrade_data(steps: Steps, job: UpgradeData) -> str:
     steps.server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
     with steps.poolers_paused():
         steps.shut_down(job.timeout)
-        old_data_dir = data_upgrade(steps.server).upgrade(job.timeline, None)  # None: no deadline
+        old_data_dir = data_upgrade(steps.server).upgrade(job.timeline, _NO_DEADLINE)
     return f"the former version's data are kept in {old_data_dir}"
 
 
@@ -117,8 +119,7 @@ def fall_back(steps: Steps, job: FallBack) -> None:
 def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
     """Switches over from the local primary to its subscriber of the other version, and leaves the local server stopped.
 
-    The slow steps come first, while clients still write. If a later step fails while the server runs, clients are admitted
-    again.
+    The slow steps come first, while clients still write.
     """
     server = steps.server
     until = steps.after(_LONG_STEP_TIMEOUT)
@@ -133,24 +134,31 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
             live_upgrade(server).empty_unlogged(job.new_primary, steps.after(_STEP_TIMEOUT))
         server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
         handover.wait_for_low_lag(steps.after(_LONG_STEP_TIMEOUT))
+        _stop_primary_for_subscriber(steps, job, handover)
 
-        # The write downtime begins.
-        steps.take(Owns.SERVER)  # from now on the rules leave the server to this job
-        log.info("clients are disconnected for the switchover to %s", job.new_primary.name)
-        server.write_conf(replace(job.conf, closed=True), reload=False)
-        try:
-            with steps.poolers_paused():
-                steps.note_writes_refused()
-                server.reload()  # this closes the server to clients
-                handover.transfer_last_changes(steps.after(_HANDOVER_TIMEOUT))
-                server.stop(StopMode.FAST, deadline=steps.after(job.timeout), patient=True)
-                handover.drop_subscriptions(steps.after(_HANDOVER_TIMEOUT))
-                if job.keep_rollback:
-                    live_upgrade(server).record_rollback_start(handover, steps.after(_HANDOVER_TIMEOUT))
-        except ServerError:
-            if server.is_running():
-                server.write_conf(job.conf, reload=True)
-            raise
+
+def _stop_primary_for_subscriber(steps: Steps, job: HandOverUpgrade, handover: Handover) -> None:
+    """Closes the primary to clients, waits until the subscriber has all changes, and stops the primary.
+
+    This is the write downtime. If a step fails while the server still runs, clients are admitted again.
+    """
+    server = steps.server
+    steps.take(Owns.SERVER)  # from now on the rules leave the server to this job
+    log.info("clients are disconnected for the switchover to %s", job.new_primary.name)
+    server.write_conf(replace(job.conf, closed=True), reload=False)
+    try:
+        with steps.poolers_paused():
+            steps.note_writes_refused()
+            server.reload()  # this closes the server to clients
+            handover.transfer_last_changes(steps.after(_HANDOVER_TIMEOUT))
+            server.stop(StopMode.FAST, deadline=steps.after(job.timeout), patient=True)
+            handover.drop_subscriptions(steps.after(_HANDOVER_TIMEOUT))
+            if job.keep_rollback:
+                live_upgrade(server).record_rollback_start(handover, steps.after(_HANDOVER_TIMEOUT))
+    except ServerError:
+        if server.is_running():
+            server.write_conf(job.conf, reload=True)
+        raise
 
 
 def copy(steps: Steps, job: CopyUpgrade) -> str:

@@ -91,15 +91,9 @@ def upgrade(
     """
     if as_json:
         context.output_format = Format.JSON
-    if [to is not None, back, cancel, finish].count(True) > 1:
-        raise UsageError("--to, --back, --cancel and --finish exclude each other")
-    if keep_rollback is not None and (to is None or in_place or check):
-        raise UsageError("--way-back and --no-way-back are for a live upgrade", hint="Name its version, such as --to 17.")
-    if sql and (to is None or not check):
-        raise UsageError("--sql belongs to --check --to")
     is_minor = to is None and not (back or cancel or finish)
-    if in_place and is_minor:
-        raise UsageError("--in-place is for another major version", hint="Name it, such as --to 17.")
+    _require_one_action(to is not None, back, cancel, finish)
+    _require_matching_options(to=to, is_minor=is_minor, in_place=in_place, keep_rollback=keep_rollback, check=check, sql=sql)
     login = session.login(context, username, prompt.ask_password() if ask_password else None, None)
     current = context.read_cluster(cluster)
     read_only = check or dry_run
@@ -117,21 +111,47 @@ def upgrade(
     # The same upgrade is under way, so the command only resumes following it.
     if not check and current.upgrade.open and current.upgrade.to == to:
         return _follow(context, current, login, dry_run)
-    if current.upgrade.keeper and current.upgrade.to != to:
-        raise RequestRefused(
-            f"{current.upgrade.keeper} keeps PostgreSQL {current.upgrade.former}, for a rollback of {current.scope}",
-            hint=f"`pgctl upgrade {current.scope} --finish` ends that.",
-        )
+    _require_no_pending_rollback(current, to)
     reading = read.read_for_checks(context, current, to, login)
     if sql:
-        script = tuple(databases.fix_script(reading))
-        return context.print_output(CommandOutput(script, Table(("sql",), tuple((line,) for line in script)), list(script)))
+        return context.print_output(_render_fix_script(reading))
     if check:
         return context.print_output(render(reading, checks.obstacles(reading)))
     method = Method.IN_PLACE if in_place else Method.LIVE
-    # This is the cluster with the members' own answers added to what the DCS says.
-    observed = member_operations.read_picture(context, current).cluster
-    return _upgrade_major(context, observed, reading, login, method, keep_rollback, dry_run=dry_run, force=force)
+    probed_cluster = member_operations.read_picture(context, current).cluster
+    return _upgrade_major(context, probed_cluster, reading, login, method, keep_rollback, dry_run=dry_run, force=force)
+
+
+def _require_one_action(*are_given: bool) -> None:
+    """Raises UsageError if more than one of the options that choose an action is given."""
+    if are_given.count(True) > 1:
+        raise UsageError("--to, --back, --cancel and --finish exclude each other")
+
+
+def _require_matching_options(
+    *, to: int | None, is_minor: bool, in_place: bool, keep_rollback: bool | None, check: bool, sql: bool
+) -> None:
+    """Raises UsageError for an option that does not belong to the chosen action."""
+    if keep_rollback is not None and (to is None or in_place or check):
+        raise UsageError("--way-back and --no-way-back are for a live upgrade", hint="Name its version, such as --to 17.")
+    if sql and (to is None or not check):
+        raise UsageError("--sql belongs to --check --to")
+    if in_place and is_minor:
+        raise UsageError("--in-place is for another major version", hint="Name it, such as --to 17.")
+
+
+def _require_no_pending_rollback(cluster: Cluster, to: int) -> None:
+    """Raises RequestRefused if a member still keeps the former version from an upgrade to another version than `to`."""
+    if cluster.upgrade.keeper and cluster.upgrade.to != to:
+        raise RequestRefused(
+            f"{cluster.upgrade.keeper} keeps PostgreSQL {cluster.upgrade.former}, for a rollback of {cluster.scope}",
+            hint=f"`pgctl upgrade {cluster.scope} --finish` ends that.",
+        )
+
+
+def _render_fix_script(reading: Reading) -> CommandOutput:
+    script = tuple(databases.fix_script(reading))
+    return CommandOutput(script, Table(("sql",), tuple((line,) for line in script)), list(script))
 
 
 def _follow(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool) -> ExitCode:
@@ -157,15 +177,17 @@ def _upgrade_major(
     is_live = method is Method.LIVE
     keeps_rollback = is_live and rollback.should_keep(cluster, keep_rollback)
     if is_live:
-        plan = major.forecast_live(cluster, reading, obstacles, keeps_rollback)
+        announcement = major.forecast_live(cluster, reading, obstacles, keeps_rollback)
     else:
-        plan = major.forecast_in_place(cluster, reading, obstacles)
+        announcement = major.forecast_in_place(cluster, reading, obstacles)
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, plan))
+        return context.print_output(forecast.render(cluster.scope, announcement))
     hint = f"`{reading.command('upgrade', '--check', '--to', str(reading.to))}` says more."
     if is_live and not checks.blockers(obstacles, Method.IN_PLACE):
         hint += _IN_PLACE_HINT
-    _announce_and_confirm(context, plan, major.confirmation_question(reading), "nothing was upgraded", hint, force=force)
+    _announce_and_confirm(
+        context, announcement, major.confirmation_question(reading), "nothing was upgraded", hint, force=force
+    )
     new_primary, copies = major.assign(cluster, reading)
     request = Upgrade(to=reading.to, method=method)
     if is_live:
@@ -175,12 +197,12 @@ def _upgrade_major(
 
 
 def _announce_and_confirm(
-    context: CommandContext, plan: Forecast, question: str, refusal: str, hint: str, *, force: bool
+    context: CommandContext, announcement: Forecast, question: str, refusal: str, hint: str, *, force: bool
 ) -> None:
     """Prints what will be done, and asks `question`. Raises RequestRefused with `refusal` and `hint` for a blocker."""
-    if plan.problems:
-        raise RequestRefused(refusal, detail="; ".join(plan.problems), hint=hint)
-    context.print_message(*plan.steps, plan.writes.text)
+    if announcement.problems:
+        raise RequestRefused(refusal, detail="; ".join(announcement.problems), hint=hint)
+    context.print_message(*announcement.steps, announcement.writes.text)
     if not force:
         prompt.confirm(question)
 
@@ -194,13 +216,15 @@ def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
     if cluster.upgrade.open and cluster.upgrade.is_rollback:
         return _follow(context, cluster, _default_login(context), dry_run)
     members_with_space = rollback.members_with_space(read.read_hosts(context, cluster))
-    plan = rollback.forecast(cluster, members_with_space)
-    plan = plan._replace(problems=plan.problems or major_run.read_blockers(context, cluster, operations.CHECK_ROLLBACK))
+    announcement = rollback.forecast(cluster, members_with_space)
+    announcement = announcement._replace(
+        problems=announcement.problems or major_run.read_blockers(context, cluster, operations.CHECK_ROLLBACK)
+    )
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, plan))
+        return context.print_output(forecast.render(cluster.scope, announcement))
     question = f"Roll {cluster.scope} back to its former major version?"
     hint = "`pgctl list` shows the members."
-    _announce_and_confirm(context, plan, question, "nothing was changed", hint, force=force)
+    _announce_and_confirm(context, announcement, question, "nothing was changed", hint, force=force)
     major_run.request_change(context, cluster, operations.ROLL_BACK, RollBack(members_with_space))
     return major_run.follow(context, context.read_cluster(cluster.scope), _default_login(context))
 
@@ -213,16 +237,16 @@ def _default_login(context: CommandContext) -> Login:
 def _fall_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
     """Has the former leader, with the former version, take over from a lost primary of the new version."""
     former_leader = cluster.upgrade.leader
-    plan = rollback.forecast_fallback(cluster)._replace(
+    announcement = rollback.forecast_fallback(cluster)._replace(
         problems=major_run.read_blockers(context, cluster, operations.FALL_BACK, former_leader)
     )
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, plan))
+        return context.print_output(forecast.render(cluster.scope, announcement))
     question = f"Give up what only {cluster.upgrade.new_primary} has, and fall back to PostgreSQL {cluster.upgrade.former}?"
     _announce_and_confirm(
-        context, plan, question, "nothing was changed", "`pgctl explain` says why there is no leader.", force=force
+        context, announcement, question, "nothing was changed", "`pgctl explain` says why there is no leader.", force=force
     )
-    major_run.request_change(context, cluster, operations.FALL_BACK, DryRun(False), former_leader)
+    major_run.request_change(context, cluster, operations.FALL_BACK, DryRun(dry_run=False), former_leader)
     return major_run.follow(context, context.read_cluster(cluster.scope), _default_login(context))
 
 
@@ -231,25 +255,27 @@ def _cancel(context: CommandContext, cluster: Cluster, dry_run: bool, force: boo
     if not cluster.upgrade.open:
         context.print_message("Nothing to do: no upgrade is under way.")
         return ExitCode.DONE
-    plan = major.forecast_cancel(cluster)._replace(problems=major_run.read_blockers(context, cluster, operations.CANCEL))
+    announcement = major.forecast_cancel(cluster)._replace(
+        problems=major_run.read_blockers(context, cluster, operations.CANCEL)
+    )
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, plan))
+        return context.print_output(forecast.render(cluster.scope, announcement))
     hint = "`pgctl list` shows how it stands."
     skip_question = force or not prompt.is_interactive()
     _announce_and_confirm(
-        context, plan, f"Cancel it for {cluster.scope}?", "nothing was cancelled", hint, force=skip_question
+        context, announcement, f"Cancel it for {cluster.scope}?", "nothing was cancelled", hint, force=skip_question
     )
-    major_run.request_change(context, cluster, operations.CANCEL, DryRun(False))
+    major_run.request_change(context, cluster, operations.CANCEL, DryRun(dry_run=False))
     return major_run.follow_cancellation(context, cluster)
 
 
 def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run: bool, force: bool) -> ExitCode:
     """Removes the remains of the former version. It asks only on a terminal, because scripts call it without --force."""
-    plan = major.forecast_finish(cluster, read.read_hosts(context, cluster))
+    announcement = major.forecast_finish(cluster, read.read_hosts(context, cluster))
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, plan))
-    context.print_message(*plan.steps)
-    if plan.steps and not force and prompt.is_interactive():
+        return context.print_output(forecast.render(cluster.scope, announcement))
+    context.print_message(*announcement.steps)
+    if announcement.steps and not force and prompt.is_interactive():
         prompt.confirm(f"Finish the upgrade of {cluster.scope}?")
     results = major_run.finish(context, cluster, login)
     return outcome.conclude(context, member_operations.render(results), cluster)
@@ -258,9 +284,7 @@ def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run:
 def _upgrade_minor(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool, force: bool) -> ExitCode:
     """Restarts the servers, agents and etcd that do not run what is installed, and turns on new behaviours of proxies."""
     installed = minor.read_installed(context, cluster, login)
-    plan = minor.make_plan(member_operations.read_picture(context, cluster), installed)
-    for finding in host_checks.rejected_plugins(cluster.scope, installed.hosts):
-        plan = plan._replace(blockers=(*plan.blockers, f"{finding.problem}, and {finding.evidence}: `{finding.remedy}`"))
+    plan = _plan_restarts(context, cluster, installed)
     etcd_hosts = etcd.read(context, cluster)
     are_members_current = minor.is_done(installed)
     if are_members_current:
@@ -295,13 +319,28 @@ def _upgrade_minor(context: CommandContext, cluster: Cluster, login: Login, dry_
         prompt.confirm(f"Upgrade {cluster.scope}?")
     may_change_proxies = bool(proxy_changes) and proxies.ask_consent(context, proxy_changes, force=force)
 
-    # Each stage runs only if all before it have succeeded.
-    results = minor_run.run(context, cluster, installed, login)
-    if member_operations.exit_code(results) is ExitCode.DONE:
-        results += etcd.restart_all(context, cluster)
+    results = _restart_servers_and_etcd(context, cluster, installed, login)
     if may_change_proxies and member_operations.exit_code(results) is ExitCode.DONE:
         proxies.turn_on(context, cluster.scope, proxy_changes)
     return outcome.conclude(context, member_operations.render(results, already_printed=True), cluster)
+
+
+def _plan_restarts(context: CommandContext, cluster: Cluster, installed: minor.InstalledSoftware) -> minor.Plan:
+    """Plans the members' restarts. An output plugin that the installed binaries would reject is a blocker too."""
+    plan = minor.make_plan(member_operations.read_picture(context, cluster), installed)
+    for finding in host_checks.rejected_plugins(cluster.scope, installed.hosts):
+        plan = plan._replace(blockers=(*plan.blockers, f"{finding.problem}, and {finding.evidence}: `{finding.remedy}`"))
+    return plan
+
+
+def _restart_servers_and_etcd(
+    context: CommandContext, cluster: Cluster, installed: minor.InstalledSoftware, login: Login
+) -> list[member_operations.MemberResult]:
+    """Restarts the outdated members, and then etcd if all of that has succeeded."""
+    results = minor_run.run(context, cluster, installed, login)
+    if member_operations.exit_code(results) is ExitCode.DONE:
+        results += etcd.restart_all(context, cluster)
+    return results
 
 
 def render(reading: Reading, obstacles: Sequence[Obstacle]) -> CommandOutput:

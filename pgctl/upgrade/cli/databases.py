@@ -1,6 +1,7 @@
 """These checks find what in the databases stands in the way of a major upgrade, and write the SQL that fixes it.
 
-Each check yields its findings from a `Reading`, and does no I/O. `checks` lists them with their ids and severities.
+Each check yields its findings from a `Reading`, and does no I/O. `checks` lists them with their ids and severities. A
+`Finding` takes the problem, the evidence for it, and the fix.
 
 `database.rows(name)` is the result of the query of that name in `catalogs.QUERIES`. Each row is an object and a detail.
 """
@@ -87,7 +88,7 @@ def _unique_key_fixes(_: Reading, database: Database) -> Iterator[Fix]:
 
 def _fix_that_adds_column(table: str, statement: str) -> Fix:
     consequence = "the table is locked and rewritten, and SELECT * and COPY have one more column"
-    return Fix(statement, consequence, f"ALTER TABLE {table} DROP IF EXISTS pgctl_key")
+    return Fix(statement, consequence=consequence, undo=f"ALTER TABLE {table} DROP IF EXISTS pgctl_key")
 
 
 def _fix_command(reading: Reading, database: Database, fix: Fix) -> str:
@@ -108,16 +109,18 @@ def objects_of_kind(kind: ObjectKind, reading: Reading) -> Iterator[Finding]:
     for database in reading.databases:
         if rows := _obstacle_rows(kind, reading, database):
             evidence = show_names([f"{name} ({detail})" if detail else name for name, detail in rows])
-            fix = kind.fix(*rows[0])
+            example = rows[0]
+            fix = kind.fix(example.name, example.detail)
             remedy = kind.remedy.format(reading.query_command(database.name, fix.statement)) + fix.caveat()
             yield Finding(f"{database.name} has {kind.description}", evidence, remedy)
 
 
 def fixes(reading: Reading, database: Database) -> tuple[Fix, ...]:
-    """Returns the fixes for the database's obstacles that one statement per object removes without a loss of data."""
+    """Returns the SQL fixes for the database's obstacles. A fix that would lose data is left out."""
     all_fixes: list[Fix] = []
     for kind in OBJECT_KINDS:
-        if kind.undo:
+        is_reversible = bool(kind.undo)
+        if is_reversible:
             all_fixes += [kind.fix(row.name, row.detail) for row in _obstacle_rows(kind, reading, database)]
     all_fixes += _full_identity_fixes(reading, database)
     all_fixes += _primary_key_fixes(reading, database)
@@ -174,7 +177,8 @@ def low_limits(reading: Reading) -> Iterator[Finding]:
     It checks only the leader's server, because the subscriber has the same parameters.
     """
     # Each database with data gets a subscription, and there is always at least one.
-    subscriptions = max(1, sum(1 for database in reading.databases if database.rows("followed")))
+    databases_with_data = [database for database in reading.databases if database.rows("followed")]
+    subscriptions = max(1, len(databases_with_data))
     shortages = []
     arguments = []
     for name, (value, in_use) in reading.limits.items():
@@ -220,7 +224,8 @@ def dropped_slots(reading: Reading) -> Iterator[Finding]:
             if slot.name in reading.kept_slots:
                 continue
             # The detail begins with the plugin, as in "pgoutput, in use".
-            properties = {"type": "logical", "database": database.name, "plugin": slot.detail.partition(",")[0]}
+            plugin, _, _ = slot.detail.partition(",")
+            properties = {"type": "logical", "database": database.name, "plugin": plugin}
             arguments = []
             for key, value in properties.items():
                 arguments += ["-s", f"slots.{slot.name}.{key}={value}"]

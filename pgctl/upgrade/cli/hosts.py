@@ -1,7 +1,8 @@
 """These checks find what on the members' hosts stands in the way of a major upgrade: binaries, extensions, disk space.
 
 Each check yields its findings from a `Reading`, and does no I/O. `checks` lists them with their ids and severities. In
-`reading.hosts` a string in place of a report says why that member gave none.
+`reading.hosts` a string in place of a report says why that member gave none. A `Finding` takes the problem, the evidence
+for it, the fix, and perhaps the member.
 """
 
 import shlex
@@ -19,6 +20,7 @@ from pgctl.verdict.finding import Finding
 
 IN_PLACE_SPACE = 512 * 1024**2
 """Bytes for the new catalogs. The data itself is not copied."""
+_LOCKS_HALVED_IN = 19
 _CATALOGS_TAKE = "the new version's catalogs take up to"
 _REMEDY_ON_HOSTS = "install them on its host; if they are elsewhere, a link in one of these places will do"
 _REMEDY_IN_PODS = "Pods have no major upgrade: move the data to a new cluster, as docs/reference/kubernetes.md says"
@@ -137,7 +139,8 @@ def halved_locks(reading: Reading) -> Iterator[Finding]:
     """
     name = "max_locks_per_transaction"
     value = json_values.integer(reading.parameters.get(name))
-    if value and reading.running // 10000 < 19 <= reading.to:
+    running_major = reading.running // 10000
+    if value and running_major < _LOCKS_HALVED_IN <= reading.to:
         yield Finding(
             f"in PostgreSQL {reading.to}, {name} = {value} holds half as many locks as now",
             "the cluster's settings name it, so it does not get the doubled default",
@@ -222,7 +225,8 @@ def unreplaceable_standby_data(reading: Reading) -> Iterator[Finding]:
 
 def _report_unreplaceable(reading: Reading, names: Iterable[str]) -> Iterator[Finding]:
     for name in names:
-        if name in reading.hosts_with_binaries and (why := reading.hosts_with_binaries[name].fixed):
+        host = reading.hosts_with_binaries.get(name)
+        if host is not None and (why := host.fixed):
             problem = f"the data directory of {name} cannot be replaced by that of PostgreSQL {reading.to}"
             yield Finding(
                 problem, why, "change that while its server is down; a volume may begin one directory higher", name
@@ -232,10 +236,10 @@ def _report_unreplaceable(reading: Reading, names: Iterable[str]) -> Iterator[Fi
 def pg_upgrade_errors(reading: Reading) -> Iterator[Finding]:
     """Reports the errors of `pg_upgrade --check`, which only the primary runs."""
     for name, host in reading.hosts_with_binaries.items():
-        if host.pg_upgrade:
-            headline, *details = host.pg_upgrade.split("\n")
+        if errors := host.pg_upgrade:
+            headline, *details = errors.split("\n")
             hba_remedy = "add the line `local all all scram-sha-256` to postgresql.pg_hba, and reload"
-            remedy = hba_remedy if "pg_hba.conf" in host.pg_upgrade else "as it says there"
+            remedy = hba_remedy if "pg_hba.conf" in errors else "as it says there"
             yield Finding(
                 f"pg_upgrade objects: {headline}", " ".join(details) or headline, f"{remedy}; then check again", name
             )
@@ -244,10 +248,10 @@ def pg_upgrade_errors(reading: Reading) -> Iterator[Finding]:
 def rejected_ddl(reading: Reading) -> Iterator[Finding]:
     """Reports the DDL that the new version has rejected in a trial restore of the schema."""
     for name, host in reading.hosts_with_binaries.items():
-        if host.refused:
+        if rejected_statements := host.refused:
             yield Finding(
-                f"PostgreSQL {reading.to} does not accept {show_count(len(host.refused), 'DDL statement')}",
-                "; ".join(host.refused),
+                f"PostgreSQL {reading.to} does not accept {show_count(len(rejected_statements), 'DDL statement')}",
+                "; ".join(rejected_statements),
                 "change each so that the new version accepts it, or drop it; then check again",
                 name,
             )
@@ -256,10 +260,10 @@ def rejected_ddl(reading: Reading) -> Iterator[Finding]:
 def unknown_column_marks(reading: Reading) -> Iterator[Finding]:
     """Reports columns with the option pg_attver, if the new binaries do not know it."""
     for name, host in reading.hosts_with_binaries.items():
-        if host.marked:
+        if marked_databases := host.marked:
             yield Finding(
                 f"PostgreSQL {show_version(host.version)} does not know the mark of row types",
-                f"the option pg_attver of columns in {show_names(host.marked)}",
+                f"the option pg_attver of columns in {show_names(marked_databases)}",
                 f"upgrade live, without --in-place; or install a later minor version of PostgreSQL {reading.to} everywhere",
                 name,
             )
@@ -268,6 +272,6 @@ def unknown_column_marks(reading: Reading) -> Iterator[Finding]:
 def incomplete_trial(reading: Reading) -> Iterator[Finding]:
     """Reports that `pg_upgrade --check`, or the trial restore of the schema, could not be run."""
     for name, host in reading.hosts_with_binaries.items():
-        if host.not_run:
-            fix = host.not_run.hint or reading.command("explain", name)
-            yield Finding(f"the trial of pg_upgrade on {name} was incomplete", str(host.not_run), fix, name)
+        if failure := host.not_run:
+            fix = failure.hint or reading.command("explain", name)
+            yield Finding(f"the trial of pg_upgrade on {name} was incomplete", str(failure), fix, name)

@@ -6,7 +6,7 @@ In the upgrade's plan in the DCS, `keeper` is the member that keeps the former v
 error that has ended the upgrade or made the rollback impossible.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
@@ -26,6 +26,7 @@ from pgctl.upgrade.rules import assignment
 
 _BYTES_PER_SECOND = 100 * 1024**2
 """Bytes that a typical disk and network copy in a second."""
+_LOSS_IN_FIRST_SECONDS = "No data will be lost, unless the new leader's host is lost in its first seconds."
 _WAIT_IN_PLACE = WritesWait(
     "Writes will pause for as long as pg_upgrade takes. That is about 5 to 30 s, or more with many thousands of tables, "
     "whatever their size."
@@ -35,17 +36,17 @@ _WAIT_IN_PLACE = WritesWait(
 def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle]) -> Forecast:
     """Returns the forecast of an upgrade in place, for --dry-run and the confirmation."""
     leader = reading.leader
-    names = sorted(member.name for member in cluster.members if member.name != leader)
+    other_names = sorted(member.name for member in cluster.members if member.name != leader)
     steps = [
         f"{leader} makes an empty server of PostgreSQL {reading.to} beside its own, which keeps running.",
         f"{leader} is shut down, pg_upgrade links its data to the new version, and it starts again as the leader.",
         *pooler_steps(cluster),
         "Until it accepts writes everything can be undone, and is undone if it fails. After that there is no rollback.",
     ]
-    if names:
+    if other_names:
         cost = _show_clone_cost(reading)
         steps.append(
-            f"The new data are copied to {', '.join(names)}: {cost}. Until the first is done no member can take over."
+            f"The new data are copied to {', '.join(other_names)}: {cost}. Until the first is done no member can take over."
         )
     else:
         steps.append("There is no standby that could take over, before or after.")
@@ -133,7 +134,6 @@ def forecast_live(
     clone_cost = _show_clone_cost(reading)
     other_standbys = [member for member in standbys(cluster) if member.name != new_primary]
 
-    # Up to the handover.
     steps = [
         f"{new_primary or 'A standby'} gets PostgreSQL {reading.to} and catches up by logical replication, "
         f"while {leader} serves."
@@ -150,27 +150,32 @@ def forecast_live(
         *pooler_steps(cluster),
     ]
 
-    # After the handover.
+    has_standby_soon = _any_eligible(member for member in other_standbys if member.name in copies)
     future_standbys: set[str] = {member.name for member in other_standbys}
     if not keep_rollback:
         future_standbys.add(leader)
     late_clones = sorted(future_standbys - set(copies))
-    late_copying = f"The new data are copied to {', '.join(late_clones)}"
-    if _any_eligible(member for member in other_standbys if member.name in copies):
-        steps.append(f"Some seconds later it has a standby, {' and '.join(copies)}. Until then no member can take over.")
-        if late_clones:
-            steps.append(f"{late_copying} afterwards.")
-        loss = "No data will be lost, unless the new leader's host is lost in its first seconds."
-    else:
-        if late_clones:
-            steps.append(f"{late_copying}: {clone_cost}. Until the first is done no member can take over.")
-        loss = LOSS_UNTIL_COPIED
+    steps += _steps_after_handover(copies, late_clones, clone_cost, has_standby_soon=has_standby_soon)
 
+    loss = _LOSS_IN_FIRST_SECONDS if has_standby_soon else LOSS_UNTIL_COPIED
     write_downtime = WAIT_AS_SWITCHOVER
     if cluster.settings.synchronous and cluster.settings.synchronous_mode_strict:
         write_downtime += " Commits will also wait until that standby confirms them."
     problems = _problems(cluster, obstacles, Method.LIVE, copies, new_primary)
     return Forecast("upgrade", tuple(steps), WritesWait(write_downtime), loss, problems)
+
+
+def _steps_after_handover(
+    early_clones: Sequence[str], late_clones: Sequence[str], clone_cost: str, *, has_standby_soon: bool
+) -> Iterator[str]:
+    """Yields how the new primary gets its standbys. `early_clones` clone it before the handover, `late_clones` after it."""
+    late_copying = f"The new data are copied to {', '.join(late_clones)}"
+    if has_standby_soon:
+        yield f"Some seconds later it has a standby, {' and '.join(early_clones)}. Until then no member can take over."
+        if late_clones:
+            yield f"{late_copying} afterwards."
+    elif late_clones:
+        yield f"{late_copying}: {clone_cost}. Until the first is done no member can take over."
 
 
 def _any_eligible(members: Iterable[Member]) -> bool:
@@ -214,7 +219,8 @@ def conclusion(cluster: Cluster) -> tuple[str, ...]:
     """Returns the last lines of an upgrade or a rollback: what the cluster runs, and what is left to do."""
     plan = cluster.upgrade
     finish = f"`pgctl upgrade {cluster.scope} --finish`"
-    backup = "Wait for the automatic full backup" if cluster.backup.first.repository else "Take a full backup"
+    has_automatic_backups = bool(cluster.backup.first.repository)
+    backup = "Wait for the automatic full backup" if has_automatic_backups else "Take a full backup"
     todo = [f"{backup}: no earlier one can restore what PostgreSQL {plan.to} writes from now on."]
     if plan.fallback:
         todo.append("Refresh the materialized views.")
@@ -234,7 +240,7 @@ def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -
     if plan.keeper and plan.step == Step.DONE:
         steps.append(f"{plan.keeper} gives up PostgreSQL {plan.former}, and becomes a standby. There is no rollback then.")
     for name, host in reports.items():
-        if isinstance(host, str):
+        if isinstance(host, str):  # instead of a report, this is why the host gave none
             steps.append(f"{name} removes what it keeps, which is not known: {host}")
         else:
             steps += [f"{name} removes {path}" for path in host.kept]

@@ -55,7 +55,7 @@ def read_blockers(
     """Returns what blocks a rollback or a cancellation, by a dry run on the agent of `recipient` or of the leader."""
     if cluster.member(recipient or cluster.leader_name or "") is None:
         return (f"{recipient}, which has the former version, is unreachable" if recipient else "there is no leader",)
-    result = _send_request(context, cluster, operation, DryRun(True), recipient, timeout=125.0)
+    result = _send_request(context, cluster, operation, DryRun(dry_run=True), recipient, timeout=125.0)
     return () if result.outcome in SUCCESSFUL else (result.text,)
 
 
@@ -85,23 +85,16 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
     context.withdrawal_hint = f"Until the other version takes over, `pgctl upgrade {cluster.scope} --cancel` withdraws it."
     started_at = context.clock.now()
     deadline = context.deadline(LONGEST)
-    post_upgrade_done = requested.is_rollback  # a rollback needs no new statistics and no updates of extensions
+    needs_post_upgrade = not requested.is_rollback  # a rollback needs no new statistics and no updates of extensions
     monitor = ClusterMonitor(context, cluster, started_at, lambda current: _phases(current, requested))
     warnings: list[str] = []
     while True:
         current = monitor.read()
         _show_progress(monitor)
-        # `to` is 0 if the DCS has no plan. It is another version if a failed rollback has restored the earlier plan.
-        plan = current.upgrade if current.upgrade.to else UpgradePlan(step=Step.GIVEN_UP, fault="the DCS lost the plan")
-        if plan.step == Step.GIVEN_UP or plan.to != requested.to:
-            failure = "was not rolled back" if requested.is_rollback else "was not upgraded"
-            raise PgctlError(
-                f"{cluster.scope} {failure}, and runs as before",
-                detail=plan.fault,
-                hint="`pgctl list` shows the members. Fix what has failed, and run the same command again.",
-            )
-        if plan.step == Step.DONE and not post_upgrade_done:
-            post_upgrade_done = True
+        _require_not_given_up(cluster.scope, current.upgrade, requested)
+        plan = current.upgrade
+        if plan.step == Step.DONE and needs_post_upgrade:
+            needs_post_upgrade = False
             for line in post_upgrade.run(current, login, warnings.append, extensions=not plan.keeper):
                 context.print_message(f"{context.clock.now() - started_at:6.1f}s  {line}")
             continue  # that took time, so read the cluster again
@@ -117,11 +110,26 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
         context.wait_for_change(current, context.time_left(deadline, _POLL_INTERVAL))
 
 
+def _require_not_given_up(scope: str, stored_plan: UpgradePlan, requested: UpgradePlan) -> None:
+    """Raises PgctlError if the plan in the DCS shows that the `requested` upgrade or rollback will not complete."""
+    has_plan = stored_plan.to != 0
+    plan = stored_plan if has_plan else UpgradePlan(step=Step.GIVEN_UP, fault="the DCS lost the plan")
+    is_other_plan = plan.to != requested.to  # a failed rollback restores the plan of the earlier upgrade
+    if plan.step == Step.GIVEN_UP or is_other_plan:
+        failure = "was not rolled back" if requested.is_rollback else "was not upgraded"
+        raise PgctlError(
+            f"{scope} {failure}, and runs as before",
+            detail=plan.fault,
+            hint="`pgctl list` shows the members. Fix what has failed, and run the same command again.",
+        )
+
+
 def _show_progress(monitor: ClusterMonitor) -> None:
     """Prints a line when a member begins a phase, and then from time to time."""
     current = monitor.cluster
     context = monitor.context
-    if current.upgrade.open and not current.upgrade.fault and (line := upgrade_status.progress(current)) is not None:
+    is_advancing = current.upgrade.open and not current.upgrade.fault
+    if is_advancing and (line := upgrade_status.progress(current)) is not None:
         phases = [(member.name, member.upgrade.phase) for member in current.members if member.upgrade]
         interval_number = (context.clock.now() - monitor.started) // _PROGRESS_EVERY
         key = f"{phases} {interval_number}"  # the monitor prints one line for each key

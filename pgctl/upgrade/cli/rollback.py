@@ -56,11 +56,11 @@ def members_with_space(reports: Mapping[str, HostReport | str]) -> tuple[str, ..
     return tuple(name for name, host in reports.items() if isinstance(host, HostReport) and host.can_copy(host.size))
 
 
-def forecast(cluster: Cluster, with_space: Collection[str] = ()) -> Forecast:
-    """Returns the forecast of a rollback. `with_space` are the members that have disk space for another copy."""
+def forecast(cluster: Cluster, may_clone: Collection[str] = ()) -> Forecast:
+    """Returns the forecast of a rollback. `may_clone` are the members that have the disk space for a clone."""
     plan = cluster.upgrade
     leader = cluster.leader_name or ""
-    copies = assignment.standbys_able_to_clone(cluster, (leader, plan.keeper), with_space)
+    copies = assignment.standbys_able_to_clone(cluster, (leader, plan.keeper), may_clone)
     steps = _rollback_steps(cluster, copies) if plan.keeper else ()
     problems = []
     is_keeper_following = plan.keeper != "" and plan.rollback_step == Step.FOLLOWING

@@ -86,7 +86,7 @@ class Handover:
         for _ in range(_COMPARISONS):
             self._wait_for_changes(deadline)
             self._tables_to_compare = self._differing_tables(deadline())
-        self._conf_loaded_at = _conf_load_time(next(iter(self.serving.values())), deadline())
+        self._conf_loaded_at = self._read_conf_load_time(deadline())
 
     def wait_for_low_lag(self, until: Instant) -> None:
         """Waits until the other version lags so little that clients can be stopped. Raises ServerError.
@@ -100,7 +100,7 @@ class Handover:
             started_at = self.clock.now()
             self._wait_for_changes(deadline, Meter(self.clock, self.report))
             if self.clock.now() - started_at < _ACCEPTABLE_LAG:
-                self._conf_loaded_at = _conf_load_time(next(iter(self.serving.values())), deadline())
+                self._conf_loaded_at = self._read_conf_load_time(deadline())
                 return
         raise ServerError("the other version does not keep up with the writes", hint="Try again when there are fewer.")
 
@@ -123,11 +123,12 @@ class Handover:
     def transfer_last_changes(self, until: Instant) -> None:
         """Waits until the other version has all changes. The serving server must have been configured to refuse writes.
 
-        Writes of a session that overrides this arrive when the server shuts down. Raises ServerError.
+        If a session overrides that setting and writes, the shutdown of the server still sends its changes. Raises
+        ServerError.
         """
         (serving_session, *_) = self.serving.values()
         # Wait until the server has reloaded the configuration that refuses writes.
-        while _conf_load_time(serving_session, until) == self._conf_loaded_at:
+        while self._read_conf_load_time(until) == self._conf_loaded_at:
             self.clock.sleep(_POLL_INTERVAL)
         publisher.terminate_clients(serving_session, until)
         self._wait_for_changes(lambda: until)  # clients wait, so progress earns no more time
@@ -136,10 +137,7 @@ class Handover:
             self._require_same_schema(until)
         unreplicated.copy_after_writes_stop(self.serving, self.following, until, self._view_stamps)
         if differing_by_database := self._differing_tables(until):
-            tables = ", ".join(
-                f"{table.name} of {name}" for name, differing in differing_by_database.items() for table in differing
-            )
-            raise ServerError("the rows of the two versions differ", detail=f"in {tables}")
+            raise ServerError("the rows of the two versions differ", detail=f"in {_show_tables(differing_by_database)}")
 
     def drop_subscriptions(self, until: Instant) -> None:
         """Drops the subscriptions on the other version, once the serving server is stopped. Raises ServerError."""
@@ -155,15 +153,19 @@ class Handover:
         position, identifier = following_session.row(_WAL_END_AND_IDENTIFIER, None, until)
         return SubscriptionStart(lsns.parse(position), tuple(self.following)), str(identifier)
 
+    def _read_conf_load_time(self, until: Instant) -> object:
+        """Returns when the serving server last read its configuration."""
+        serving_session = next(iter(self.serving.values()))
+        return serving_session.row("SELECT pg_conf_load_time()::text", None, until)[0]
+
     def _read_schema_stamps(self, until: Instant) -> dict[str, tuple[object, ...]]:
         return {name: definitions.read_stamp(session, until) for name, session in self.serving.items()}
 
     def _require_same_schema(self, until: Instant) -> None:
         """Raises ServerError if the serving server's schema differs from the one that the other version has recorded."""
         (following_session, *_) = self.following.values()
-        recorded_schema = definitions.loads(
-            build.SCHEMA_FILE, following_session.row("SELECT pg_read_file(%s)", [build.SCHEMA_FILE], until)[0]
-        )
+        schema_text = following_session.row("SELECT pg_read_file(%s)", [build.SCHEMA_FILE], until)[0]
+        recorded_schema = definitions.loads(build.SCHEMA_FILE, schema_text)
         hint = _ROLLBACK_HINT if self.is_rollback else definitions.REQUEST_AGAIN
         definitions.require_unchanged(recorded_schema, self.serving.items, until, hint)
 
@@ -223,5 +225,8 @@ class Handover:
                 until = deadline()
 
 
-def _conf_load_time(conn: Connection, until: Instant) -> object:
-    return conn.row("SELECT pg_conf_load_time()::text", None, until)[0]
+def _show_tables(tables_by_database: Mapping[str, tuple[Table, ...]]) -> str:
+    names: list[str] = []
+    for database, tables in tables_by_database.items():
+        names += [f"{table.name} of {database}" for table in tables]
+    return ", ".join(names)

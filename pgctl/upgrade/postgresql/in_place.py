@@ -21,6 +21,7 @@ from pgctl.postgresql.config import paths
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, parameter_check, postmasters
 from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.wal import resets, segments
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import NotBegun, ServerError
@@ -41,6 +42,7 @@ _SLOTS = "SELECT database, slot_name, plugin, two_phase, failover FROM pg_replic
 _DROP_SLOT = "SELECT pg_drop_replication_slot(%s)"
 _CREATE_SLOT = "SELECT pg_create_logical_replication_slot(%s, %s, false, %s, %s)"
 _NO_SYNC_SINCE = 15
+"""The first major version whose pg_upgrade has the option --no-sync."""
 _MAX_JOBS = 8
 
 
@@ -75,29 +77,14 @@ class DataUpgrade:
         instance = self.instance
         old = instance.with_programs(programs.directory(instance))
         wal_dir = directories.new_wal_dir(instance.data_dir, major)
-        # pg_upgrade would fail halfway at the column option `pg_attver`, if the new binaries do not know it.
-        if marked_databases := column_marks.databases_with_unknown_marks(
-            new, sessions.connect_local(instance, until), until
-        ):
-            detail = f"in {', '.join(marked_databases)}"
-            raise ServerError(
-                f"PostgreSQL {major} does not know the mark of row types", detail=detail, hint=column_marks.HINT
-            )
+        self._require_known_column_marks(new, major, until)
         with connection.local(instance, "upgrade", until) as conn:
-            settings = {name: str(conn.row(f"SHOW {name}", None, until)[0]) for name in (_PRELOAD, _LOCKS)}
-            if trusted_plugins := parameter_check.effective_value(programs.with_major(instance, major), PLUGINS, until):
-                settings[PLUGINS] = trusted_plugins  # without it the new version would not load the plugins of slots
+            settings = self._settings_for_new_version(conn, major, until)
             initdb_options = [f"--waldir={wal_dir}"] if wal_dir else []
             if instance.data_dir.stat().st_mode & stat.S_IRGRP:
                 initdb_options.append("--allow-group-access")
             owner = empty_data.make(new, major, settings, conn, until, initdb_options)
-        try:
-            trial.require_socket(old)
-        except ServerError as error:
-            log.warning("pg_upgrade could not check the running server: %s", error)
-        else:
-            if errors := trial.run_check(old, new, owner, until):
-                raise NotBegun("pg_upgrade objects", detail=errors.replace("\n", "; "))
+        _check_with_pg_upgrade(old, new, owner, until)
         control = controldata.read(new)
         assert control is not None
         # pg_upgrade will need these two values when the server is stopped, and cannot be asked.
@@ -105,6 +92,25 @@ class DataUpgrade:
         directories.write_mark(instance.data_dir, directories.OLD_SERVER_FILE, file_versions.dumps(old_server))
         directories.write_mark(instance.data_dir, directories.PREPARED_MARK, control.system_identifier)
         return control.system_identifier
+
+    def _require_known_column_marks(self, new: Instance, major: int, until: Instant) -> None:
+        """Raises ServerError if a column has the option `pg_attver`, and the new binaries do not know that option.
+
+        pg_upgrade would fail halfway at such a column.
+        """
+        connect = sessions.connect_local(self.instance, until)
+        if marked_databases := column_marks.databases_with_unknown_marks(new, connect, until):
+            detail = f"in {', '.join(marked_databases)}"
+            raise ServerError(
+                f"PostgreSQL {major} does not know the mark of row types", detail=detail, hint=column_marks.HINT
+            )
+
+    def _settings_for_new_version(self, conn: Connection, major: int, until: Instant) -> dict[str, str]:
+        """Returns the parameters of the running server that the new version needs while pg_upgrade fills it."""
+        settings = {name: str(conn.row(f"SHOW {name}", None, until)[0]) for name in (_PRELOAD, _LOCKS)}
+        if trusted_plugins := parameter_check.effective_value(programs.with_major(self.instance, major), PLUGINS, until):
+            settings[PLUGINS] = trusted_plugins  # without it the new version would not load the plugins of slots
+        return settings
 
     def upgrade(self, timeline: int, until: Instant | None) -> Path:
         """Upgrades the data of a cleanly stopped server to the prepared version, and returns where the old data are kept.
@@ -190,6 +196,17 @@ class DataUpgrade:
         for path in former_dirs:
             directories.remove_former_data(path)
         return former_dirs
+
+
+def _check_with_pg_upgrade(old: Instance, new: Instance, owner: str, until: Instant) -> None:
+    """Runs `pg_upgrade --check`, and raises NotBegun if that fails. Only warns if the server has no Unix socket for it."""
+    try:
+        trial.require_socket(old)
+    except ServerError as error:
+        log.warning("pg_upgrade could not check the running server: %s", error)
+        return
+    if errors := trial.run_check(old, new, owner, until):
+        raise NotBegun("pg_upgrade objects", detail=errors.replace("\n", "; "))
 
 
 def _recreate_logical_slots(instance: Instance) -> None:

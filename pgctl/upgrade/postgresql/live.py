@@ -6,7 +6,7 @@ version's server into a *copy* beside their own data, and change over to that af
 
 For a rollback the roles are reversed: the former primary then follows the new version.
 
-A `Connect` is a function that opens a session in the named database. The name "" stands for the default database.
+A `Connect` is a function that opens a session in the named database.
 """
 
 from collections.abc import Iterator
@@ -29,6 +29,7 @@ from pgctl.upgrade.postgresql.meter import Meter, Report
 from pgctl.upgrade.postgresql.sessions import Connect
 from pgctl.upgrade.postgresql.watch import Watch
 
+_DEFAULT_DATABASE = ""
 _TOTAL_SIZE = "SELECT sum(pg_database_size(oid))::bigint FROM pg_database"
 _TO_ANALYZE = f"SELECT oid::regclass::text FROM pg_class c WHERE relkind IN ('r', 'm', 'p') AND {IS_USER_RELATION}"
 _WORKERS_WITHIN = 20.0
@@ -74,7 +75,8 @@ class LiveUpgrade:
 
         `until` limits only the login. Raises ServerError if replication has stopped.
         """
-        with self._connect_local(until)("") as conn:
+        connect_local = self._connect_local(until)
+        with connect_local(_DEFAULT_DATABASE) as conn:
             watcher = Watch(self.instance, conn)
             try:
                 while not self.instance.cancelled():
@@ -102,7 +104,7 @@ class LiveUpgrade:
         subscription_start = build.read_start(self.instance)
         connect_local = self._connect_local(until)
         publisher.unpublish(connect_local, until)
-        with connect_local("") as conn:
+        with connect_local(_DEFAULT_DATABASE) as conn:
             publisher.drop_physical_slots(conn, until)
         subscriber.subscribe(connect_local, partial(self._conninfo, source, until), subscription_start, until)
         self._wait_for_workers(len(subscription_start.databases), until)
@@ -119,7 +121,7 @@ class LiveUpgrade:
         """
         connect_local = self._connect_local(until)
         publisher.unpublish(connect_local, until)
-        with connect_local("") as conn:
+        with connect_local(_DEFAULT_DATABASE) as conn:
             is_subscribed = subscriber.has_subscription(conn, until)
         # Without a subscription this was done by an earlier call, or the server has never followed.
         if is_subscribed:
@@ -167,12 +169,7 @@ class LiveUpgrade:
         data_dir = self.instance.data_dir
         directories.require_replaceable(data_dir, major)
         directories.clean_up(instance)
-        with self._connect_remote(source, until)("") as conn:
-            needed_bytes = int(conn.row(_TOTAL_SIZE, None, until)[0])
-            disk_space = files.disk_space(data_dir)
-        if disk_space is not None and disk_space.free < needed_bytes:  # a full disk would stop the running server
-            detail = f"the copy takes {show_bytes(needed_bytes)}, and {show_bytes(disk_space.free)} are left"
-            raise NotBegun("there is not enough disk space for a copy of the new version's data", detail=detail)
+        needed_bytes = self._require_space_for_clone(source, until)
         meter = self._meter()
         meter.begin("cloning", size=needed_bytes)
         new = replace(
@@ -190,6 +187,17 @@ class LiveUpgrade:
                 directories.discard_new_data(data_dir)
             raise
         return identifier
+
+    def _require_space_for_clone(self, source: Upstream, until: Instant) -> int:
+        """Returns the size of the source's databases. Raises NotBegun if they do not fit beside the local data."""
+        connect_remote = self._connect_remote(source, until)
+        with connect_remote(_DEFAULT_DATABASE) as conn:
+            needed_bytes = int(conn.row(_TOTAL_SIZE, None, until)[0])
+            disk_space = files.disk_space(self.instance.data_dir)
+        if disk_space is not None and disk_space.free < needed_bytes:  # a full disk would stop the running server
+            detail = f"the copy takes {show_bytes(needed_bytes)}, and {show_bytes(disk_space.free)} are left"
+            raise NotBegun("there is not enough disk space for a copy of the new version's data", detail=detail)
+        return needed_bytes
 
     def change_over(self) -> str:
         """Replaces the stopped server's data by the copy, and returns where the old data are kept.
@@ -210,21 +218,27 @@ class LiveUpgrade:
 
     # --- helpers ------------------------------------------------------------------------------------------------------
 
-    def _wait_for_workers(self, expected: int, until: Instant) -> None:
-        """Waits until the same apply workers have run for a while, as a failing one is restarted again and again."""
+    def _wait_for_workers(self, database_count: int, until: Instant) -> None:
+        """Waits until each database has an apply worker, and the same processes have run for a while.
+
+        One sighting proves nothing, because PostgreSQL restarts a failing worker again and again.
+        """
         clock = self.instance.clock
         steady_pids = frozenset[int]()
         steady_since = clock.now()
         deadline = min(until, steady_since + _WORKERS_WITHIN)
-        with self._connect_local(until)("") as conn:
-            while len(steady_pids) < expected or clock.now() < steady_since + _WORKERS_STEADY_FOR:
+        connect_local = self._connect_local(until)
+        with connect_local(_DEFAULT_DATABASE) as conn:
+            while len(steady_pids) < database_count or clock.now() < steady_since + _WORKERS_STEADY_FOR:
                 pids = subscriber.apply_workers(conn, until)
                 if pids != steady_pids:
                     steady_pids = pids
                     steady_since = clock.now()
                 if clock.now() > deadline:
-                    hint = f"Read the server log; max_logical_replication_workers must be {expected} or more."
-                    raise watch.replication_error(self.instance, f"not all of the {expected} databases are followed", hint)
+                    hint = f"Read the server log; max_logical_replication_workers must be {database_count} or more."
+                    raise watch.replication_error(
+                        self.instance, f"not all of the {database_count} databases are followed", hint
+                    )
                 clock.sleep(_POLL_INTERVAL)
 
     def _analyze(self, until: Instant) -> None:
@@ -236,10 +250,11 @@ class LiveUpgrade:
             name: conn.rows(_TO_ANALYZE, None, until) for name, conn in sessions.in_each_database(connect_local, until)
         }
         meter.begin("analyzing", tables=sum(map(len, tables_by_database.values())))
-        with connect_local("") as watch_session:
+        with connect_local(_DEFAULT_DATABASE) as watch_session:
             watcher = Watch(self.instance, watch_session)
             for database, tables in tables_by_database.items():
-                with self._connect_local(deadline())(database) as conn:
+                connect_with_new_deadline = self._connect_local(deadline())
+                with connect_with_new_deadline(database) as conn:
                     for (table,) in tables:
                         conn.rows(f"ANALYZE {table}", None, deadline(), meanwhile=watcher.poll)
                         watcher.poll()

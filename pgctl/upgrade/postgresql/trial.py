@@ -40,6 +40,7 @@ _MAX_LINES = 20
 _PRIVATE_SERVER_OPTIONS = (
     "-b -c fsync=off -c listen_addresses='' -c unix_socket_directories='{0}' -c unix_socket_permissions=0700"
 )
+"""`-b` is the binary-upgrade mode in which pg_upgrade starts its servers. `{0}` is the directory of the socket."""
 _TOO_MANY_TABLES = """
 SELECT count(*) > current_setting('max_locks_per_transaction')::int * current_setting('max_connections')::int / 4
 FROM pg_class WHERE relkind IN ('r', 'p')"""
@@ -204,69 +205,74 @@ def rejected_ddl(old: Instance, empty: Instance, owner: str, conn: Connection, u
     """
     scratch_dir = empty.data_dir.parent
     databases = [str(database) for (database,) in conn.rows(sessions.DATABASES, None, until)]
-    if conn.row(_TOO_MANY_TABLES, None, until)[0]:
+    has_too_many_tables = conn.row(_TOO_MANY_TABLES, None, until)[0]
+    if has_too_many_tables:
         raise ServerError("there are too many tables to lock them while clients work", hint="Try the upgrade on a copy.")
     old_address = listening.read(old)
-    dump_file = str(scratch_dir / "definitions")
     with login.files_for([("*", old_address.port)], old.section.superuser) as credentials:
-        on_old_server = {
-            "PGHOST": str(old_address.socket_directory),
-            "PGPORT": str(old_address.port),
-            "PGUSER": owner,
-            **credentials,
-        }
-        on_empty_server = {
-            "PGHOST": str(scratch_dir),
-            "PGPORT": str(old_address.port),
-            "PGUSER": owner,
-            "PGDATABASE": "template1",
-        }
-
-        def run_program(
-            variables: Mapping[str, str], program: str, *options: str, errors: _RestoreErrors | None = None
-        ) -> None:
-            """Runs a client program. Its failure raises ServerError, unless `errors` has collected rejected DDL."""
-            result = empty.run(
-                [program, *options],
-                until,
-                variables={**variables, **_session_environment(old)},
-                on_line=errors.read if errors else run.ignore,
-                cancelled=empty.cancelled,
-                cwd=scratch_dir,
-            )
-            has_rejected_ddl = errors is not None and bool(errors.refused)
-            if not result.ok and not has_rejected_ddl:
-                raise ServerError(f"{program} failed", detail=result.quote)
-
+        on_both_servers = {"PGPORT": str(old_address.port), "PGUSER": owner}
+        restore = _TrialRestore(
+            old=old,
+            empty=empty,
+            on_old_server={"PGHOST": str(old_address.socket_directory), **on_both_servers, **credentials},
+            on_empty_server={"PGHOST": str(scratch_dir), **on_both_servers, "PGDATABASE": "template1"},
+            dump_file=str(scratch_dir / "definitions"),
+            until=until,
+        )
         with private_server(empty, str(scratch_dir), old_address.port, until):
-            options = ("--binary-upgrade", "--quote-all-identifiers", "--no-tablespaces", f"--file={dump_file}")
-            # The roles come first, because they own the objects of the databases.
-            errors = _RestoreErrors("roles")
-            run_program(on_old_server, "pg_dumpall", "--roles-only", "--no-role-passwords", *options)
-            run_program(on_empty_server, "psql", "--no-psqlrc", "--quiet", f"--file={dump_file}", errors=errors)
-            rejected = [f"{entry}: {why}" for entry, why in errors.refused.items()]
+            rejected = restore.copy_roles()  # the roles come first, because they own the objects of the databases
             for database in databases:
-                errors = _RestoreErrors(f"DATABASE {database}")
-                run_program(
-                    on_old_server | {"PGDATABASE": database},
-                    "pg_dump",
-                    "--schema-only",
-                    "--no-blobs",
-                    "--format=custom",
-                    *options,
-                )
-                column_marks.remove_from_dump(Path(dump_file))  # the column option `pg_attver` has its own check
-                create_options = ("--clean", "--create") if database in _IN_EVERY_CLUSTER else ("--create",)
-                # pg_restore cannot drop and create the database to which it is connected.
-                maintenance_database = "postgres" if database == "template1" else "template1"
-                run_program(
-                    on_empty_server,
-                    "pg_restore",
-                    "--verbose",
-                    *create_options,
-                    f"--dbname={maintenance_database}",
-                    dump_file,
-                    errors=errors,
-                )
-                rejected += [f"{entry} in {database}: {why}" for entry, why in errors.refused.items()]
+                rejected += restore.copy_schema(database)
     return tuple(rejected[:_MAX_LINES])
+
+
+@dataclass(frozen=True, slots=True)
+class _TrialRestore:
+    """Dumps DDL from the old server, and restores it on the empty one. Its methods raise ServerError.
+
+    `on_old_server` and `on_empty_server` are the environment variables with which a client program reaches either server.
+    """
+
+    old: Instance
+    empty: Instance
+    on_old_server: Mapping[str, str]
+    on_empty_server: Mapping[str, str]
+    dump_file: str
+    until: Instant
+
+    def copy_roles(self) -> list[str]:
+        """Copies the roles, and returns what the new version rejects."""
+        errors = _RestoreErrors("roles")
+        self._run(self.on_old_server, "pg_dumpall", "--roles-only", "--no-role-passwords", *self._dump_options())
+        self._run(self.on_empty_server, "psql", "--no-psqlrc", "--quiet", f"--file={self.dump_file}", errors=errors)
+        return [f"{entry}: {why}" for entry, why in errors.refused.items()]
+
+    def copy_schema(self, database: str) -> list[str]:
+        """Copies the schema of one database, and returns what the new version rejects."""
+        errors = _RestoreErrors(f"DATABASE {database}")
+        on_database = {**self.on_old_server, "PGDATABASE": database}
+        self._run(on_database, "pg_dump", "--schema-only", "--no-blobs", "--format=custom", *self._dump_options())
+        column_marks.remove_from_dump(Path(self.dump_file))  # the column option `pg_attver` has its own check
+        create_options = ("--clean", "--create") if database in _IN_EVERY_CLUSTER else ("--create",)
+        # pg_restore cannot drop and create the database to which it is connected.
+        maintenance_database = "postgres" if database == "template1" else "template1"
+        restore_options = ("--verbose", *create_options, f"--dbname={maintenance_database}")
+        self._run(self.on_empty_server, "pg_restore", *restore_options, self.dump_file, errors=errors)
+        return [f"{entry} in {database}: {why}" for entry, why in errors.refused.items()]
+
+    def _dump_options(self) -> tuple[str, ...]:
+        return ("--binary-upgrade", "--quote-all-identifiers", "--no-tablespaces", f"--file={self.dump_file}")
+
+    def _run(self, variables: Mapping[str, str], program: str, *options: str, errors: _RestoreErrors | None = None) -> None:
+        """Runs a client program. Its failure raises ServerError, unless `errors` has collected rejected DDL."""
+        result = self.empty.run(
+            [program, *options],
+            self.until,
+            variables={**variables, **_session_environment(self.old)},
+            on_line=errors.read if errors else run.ignore,
+            cancelled=self.empty.cancelled,
+            cwd=self.empty.data_dir.parent,
+        )
+        has_rejected_ddl = errors is not None and bool(errors.refused)
+        if not result.ok and not has_rejected_ddl:
+            raise ServerError(f"{program} failed", detail=result.quote)

@@ -25,11 +25,11 @@ class Assignment(NamedTuple):
 
 
 def assign(
-    cluster: Cluster, leader: str, with_space: Collection[str] = (), candidates: Collection[str] | None = None
+    cluster: Cluster, leader: str, members_with_space: Collection[str] = (), candidates: Collection[str] | None = None
 ) -> Assignment:
     """Chooses the new primary, and the standbys that clone it.
 
-    `with_space` are the members that have the disk space for a clone beside their data. The new primary must be one of the
+    `members_with_space` have the disk space for a clone beside their data. The new primary must be one of the
     `candidates`, unless that is None, and must be eligible as a leader.
     """
     standbys = [member for member in cluster.members if member.name != leader and membership.is_streaming(member)]
@@ -40,15 +40,17 @@ def assign(
 
     def rank(member: Member) -> tuple[bool, bool, str]:
         """Prefers a member without space for a clone, as the new primary needs none; then one that is not synchronous."""
-        return member.name in with_space, cluster.sync.lists(member.name), member.name
+        return member.name in members_with_space, cluster.sync.lists(member.name), member.name
 
     new_primary = min(eligible, key=rank).name
-    return Assignment(new_primary, standbys_able_to_clone(cluster, (leader, new_primary), with_space))
+    return Assignment(new_primary, standbys_able_to_clone(cluster, (leader, new_primary), members_with_space))
 
 
-def standbys_able_to_clone(cluster: Cluster, leaders: Collection[str], with_space: Collection[str]) -> tuple[str, ...]:
+def standbys_able_to_clone(
+    cluster: Cluster, leaders: Collection[str], members_with_space: Collection[str]
+) -> tuple[str, ...]:
     """Returns the streaming standbys with the disk space for a clone. `leaders`, the present and the next, are left out."""
-    candidates = (member for member in cluster.members if member.name in with_space and member.name not in leaders)
+    candidates = (member for member in cluster.members if member.name in members_with_space and member.name not in leaders)
     return tuple(member.name for member in candidates if membership.is_streaming(member))
 
 

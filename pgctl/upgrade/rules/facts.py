@@ -147,7 +147,7 @@ def upgrade_needs_a_step(view: ReadView) -> bool:
 
 @fact("the job under way is for an upgrade that no longer needs it", "no job of an upgrade has become needless", show_plan)
 def upgrade_job_needless(view: ReadView) -> bool:
-    return live.why_job_is_needless(view) is not None
+    return live.reason_to_cancel_job(view) is not None
 
 
 # --- the fallback -------------------------------------------------------------------------------------------------------

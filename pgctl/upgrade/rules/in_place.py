@@ -6,8 +6,8 @@ clone it. `live` shares some functions of this module, among them those for memb
 In the plan, `old` and `new` are the system identifiers of the two versions' data. The plan is `revocable` until the new data
 is authoritative. Its steps are ORDERED (the directory is prepared), UPGRADING (pg_upgrade runs), UPGRADED and DONE.
 
-An action returns a `Plan`, which is another thing: the effects of one cycle. `reconcile.leader_routine` is the usual `Plan`
-of a leader, and `wake_in=0.0` starts the next cycle at once.
+An action returns a `CyclePlan`: the effects of one cycle. `reconcile.leader_routine` is the usual `CyclePlan` of a leader,
+and `wake_in=0.0` starts the next cycle at once.
 
 Invariant. Only one version serves clients, and the plan comes to an end.
 
@@ -28,7 +28,8 @@ from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade
 from pgctl.ha.types.jobs import Rebuild
-from pgctl.ha.types.rule import Plan, fact
+from pgctl.ha.types.rule import Plan as CyclePlan
+from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.features.upgrade import AUTOMATIC, IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.model.members.member import state_phrase
@@ -85,7 +86,8 @@ def reason_to_wait(view: ReadView) -> str | None:
         return "the server cannot be asked for its logical slots"
     idle_slots = [slot.name for slot in view.server.slots if slot.plugin and not slot.active and not slot.temporary]
     slot_problem = f"no consumer is connected to the logical slot {', '.join(idle_slots)}" if idle_slots else ""
-    return "; ".join(filter(None, (_problems_of_standbys(view, view.cluster), slot_problem))) or None
+    problems = [problem for problem in (_problems_of_standbys(view, view.cluster), slot_problem) if problem]
+    return "; ".join(problems) or None
 
 
 def _problems_of_standbys(view: View, cluster: Cluster) -> str | None:
@@ -131,22 +133,22 @@ def _write_given_up(view: ReadView, why: str) -> tuple[WriteUpgrade, ...]:
     return () if abandoned_plan is None else (write_plan(view, abandoned_plan),)
 
 
-def give_up(view: ReadView) -> Plan:
+def give_up(view: ReadView) -> CyclePlan:
     """Gives up the upgrade while the server runs."""
     why = blocker(view) or ""
     return reconcile.extend_plan(reconcile.leader_routine(view), *_write_given_up(view, why), reason=why, alarm=True)
 
 
-def give_up_and_start(view: ReadView) -> Plan:
+def give_up_and_start(view: ReadView) -> CyclePlan:
     """Gives up the upgrade while the server is down. The next cycle starts the server.
 
     The old version's data is intact, and nothing was written meanwhile.
     """
     why = view.recall(Retries).last_failure or "the agent ended meanwhile"
-    return Plan(_write_given_up(view, why), view.memory, wake_in=0.0, reason=why, alarm=True)
+    return CyclePlan(_write_given_up(view, why), view.memory, wake_in=0.0, reason=why, alarm=True)
 
 
-def take_next_step(view: ReadView) -> Plan:
+def take_next_step(view: ReadView) -> CyclePlan:
     """Takes the leader's next step.
 
     In successive cycles the leader prepares a data directory, waits for lagging standbys and idle slots, records the
@@ -164,14 +166,14 @@ def take_next_step(view: ReadView) -> Plan:
     return _start_pg_upgrade(view) if is_recorded else _record_new_identifier(view)
 
 
-def _prepare_data_dir(view: ReadView) -> Plan:
+def _prepare_data_dir(view: ReadView) -> CyclePlan:
     upgrade = view.cluster.upgrade
     return reconcile.extend_plan(
         reconcile.leader_routine(view), StartJob(PrepareUpgrade(to=upgrade.to)), reason=f"to PostgreSQL {upgrade.to}"
     )
 
 
-def _record_new_identifier(view: ReadView) -> Plan:
+def _record_new_identifier(view: ReadView) -> CyclePlan:
     """Writes into the plan which data will be authoritative, before anything stops."""
     upgrading = view.cluster.upgrade._replace(step=Step.UPGRADING, new=view.server.prepared_upgrade)
     return reconcile.extend_plan(
@@ -179,7 +181,7 @@ def _record_new_identifier(view: ReadView) -> Plan:
     )
 
 
-def _start_pg_upgrade(view: ReadView) -> Plan:
+def _start_pg_upgrade(view: ReadView) -> CyclePlan:
     """Runs pg_upgrade, and keeps the lease meanwhile."""
     timeout = view.settings.stop_timeout
     job = UpgradeData(by=view.cluster.upgrade.by, timeline=timeline_claim.next_timeline(view), timeout=timeout)
@@ -194,14 +196,14 @@ def write_upgraded(view: ReadView) -> WriteUpgrade:
     return write_plan(view, view.cluster.upgrade._replace(step=Step.UPGRADED, timeline=view.cluster.history.timeline))
 
 
-def commit(view: ReadView) -> Plan:
+def commit(view: ReadView) -> CyclePlan:
     """Makes the new version's data authoritative. A later cycle starts the server on it.
 
     It also writes the new system identifier into the key `initialize`, which says what data belong to the cluster.
     """
     upgrade = view.cluster.upgrade
-    write = write_upgraded(view)
-    return Plan((write, WriteInitialize(upgrade.new, view.cluster.revision("initialize"))), view.memory, wake_in=0.0)
+    writes = (write_upgraded(view), WriteInitialize(upgrade.new, view.cluster.revision("initialize")))
+    return CyclePlan(writes, view.memory, wake_in=0.0)
 
 
 def has_unused_prepared_data(view: ReadView) -> bool:
@@ -213,13 +215,13 @@ def has_unused_prepared_data(view: ReadView) -> bool:
     return view.server.prepared_upgrade != "" and not view.cluster.upgrade.open and not has_job_just_failed
 
 
-def drop_prepared(view: ReadView) -> Plan:
+def drop_prepared(view: ReadView) -> CyclePlan:
     return reconcile.extend_plan(
         reconcile.leader_routine(view), StartJob(DropUpgradeCopy()), reason="a data directory is left of it"
     )
 
 
-def close_plan(view: ReadView) -> Plan:
+def close_plan(view: ReadView) -> CyclePlan:
     """Marks the upgrade as done. It also writes `initialize`, if the leader died between the two writes of `commit`."""
     upgrade = view.cluster.upgrade
     is_initialize_outdated = view.cluster.initialize != upgrade.new
@@ -270,7 +272,8 @@ def has_never_served(view: ReadView) -> bool:
 def has_handed_over_data(view: ReadView) -> bool:
     """Whether this member has the data of the primary that handed over in a live upgrade, with nothing written since.
 
-    Data that has followed the new version for a rollback does not count, because it may have what a failover has lost.
+    Data that has followed the new version for a rollback does not count, because it may contain writes that the new
+    version has since lost in a failover.
     """
     upgrade = view.cluster.upgrade
     control = view.server.control
@@ -306,7 +309,7 @@ def _may_have_abandoned_wal(view: ReadView) -> bool:
     return wal_end is None or not timelines.can_follow(view.cluster.history.timeline_history, timeline, wal_end.lsn)
 
 
-def clone_leader(view: ReadView) -> Plan:
+def clone_leader(view: ReadView) -> CyclePlan:
     """Clones the leader, and no other member, because those may have data of the former version.
 
     The data of a former primary is kept, because it may have WAL that no other member has.

@@ -7,8 +7,8 @@ with a clone change over to it, and stream what was written since; all others cl
 
 In the plan, `fault` is the error that ends the upgrade, and `revocable` means that the handover has not happened yet. The
 `keeper` is the former leader, if it keeps the old version for a rollback. `copies` are the standbys that are to clone,
-and `copied` those that have. The steps are ORDERED, PUBLISHED (the leader keeps all changes), FOLLOWING (the new primary
-receives them), UPGRADED (the handover) and DONE. An action returns a `Plan`, which is another thing: one cycle's effects.
+and `copied` those that have: in the names of fields and jobs, a clone is called a copy. The steps are ORDERED, PUBLISHED
+(the leader keeps all changes), FOLLOWING (the new primary receives them), UPGRADED (the handover) and DONE.
 
 Invariant. One version serves, nothing acknowledged is lost, and the plan comes to an end.
 
@@ -38,7 +38,7 @@ from pgctl.ha.types.effects import (
     WriteUpgrade,
 )
 from pgctl.ha.types.jobs import Job
-from pgctl.ha.types.rule import Plan
+from pgctl.ha.types.rule import Plan as CyclePlan
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.features.upgrade import FORMAT, LIVE, Step, UpgradePlan
 from pgctl.model.members.member import slot_name
@@ -69,6 +69,7 @@ So a client that overrides the read-only default gets no acknowledgement for its
 """
 MAX_RETAINED_WAL = 16 * 1024**3
 """Bytes of WAL that are retained for the other version if the free space is unknown."""
+_UPGRADE_IS_OVER = "the upgrade is over"
 
 
 def open_plan(view: ReadView) -> UpgradePlan:
@@ -90,8 +91,10 @@ def should_clone(view: ReadView) -> bool:
 
 
 def has_clone(view: ReadView) -> bool:
-    """Returns whether this member has a complete clone of the new version's data, as the last plan names it."""
-    return view.server.upgraded_copy != "" and view.server.upgraded_copy == view.cluster.upgrade.new
+    """Returns whether this member has a complete clone with the system identifier of the new version's data."""
+    clone_identifier = view.server.upgraded_copy
+    new_system_identifier = view.cluster.upgrade.new
+    return clone_identifier != "" and clone_identifier == new_system_identifier
 
 
 def has_leftover_clone(view: ReadView) -> bool:
@@ -99,7 +102,8 @@ def has_leftover_clone(view: ReadView) -> bool:
 
     This is false right after a job has failed, so that a removal that fails is not repeated at once.
     """
-    return view.server.upgraded_copy != "" and not should_clone(view) and not job_failure(view)
+    has_any_clone = view.server.upgraded_copy != ""
+    return has_any_clone and not should_clone(view) and not job_failure(view)
 
 
 def job_failure(view: View) -> str | None:
@@ -123,7 +127,8 @@ def blocker(view: ReadView) -> str | None:
         return why
     if (new_primary := cluster.member(upgrade.new_primary)) is None:
         return f"{upgrade.new_primary}, which was to get the new version, is gone"
-    # Only data on the latest timeline are eligible, so the former version must be on a later one than this leader.
+    # Only a member on the latest timeline may take over. So for a rollback, the member with the former version must be on
+    # a later timeline than this leader.
     if upgrade.is_rollback and (new_primary.timeline or 0) <= (view.server.timeline or 0):
         return (
             f"{upgrade.new_primary} does not yet run on a later timeline than {view.me}, and could not take over; "
@@ -154,37 +159,54 @@ def wal_retention_problem(view: ReadView, follower: str) -> str | None:
     return None
 
 
-def why_job_is_needless(view: ReadView) -> str | None:
+def reason_to_cancel_job(view: ReadView) -> str | None:
     """Returns why the running job is to be cancelled; None if it is needed, or is not an upgrade's.
 
     A handover is never cancelled once it owns the server.
     """
     if view.running is None:
         return None
-    upgrade = view.cluster.upgrade
-    upgrade_is_over = "the upgrade is over"
-    is_subscriber = is_new_primary(view) or upgrade.keeper == view.me
     match view.running.job:
-        case PrepareUpgrade():
-            return in_place.general_blocker(view, upgrade) if upgrade.revocable else upgrade_is_over
-        # `busy` means that the job owns the server.
-        case PublishUpgrade() | HandOverUpgrade() if not view.busy:
-            if not upgrade.revocable:
-                return upgrade_is_over
-            return upgrade.fault or blocker(view)
-        case UnpublishUpgrade() if failover_requests.is_due(view):
-            return "another leader is requested, which can do that too"
-        # This member is no longer to follow another version, and there is a leader that it can clone instead.
-        case BuildUpgrade() | FollowUpgrade() if not is_subscriber and in_place.leader_serves(view):
-            return upgrade_is_over
-        case WatchUpgrade() if upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me:
-            # The new primary first acquires the leader lock. Cancelling the job must not delay that.
-            return upgrade_is_over if view.leads else None
-        # Without a serving leader the apply workers fail, and that must not end the upgrade.
-        case WatchUpgrade() if not (is_subscriber and in_place.leader_serves(view)):
-            return "there is no primary to follow"
+        case PrepareUpgrade() | PublishUpgrade() | HandOverUpgrade() | UnpublishUpgrade() as job:
+            return _reason_to_cancel_leader_job(view, job)
+        case BuildUpgrade() | FollowUpgrade():
+            # The member is no longer to follow another version, and there is a leader that it can clone instead.
+            return _UPGRADE_IS_OVER if not _is_subscriber(view) and in_place.leader_serves(view) else None
+        case WatchUpgrade():
+            return _reason_to_stop_watching(view)
         case _:
             return None
+
+
+def _reason_to_cancel_leader_job(view: ReadView, job: Job) -> str | None:
+    upgrade = view.cluster.upgrade
+    if isinstance(job, UnpublishUpgrade):
+        return "another leader is requested, which can do that too" if failover_requests.is_due(view) else None
+    if isinstance(job, PrepareUpgrade):
+        return in_place.general_blocker(view, upgrade) if upgrade.revocable else _UPGRADE_IS_OVER
+    job_owns_server = view.busy
+    if job_owns_server:
+        return None
+    if not upgrade.revocable:
+        return _UPGRADE_IS_OVER
+    return upgrade.fault or blocker(view)
+
+
+def _reason_to_stop_watching(view: ReadView) -> str | None:
+    """Returns why this member is to stop watching its apply workers, or None."""
+    upgrade = view.cluster.upgrade
+    if upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me:
+        # The new primary first acquires the leader lock. Cancelling the job must not delay that.
+        return _UPGRADE_IS_OVER if view.leads else None
+    if _is_subscriber(view) and in_place.leader_serves(view):
+        return None
+    # Without a serving leader the apply workers fail, and that must not end the upgrade.
+    return "there is no primary to follow"
+
+
+def _is_subscriber(view: ReadView) -> bool:
+    """Returns whether this member is to follow a primary of another major version by logical replication."""
+    return is_new_primary(view) or view.cluster.upgrade.keeper == view.me
 
 
 def subscriber_conf(view: ReadView) -> ServerConfig:
@@ -194,7 +216,8 @@ def subscriber_conf(view: ReadView) -> ServerConfig:
     """
     conf = upstreams.primary_conf(view)
     if view.cluster.upgrade.format < FORMAT:
-        # An agent of an earlier release takes part. The leader's own sessions on this server would wait for ABSENT_STANDBY.
+        # An agent of an earlier release takes part, whose own commits on this server would wait for ABSENT_STANDBY forever.
+        # So the server is closed to clients instead.
         return replace(conf, closed=True, sync_names="")
     return replace(conf, read_only=True, sync_names=ABSENT_STANDBY)
 
@@ -230,39 +253,39 @@ def write_error(view: ReadView, why: str) -> WriteUpgrade:
     return in_place.write_plan(view, view.cluster.upgrade.failed(why))
 
 
-def take_next_step(view: ReadView) -> Plan:
+def take_next_step(view: ReadView) -> CyclePlan:
     """Takes the leader's next step of the upgrade, beside its reconciliation.
 
     A blocker is written into the plan as its error. A job that has just succeeded moves the plan to its next step. Otherwise
     the leader starts its next job, or waits for the standbys.
     """
-    plan = reconcile.leader_routine(view)
+    routine = reconcile.leader_routine(view)
     upgrade = view.cluster.upgrade
     if upgrade.step == Step.UPGRADED:
         return in_place.close_plan(view)
     why = None if upgrade.fault else blocker(view)
     if why:
-        return reconcile.extend_plan(plan, write_error(view, why), wake_in=0.0, reason=why, alarm=True)
+        return reconcile.extend_plan(routine, write_error(view, why), wake_in=0.0, reason=why, alarm=True)
     # The cleanup after an error is complete, so the plan can be closed.
     if upgrade.fault and has_succeeded(view, UnpublishUpgrade):
         return reconcile.extend_plan(
-            plan, in_place.write_plan(view, upgrade._replace(step=Step.GIVEN_UP)), reason=upgrade.fault
+            routine, in_place.write_plan(view, upgrade._replace(step=Step.GIVEN_UP)), reason=upgrade.fault
         )
     if upgrade.step == Step.ORDERED and has_succeeded(view, PublishUpgrade):
-        return reconcile.extend_plan(plan, in_place.write_plan(view, upgrade._replace(step=Step.PUBLISHED)))
+        return reconcile.extend_plan(routine, in_place.write_plan(view, upgrade._replace(step=Step.PUBLISHED)))
     job = next_job(view)
     # Only the cleanup can have failed here, as any other failure is a blocker. A later cycle repeats it.
     if job is None or job_failure(view):
         awaited_work = f"{', '.join(upgrade.copying)} clones" if upgrade.copying else f"{upgrade.new_primary} gets"
-        return replace(plan, wake_in=waiting.SOON, reason=f"{awaited_work} PostgreSQL {upgrade.to}")
-    return reconcile.extend_plan(plan, StartJob(job), reason=f"to PostgreSQL {upgrade.to}")
+        return replace(routine, wake_in=waiting.SOON, reason=f"{awaited_work} PostgreSQL {upgrade.to}")
+    return reconcile.extend_plan(routine, StartJob(job), reason=f"to PostgreSQL {upgrade.to}")
 
 
-def hand_over(view: ReadView) -> Plan:
+def hand_over(view: ReadView) -> CyclePlan:
     """Writes that from now on only the new version's data is authoritative, and releases the leader lock.
 
-    The key `initialize` gets the new system identifier. In synchronous mode the key `sync` must name the new primary, or
-    that could not take over. The fence is disarmed, because the server here has stopped.
+    The key `initialize` gets the new system identifier. In synchronous mode the key `sync` must name the new primary,
+    because only a member that it names may take over. The fence is disarmed, because the server here has stopped.
     """
     upgrade = view.cluster.upgrade
     writes: list[Request[Answer]] = [
@@ -272,13 +295,13 @@ def hand_over(view: ReadView) -> Plan:
     if view.settings.synchronous:
         writes.append(WriteSync(SyncState(upgrade.new_primary), view.cluster.revision("sync")))
     release_effects = (ReleaseLease(view.cluster.revision("leader")), *reconcile.set_fence(view, armed=False))
-    return Plan((*writes, *release_effects), reason=f"to {upgrade.new_primary}")
+    return CyclePlan((*writes, *release_effects), reason=f"to {upgrade.new_primary}")
 
 
 # --- the standbys' actions -----------------------------------------------------------------------------------------------
 
 
-def upgrade_standby(view: ReadView) -> Plan:
+def upgrade_standby(view: ReadView) -> CyclePlan:
     """Makes this standby a server of the new version."""
     leader = upstreams.leader_upstream(view)
     if leader is None:
@@ -287,7 +310,7 @@ def upgrade_standby(view: ReadView) -> Plan:
     return replace(server_jobs.start_job(view, job), reason=f"to PostgreSQL {job.to}")
 
 
-def follow(view: ReadView) -> Plan:
+def follow(view: ReadView) -> CyclePlan:
     """Runs the new version as a subscriber that accepts no writes, and notes in the plan once it follows.
 
     The subscriber is not in recovery, so its phase is PRIMARY. `publish_only` merely updates this member's key in the DCS.
@@ -295,8 +318,8 @@ def follow(view: ReadView) -> Plan:
     upgrade = view.cluster.upgrade
     leader = upstreams.leader_upstream(view)
     if upgrade.step == Step.PUBLISHED and has_succeeded(view, FollowUpgrade):
-        following_plan = upgrade._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
-        return reconcile.extend_plan(reconcile.publish_only(view), in_place.write_plan(view, following_plan))
+        following_upgrade = upgrade._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
+        return reconcile.extend_plan(reconcile.publish_only(view), in_place.write_plan(view, following_upgrade))
     is_following = view.server.phase is Phase.PRIMARY and upgrade.step == Step.FOLLOWING
     if is_following:
         return reconcile.extend_plan(waiting.wait_soon(view), *start_watching(view))
@@ -314,21 +337,21 @@ def start_watching(view: ReadView) -> tuple[StartJob, ...]:
     return (StartJob(WatchUpgrade()),) if view.job is None and in_place.leader_serves(view) else ()
 
 
-def cancel_job(view: ReadView) -> Plan:
+def cancel_job(view: ReadView) -> CyclePlan:
     """Cancels the job. A leader continues its reconciliation, which opens the new version to clients."""
-    why = why_job_is_needless(view) or ""
+    why = reason_to_cancel_job(view) or ""
     is_serving_leader = view.leads and view.server.phase is Phase.PRIMARY and not view.busy
-    plan = reconcile.leader_routine(view) if is_serving_leader else reconcile.publish_only(view)
-    return replace(plan, effects=(CancelJob(why), *plan.effects), reason=why)
+    routine = reconcile.leader_routine(view) if is_serving_leader else reconcile.publish_only(view)
+    return replace(routine, effects=(CancelJob(why), *routine.effects), reason=why)
 
 
-def give_up(view: ReadView) -> Plan:
+def give_up(view: ReadView) -> CyclePlan:
     """Writes the job's error into the plan. The leader then removes what it kept, and this member follows it again."""
     why = f"{view.me}: {job_failure(view)}"
-    return Plan((write_error(view, why),), view.memory, wake_in=0.0, reason=why, alarm=True)
+    return CyclePlan((write_error(view, why),), view.memory, wake_in=0.0, reason=why, alarm=True)
 
 
-def reconcile_clone(view: ReadView) -> Plan:
+def reconcile_clone(view: ReadView) -> CyclePlan:
     """Makes the clone, removes it, or gives the upgrade up because it could not be made."""
     if has_leftover_clone(view):
         return reconcile.extend_plan(
@@ -337,16 +360,16 @@ def reconcile_clone(view: ReadView) -> Plan:
     return give_up(view) if job_failure(view) else _clone_and_record(view)
 
 
-def _clone_and_record(view: ReadView) -> Plan:
+def _clone_and_record(view: ReadView) -> CyclePlan:
     """Clones the new primary while the local server keeps running. Notes in the plan whether the clone exists."""
     upgrade = view.cluster.upgrade
-    plan = reconcile.standby_routine(view)
+    routine = reconcile.standby_routine(view)
     clone_exists = has_clone(view)
     is_recorded = view.me in upgrade.copied
     if clone_exists != is_recorded:
         other_members = tuple(name for name in upgrade.copied if name != view.me)
-        updated_plan = upgrade._replace(copied=(*other_members, view.me) if clone_exists else other_members)
-        return reconcile.extend_plan(plan, in_place.write_plan(view, updated_plan), wake_in=0.0)
+        updated_upgrade = upgrade._replace(copied=(*other_members, view.me) if clone_exists else other_members)
+        return reconcile.extend_plan(routine, in_place.write_plan(view, updated_upgrade), wake_in=0.0)
     member = view.cluster.member(upgrade.new_primary)
     new_primary = upstreams.member_as_upstream(view, member) if member is not None else None
     if new_primary is None:
@@ -354,16 +377,16 @@ def _clone_and_record(view: ReadView) -> Plan:
     # The clone gets a slot even in a cluster that uses none. It retains the WAL that is written until the handover.
     source = replace(new_primary, slot=slot_name(view.me))
     return reconcile.extend_plan(
-        plan, StartJob(CopyUpgrade(to=upgrade.to, source=source)), reason=f"from {new_primary.name}"
+        routine, StartJob(CopyUpgrade(to=upgrade.to, source=source)), reason=f"from {new_primary.name}"
     )
 
 
-def stop_cloning(view: View) -> Plan:
+def stop_cloning(view: View) -> CyclePlan:
     return reconcile.extend_plan(
         reconcile.publish_only(view), CancelJob("the upgrade no longer needs it, or there is no leader")
     )
 
 
-def change_over(view: View) -> Plan:
+def change_over(view: View) -> CyclePlan:
     """Replaces this standby's data by its clone of the new version. It then streams what was written since."""
     return server_jobs.start_job(view, ChangeOver(conf=upstreams.standby_conf(view)))

@@ -28,10 +28,10 @@ from pgctl.ha.slots import slot_changes
 from pgctl.ha.slots.wanted_slots import PHYSICAL
 from pgctl.ha.types.effects import SetSlots, StartJob
 from pgctl.ha.types.jobs import Stop
-from pgctl.ha.types.rule import Plan
+from pgctl.ha.types.rule import Plan as CyclePlan
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.features.upgrade import Step
-from pgctl.model.server.server_config import SlotPlan
+from pgctl.model.server.server_config import SlotPlan, Upstream
 from pgctl.model.server.server_state import Phase
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
@@ -45,7 +45,7 @@ STALLED_AFTER = 60.0
 
 
 class FormerVersionProgress(NamedTuple):
-    """The leader remembers up to which `lsn` the former version has confirmed its WAL, and `since` when that is so."""
+    """The leader remembers the `lsn` up to which the former version has confirmed the WAL, and when it last changed."""
 
     lsn: Lsn = Lsn(0)
     since: Instant | None = None
@@ -104,7 +104,7 @@ def blocker(view: ReadView) -> str | None:
 # --- actions ---------------------------------------------------------------------------------------------------------
 
 
-def keep_following(view: ReadView) -> Plan:
+def keep_following(view: ReadView) -> CyclePlan:
     """Keeps the former leader's server subscribed to the new version, and notes in the plan whether it follows.
 
     The subscriber is not in recovery, so its phase is PRIMARY. `publish_only` merely updates this member's key in the DCS.
@@ -123,8 +123,15 @@ def keep_following(view: ReadView) -> Plan:
     # This is the steady state: the server follows, and is only watched.
     if upgrade.rollback_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
         return reconcile.extend_plan(reconcile.publish_only(view), *_drop_unwanted_slots(view), *live.start_watching(view))
-    # The server has to subscribe. That waits for the delay after a failure, for a leader that serves, and for a server that
-    # either runs or is down.
+    return _subscribe(view, leader, retries)
+
+
+def _subscribe(view: ReadView, leader: Upstream | None, retries: Retries) -> CyclePlan:
+    """Starts the job that subscribes the former version to the leader.
+
+    It waits for the delay after a failure, for a leader that serves, and for a local server that either runs or is down.
+    """
+    upgrade = view.cluster.upgrade
     if view.now < retries.retry_at:
         return reconcile.publish_only(view)
     if leader is None or not in_place.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
@@ -135,7 +142,7 @@ def keep_following(view: ReadView) -> Plan:
     return server_jobs.start_job(view, job, f"PostgreSQL {upgrade.former} follows {leader.name}")
 
 
-def _record_failure_and_retry(view: ReadView, retries: Retries, why: str) -> Plan:
+def _record_failure_and_retry(view: ReadView, retries: Retries, why: str) -> CyclePlan:
     """Writes into the plan why the former version does not follow, unless it says so already, and schedules a retry."""
     upgrade = view.cluster.upgrade
     failed_plan = upgrade._replace(rollback_step="", fault=why)
@@ -169,12 +176,15 @@ def _timeline_to_begin(view: ReadView) -> int:
 
 
 def _leader_has_reached(view: ReadView, timeline: int | None) -> bool:
-    """Whether the leader has reached this timeline. It opens a new one with each promotion, as after a power cut."""
+    """Returns whether the leader is on this timeline or a later one.
+
+    The leader's timeline advances with each promotion, for example when it returns after a power cut.
+    """
     leader = view.cluster.leader_member
     return leader is not None and timeline is not None and timeline <= (leader.timeline or 0)
 
 
-def record_stall(view: ReadView) -> Plan:
+def record_stall(view: ReadView) -> CyclePlan:
     """Has the leader note in the plan that the former version has stalled, which makes the keeper subscribe again."""
     upgrade = view.cluster.upgrade
     why = "it has made no progress for a minute"
@@ -183,15 +193,15 @@ def record_stall(view: ReadView) -> Plan:
     )
 
 
-def end(view: ReadView) -> Plan:
+def end(view: ReadView) -> CyclePlan:
     """Has the leader end the rollback, beside its reconciliation. It records the reason, and then removes what it kept."""
-    plan = reconcile.leader_routine(view)
+    routine = reconcile.leader_routine(view)
     upgrade = view.cluster.upgrade
     if why := blocker(view):
         ended_plan = upgrade._replace(rollback_step=Step.GIVEN_UP, fault=why)
-        return reconcile.extend_plan(plan, in_place.write_plan(view, ended_plan), wake_in=0.0, reason=why, alarm=True)
+        return reconcile.extend_plan(routine, in_place.write_plan(view, ended_plan), wake_in=0.0, reason=why, alarm=True)
     if live.has_succeeded(view, UnpublishUpgrade):
-        return reconcile.extend_plan(plan, in_place.write_plan(view, upgrade._replace(rollback_member="")))
+        return reconcile.extend_plan(routine, in_place.write_plan(view, upgrade._replace(rollback_member="")))
     if live.job_failure(view):
-        return replace(plan, wake_in=waiting.SOON)  # a later cycle repeats the cleanup
-    return reconcile.extend_plan(plan, StartJob(UnpublishUpgrade()))
+        return replace(routine, wake_in=waiting.SOON)  # a later cycle repeats the cleanup
+    return reconcile.extend_plan(routine, StartJob(UnpublishUpgrade()))
