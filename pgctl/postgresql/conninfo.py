@@ -22,7 +22,7 @@ _KEYWORD_ORDER = (
 """Patroni writes keywords in the same order, so equal settings give equal strings."""
 _FIRST_MAJOR_OF_OPTION = {"sslcrldir": version.SSLCRLDIR, "sslnegotiation": version.SSLNEGOTIATION}
 _SECRET_OPTIONS = frozenset({"password", "sslpassword"})
-_NEXT_HOST_AFTER = 5
+_NEXT_HOST_AFTER_S = 5
 """Seconds after which the next host of a list is tried. For a host without power the kernel would wait two minutes."""
 
 
@@ -67,9 +67,9 @@ def primary_conninfo(instance: Instance, upstream: Upstream, major: int) -> str:
         "application_name": instance.name,
         "krbsrvname": instance.options.krbsrvname,
     }
-    if target_session(upstream):
-        # libpq has several hosts to try. A WAL receiver ignores connect_timeout, but tcp_user_timeout also ends an attempt.
-        keywords["tcp_user_timeout"] = _NEXT_HOST_AFTER * 1000
+    if _has_several_hosts(upstream):
+        # A WAL receiver ignores connect_timeout, but tcp_user_timeout also makes it go on to the next host.
+        keywords["tcp_user_timeout"] = _NEXT_HOST_AFTER_S * 1000
     return text(keywords | target_session(upstream))
 
 
@@ -78,7 +78,11 @@ def target_session(upstream: Upstream) -> dict[str, str]:
 
     Source: PostgreSQL 15, 34.1.2, target_session_attrs.
     """
-    return {"target_session_attrs": "read-write"} if upstream.remote and "," in upstream.host else {}
+    return {"target_session_attrs": "read-write"} if _has_several_hosts(upstream) else {}
+
+
+def _has_several_hosts(upstream: Upstream) -> bool:
+    return upstream.remote and "," in upstream.host
 
 
 _SERVICE = "pgctl"
@@ -101,8 +105,8 @@ def upstream_keywords(upstream: Upstream, role: Credentials, krbsrvname: str, ma
     if service_text(role):
         keywords["service"] = _SERVICE
     keywords |= {"port": upstream.port, "krbsrvname": krbsrvname, **target_session(upstream)}
-    if target_session(upstream):
-        keywords["connect_timeout"] = _NEXT_HOST_AFTER
+    if _has_several_hosts(upstream):
+        keywords["connect_timeout"] = _NEXT_HOST_AFTER_S
     return {name: str(value) for name, value in keywords.items() if value not in (None, "")}
 
 

@@ -62,7 +62,8 @@ def _scan_for_obstacles(data_dir: Path) -> Iterator[Obstacle]:
                 if entry.name in _NOT_COPIED or (entry.is_symlink() and not is_link_followed):
                     continue
                 is_directory = entry.is_dir()
-                if not is_directory and directory != data_dir and _RELATION_OR_WAL_NAME.fullmatch(entry.name):
+                is_file_in_subdirectory = not is_directory and directory != data_dir
+                if is_file_in_subdirectory and _RELATION_OR_WAL_NAME.fullmatch(entry.name):
                     continue
                 if obstacle := _check_path(Path(entry.path), data_dir):
                     yield obstacle
@@ -122,13 +123,15 @@ def is_sound(data_dir: Path, page: Page) -> bool | None:
     if not re.fullmatch(RELATION_PATH, page.path) or not 0 <= page.block < 2**32:
         return None
     segment, block = divmod(page.block, PAGES_PER_FILE)
+    segment_path = f"{page.path}.{segment}" if segment else page.path
     try:
-        with (data_dir / (f"{page.path}.{segment}" if segment else page.path)).open("rb") as file:
+        with (data_dir / segment_path).open("rb") as file:
             for _ in range(2):
                 content = os.pread(file.fileno(), _PAGE_SIZE, block * _PAGE_SIZE)
                 if len(content) < _PAGE_SIZE or not any(content):
                     return None
-                if struct.unpack_from("=H", content, _CHECKSUM_OFFSET)[0] == _checksum(content, page.block):
+                (stored_checksum,) = struct.unpack_from("=H", content, _CHECKSUM_OFFSET)
+                if stored_checksum == _checksum(content, page.block):
                     return True
     except FileNotFoundError:
         return None
@@ -144,12 +147,13 @@ def _checksum(content: bytes, block: int) -> int:
     counts as zero, and each lane ends with two more words of zeros. The lanes and the block number are combined by XOR.
     """
     lanes = len(_FNV_OFFSETS)
-    blanked = content[:_CHECKSUM_OFFSET] + bytes(2) + content[_CHECKSUM_OFFSET + 2 :] + bytes(2 * 4 * lanes)
-    words = memoryview(blanked).cast("I")
+    page_without_checksum = content[:_CHECKSUM_OFFSET] + bytes(2) + content[_CHECKSUM_OFFSET + 2 :]
+    two_zero_words_per_lane = bytes(2 * 4 * lanes)
+    words = memoryview(page_without_checksum + two_zero_words_per_lane).cast("I")
     result = block
-    for lane, total in enumerate(_FNV_OFFSETS):
+    for lane, lane_hash in enumerate(_FNV_OFFSETS):
         for word in words[lane::lanes]:
-            mixed = total ^ word
-            total = (mixed * _FNV_PRIME ^ mixed >> 17) & 0xFFFFFFFF
-        result ^= total
+            mixed = lane_hash ^ word
+            lane_hash = ((mixed * _FNV_PRIME) ^ (mixed >> 17)) & 0xFFFFFFFF
+        result ^= lane_hash
     return result % 65535 + 1  # it fits into 16 bits, and is never zero

@@ -22,7 +22,7 @@ class _Entry(NamedTuple):
     error: ErrorMessage
     began_at: float
     """When the work failed for the first time in this series."""
-    ends_at: float
+    expires_at: float
     """When the failure expires, unless the work fails again."""
     is_published: bool
     """This is False while the failure is still tolerated."""
@@ -51,23 +51,25 @@ class Failures:
     ) -> None:
         """Records a failure. It is reported until `clear`, or until it has not recurred for `expires_after` seconds.
 
-        With `tolerated`, it is published only once the work has been failing for so many seconds, and has failed three
-        times. `covered_by` names the health checks whose findings would explain this failure.
+        If `tolerated` is 0, the failure is published at once. Otherwise the work must have been failing for `tolerated`
+        seconds, and have failed three times.
+
+        `covered_by` names the health checks whose findings would explain this failure.
         """
         now = self._clock.now()
         wall = self._clock.wall()
         entry = self._entries.get((subject, work))
-        if entry is None or entry.ends_at <= now:
+        if entry is None or entry.expires_at <= now:
             entry = _Entry(
-                ErrorMessage(subject, work=work, first=wall, times=0), began_at=now, ends_at=now, is_published=False
+                ErrorMessage(subject, work=work, first=wall, times=0), began_at=now, expires_at=now, is_published=False
             )
         times = entry.error.times + 1
-        repeated = entry.error._replace(
+        updated_error = entry.error._replace(
             message=self.clean(str(error)), hint=self.clean(error.hint), last=wall, times=times, covered_by=covered_by
         )
         has_lasted = times >= _MIN_ATTEMPTS and now - entry.began_at >= tolerated
         self._entries[subject, work] = _Entry(
-            repeated, entry.began_at, ends_at=now + expires_after, is_published=has_lasted or not tolerated
+            updated_error, entry.began_at, expires_at=now + expires_after, is_published=has_lasted or not tolerated
         )
 
     def clear(self, subject: Subject, work: str | None = None) -> None:
@@ -84,7 +86,7 @@ class Failures:
     def published(self) -> tuple[ErrorMessage, ...]:
         """Returns the failures to publish."""
         entries = list(self._entries.values())
-        return tuple(entry.error for entry in entries if entry.is_published and self._clock.now() < entry.ends_at)
+        return tuple(entry.error for entry in entries if entry.is_published and self._clock.now() < entry.expires_at)
 
     def clean(self, text: str) -> str:
         """Returns the text as it may be published, with the passwords hidden."""

@@ -39,7 +39,9 @@ def child_environment(environment: Mapping[str, str]) -> dict[str, str]:
         name: value for name, value in script_environment(environment).items() if not name.startswith("KUBERNETES_")
     }
     arena_max = variables.pop("PG_MALLOC_ARENA_MAX", "")
-    return variables | {"MALLOC_ARENA_MAX": arena_max} if arena_max else variables
+    if arena_max:
+        variables["MALLOC_ARENA_MAX"] = arena_max
+    return variables
 
 
 @dataclass(frozen=True)
@@ -61,8 +63,9 @@ class Instance:
     options: Options = Options()
     """The settings in effect: this host's `postgresql` section, merged over the cluster-wide one."""
     progress: Progress = run.ignore
+    """The running operation, such as a clone, passes its lines of progress to this function."""
     cancelled: Cancelled = run.never
-    """`progress` receives the progress of the running operation, which ends once `cancelled` returns True."""
+    """The running operation calls this function repeatedly, and ends once it returns True."""
     clone_methods: Mapping[str, CloneMethod] = field(default_factory=dict)
     """These are the clone methods that features add, by name."""
     failures: Failures = field(default_factory=lambda: Failures(SystemClock()), compare=False)
@@ -73,7 +76,9 @@ class Instance:
         section = self.section
         roles = (section.superuser, section.replication, section.rewind, section.pooler)
         role_names = {role.username for role in roles}
-        passwords = [password for role in roles for password in (role.password, role.previous_password)]
+        passwords = []
+        for role in roles:
+            passwords += [role.password, role.previous_password]
         return tuple(password for password in passwords if password and password not in role_names)
 
     @cached_property

@@ -18,7 +18,7 @@ from pgctl.model.values import json_codec, json_values
 from pgctl.primitives.units import Seconds, parse_bool, parse_duration
 
 _DEFAULT_TIMEOUT = Seconds(60.0)
-_NEED_A_VALUE = """
+_OPTIONS_WITH_VALUE = """
 auth auth-host auth-local builtin-locale checkpoint compress config-file dbname encoding format host icu-locale icu-rules
 incremental label lc-collate lc-ctype lc-messages lc-monetary lc-numeric lc-time locale locale-provider manifest-checksums
 max-rate port set slot source-pgdata source-server status-interval sync-method tablespace-mapping target text-search-config
@@ -33,6 +33,7 @@ class Options:
 
     parameters: Mapping[str, object] = field(default_factory=empty_mapping)
     role_parameters: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
+    """These are the sections `parameters_<role>`, by role."""
     pg_hba: tuple[str, ...] = ()
     recovery_conf: Mapping[str, object] = field(default_factory=empty_mapping)
     custom_conf: str = ""
@@ -144,16 +145,16 @@ def lines(value: object) -> tuple[str, ...]:
 
 
 def arguments(options: object, refused: frozenset[str]) -> tuple[list[str], list[str]]:
-    """Turns configured options into arguments: `x` becomes --x, `{k: v}` becomes --k=v. Also returns the refused names.
+    """Returns the command-line arguments for configured options, and the names of those options that are in `refused`.
 
-    Accepts one mapping, or a list of words and mappings. Numbers count as values. An option that is `false` is dropped. So
-    is one that lacks a required value, as it would consume the next argument.
+    `options` is one mapping, or a list of words and mappings: `x` becomes --x, and `{k: v}` becomes --k=v. An option that is
+    `false` is dropped. So is one that lacks a required value, as it would consume the next argument.
     """
     accepted = []
     refused_names = []
     for name, value in _names_and_values(options):
         name = name.lstrip("-")
-        lacks_required_value = value in (None, "") and name in _NEED_A_VALUE.split()
+        lacks_required_value = value in (None, "") and name in _OPTIONS_WITH_VALUE.split()
         if name.partition("=")[0] in refused:
             refused_names.append(name)
         elif value is False or lacks_required_value:

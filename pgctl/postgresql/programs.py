@@ -60,24 +60,33 @@ def _bin_dir_of_major(instance: Instance, major: int) -> str:
     postgres_path = os.path.join(bin_dir, instance.section.bin_names.get("postgres", "postgres"))
     key = (bin_dir, stamp(postgres_path), major)
     if key not in _bin_dir_cache:
-        configured = instance.with_programs(bin_dir)
-        until = instance.after(_TIMEOUT_S)
-        configured_major = version_of(configured, until) // 10000
-        if configured_major == major:
-            _bin_dir_cache[key] = bin_dir
-            return bin_dir
-        candidates = candidate_directories(bin_dir, configured_major or _major_in_path(bin_dir), major)
-        if match := find(configured, candidates, major, until):
-            matching_instance, _ = match
-            _bin_dir_cache[key] = matching_instance.section.bin_dir
-            log.info(
-                'the binaries of PostgreSQL %d are taken from "%s", as those in %s are of %s',
-                major,
-                _bin_dir_cache[key],
-                f'"{bin_dir}"' if bin_dir else "the search path",
-                configured_major or "no known version",
-            )
+        found_dir = _search_bin_dir(instance, major)
+        if found_dir is not None:
+            _bin_dir_cache[key] = found_dir
     return _bin_dir_cache.get(key, bin_dir)
+
+
+def _search_bin_dir(instance: Instance, major: int) -> str | None:
+    """Returns the directory with binaries of that major version, or None. The configured directory is tried first."""
+    bin_dir = instance.section.bin_dir
+    configured = instance.with_programs(bin_dir)
+    until = instance.after(_TIMEOUT_S)
+    configured_major = version_of(configured, until) // 10000
+    if configured_major == major:
+        return bin_dir
+    candidates = candidate_directories(bin_dir, configured_major or _major_in_path(bin_dir), major)
+    match = find(configured, candidates, major, until)
+    if not match:
+        return None
+    matching_instance, _ = match
+    log.info(
+        'the binaries of PostgreSQL %d are taken from "%s", as those in %s are of %s',
+        major,
+        matching_instance.section.bin_dir,
+        f'"{bin_dir}"' if bin_dir else "the search path",
+        configured_major or "no known version",
+    )
+    return matching_instance.section.bin_dir
 
 
 def with_binaries_to_clone(instance: Instance, major: int) -> Instance:
@@ -106,9 +115,9 @@ def stamp(program: str) -> tuple[int, int]:
 
 
 def _major_in_path(bin_dir: str) -> int:
-    """Returns the last number from 10 to 29 in the path, or 0.
+    """Guesses the major version from a path such as `/opt/pg15/bin`, for a directory whose binaries are gone.
 
-    That is the version of a directory whose binaries are gone.
+    Returns the last number from 10 to 29 in the path, or 0.
     """
     numbers = re.findall(r"(?<!\d)[12]\d(?!\d)", bin_dir)
     return int(numbers[-1]) if numbers else 0
@@ -127,7 +136,8 @@ def candidate_directories(bin_dir: str, current_major: int, major: int) -> tuple
     directories of packages.
     """
     every_occurrence = rf"(?<!\d){current_major}(?!\d)"
-    # A directory further up may have that number by chance.
+    # A parent directory may have the number by chance, as in `/srv/host15/pg15/bin`. So a second candidate replaces only the
+    # last occurrence.
     last_occurrence = f"{every_occurrence}(?!.*{every_occurrence})"
     candidates = [re.sub(pattern, str(major), bin_dir) for pattern in (every_occurrence, last_occurrence)]
     candidates += [template.format(major) for template in _PACKAGE_DIRECTORIES]

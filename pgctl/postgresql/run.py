@@ -153,19 +153,22 @@ def _read_lines(child: Program, fd: int, next_wait_s: Callable[[], float]) -> It
 
     A carriage return ends a line too, for that is how progress is printed.
     """
-    data = b" "  # not empty, so that the loop begins
     partial_line = b""
     poller = select.poll()
     poller.register(fd, select.POLLIN)
-    while data:
+    while True:
         wait_s = next_wait_s()
         has_ended = child.poll() is not None
         is_readable = poller.poll(0 if has_ended else wait_s * 1000)
-        if is_readable or has_ended:
-            data = os.read(fd, 65536) if is_readable else b""
-            # Empty `data` means that the output has ended. A newline then completes the last line, and the loop ends.
-            *whole_lines, partial_line = re.split(rb"[\r\n]+", partial_line + (data or b"\n"))
-            yield from (line.decode("utf-8", "replace") for line in whole_lines if line)
+        if not is_readable and not has_ended:
+            continue
+        data = os.read(fd, 65536) if is_readable else b""
+        if not data:
+            break
+        *whole_lines, partial_line = re.split(rb"[\r\n]+", partial_line + data)
+        yield from (line.decode("utf-8", "replace") for line in whole_lines if line)
+    if partial_line:
+        yield partial_line.decode("utf-8", "replace")
 
 
 def ends_within(child: Program, seconds: float) -> bool:

@@ -75,7 +75,7 @@ def without_power(address):
 
 def test_a_list_of_hosts_is_used_although_the_first_has_no_power(pair, monkeypatch):
     """The agent, pg_basebackup and the WAL receiver each connect in their own way."""
-    monkeypatch.setattr(conninfo, "_NEXT_HOST_AFTER", 2)
+    monkeypatch.setattr(conninfo, "_NEXT_HOST_AFTER_S", 2)
     alpha, beta = pair
     remote = Upstream("remote", "127.0.0.2,127.0.0.1", alpha.section.port, None, remote=True)
     conf = replace(beta.standby_conf(alpha), upstream=remote)

@@ -371,7 +371,7 @@ def test_a_standbys_own_slot_gives_way_to_a_synchronized_one_while_the_consumer_
     own = slot_of(beta)
     with monkeypatch.context() as patched:
         patched.setattr(synced_slots, "_SYNC", "SELECT 1/0")
-        patched.setattr(synced_slots, "_WORKER_WITHIN", 0.0)
+        patched.setattr(synced_slots, "_SYNC_WORKER_TIMEOUT_S", 0.0)
         _, failed = beta.server.maintain_logical_slots(plan, lambda: False)
     assert failed or slot_of(beta).synced, "only the server's own worker may have been quicker"
     assert slot_of(beta).synced or slot_of(beta) == own

@@ -14,7 +14,7 @@ MEGABYTE = 1024**2
 
 def test_a_shutdown_has_little_left_to_send_and_a_consumer_gets_no_filling(tmp_path, pg_bindir, monkeypatch):
     monkeypatch.setattr(holdups, "BRIEF_ROUND_S", 0.0)  # so that any link is a narrow one
-    monkeypatch.setattr(padding, "_UNTIL_STOP", 0.0)
+    monkeypatch.setattr(padding, "_SECONDS_UNTIL_STOP", 0.0)
     with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta", pg_bindir) as beta:
         beta.clone_of(alpha.bootstrap(postgresql={**DYNAMIC, "parameters": PARAMETERS}))
         alpha.sql("SELECT pg_switch_wal(), pg_create_logical_replication_slot('feed', 'test_decoding')")

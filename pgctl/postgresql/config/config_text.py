@@ -37,7 +37,10 @@ def assignments(settings: Mapping[str, str]) -> str:
 
 
 def main_file(include: str, own_text: str | None, settings: Mapping[str, str]) -> str:
-    """Returns the text of postgresql.conf: the include directive, or `own_text` in its place, and then the settings."""
+    """Returns the text of postgresql.conf: a directive to `include` the operator's file, and then the agent's settings.
+
+    If the server rejects some lines of the operator's file, `own_text` is its text without them, and replaces the directive.
+    """
     operators_part = (
         f"include {quoted(include)}\n"
         if own_text is None
@@ -71,8 +74,9 @@ def hba_for_roles(lines: Iterable[str], roles: Iterable[str]) -> tuple[str, ...]
 def recovery_settings(instance: Instance, conf: ServerConfig, major: int) -> dict[str, str]:
     """Returns the recovery settings, sorted.
 
-    The configured settings come first, and those of `conf` override them. Recovery targets are cleared, because a standby
-    replays all WAL. A primary gets no upstream, but keeps the archive's commands, which it ignores.
+    The operator's settings come first, and the agent's choices in `conf` override them. Recovery targets are cleared,
+    because a standby replays all WAL. A primary gets no primary_conninfo. It keeps restore_command and
+    archive_cleanup_command, which have no effect outside recovery.
     """
     configured = {name: value for name, value in instance.options.parameters.items() if name in parameters.RECOVERY}
     configured |= {name.lower(): value for name, value in instance.options.recovery_conf.items()}

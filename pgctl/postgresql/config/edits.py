@@ -58,7 +58,10 @@ def stamp() -> tuple[tuple[int, int], ...]:
 
 
 def find(instance: Instance, role: str) -> Iterator[Edit]:
-    """Yields an edit for each file whose settings are not those that the agent has written. Comments do not count."""
+    """Yields an edit for each file whose settings are not those that the agent has written. Comments do not count.
+
+    `role` is the server's role, such as `primary`. If `pg_hba_<role>` is set, the edit is kept there and not in `pg_hba`.
+    """
     path_by_key = {
         "pg_hba": paths.auth_file(instance, "hba"),
         "pg_ident": paths.auth_file(instance, "ident"),

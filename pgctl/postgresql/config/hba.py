@@ -47,10 +47,11 @@ def refuses(lines: Iterable[str], login: ConnectionAttempt) -> bool:
             return False  # the included file may admit the login
         if len(fields) < 4 or fields[0] not in _LINE_TYPES_BY_TLS[login.tls]:
             continue
-        address, method = _split_address(fields[3:], is_local=login.tls is None)
+        _, databases, users, *address_and_method = fields
+        address, method = _split_address(address_and_method, is_local=login.tls is None)
         matches = (
-            _matches_database(fields[1], login),
-            _matches_name(fields[2], login.role, {"all": True}),
+            _matches_database(databases, login),
+            _matches_name(users, login.role, keywords={"all": True}),
             address is None or _matches_address(address, login.address),
         )
         if False in matches:
@@ -75,7 +76,9 @@ def _split_address(fields: Sequence[str], *, is_local: bool) -> tuple[str | None
 
 
 def _matches_database(field: str, login: ConnectionAttempt) -> bool | None:
-    if login.database is None:  # physical replication matches only the keyword, which an `@file` may contain; not `all`
+    """Returns whether a line's database field matches the login, or None if that is unknown."""
+    if login.database is None:
+        # Physical replication does not match `all`. It matches only the word `replication`, which an `@file` may contain.
         if "replication" in pg_syntax.hba_names(field):
             return True
         return None if "@" in field else False

@@ -22,11 +22,11 @@ _ERROR_LOCATION = re.compile(r'in file ".*" line (\d+)')
 _ESCAPE_SEQUENCE = re.compile(r"\\([0-7]{1,3})|[\\'](.)")
 """This matches an octal escape, or a character after a backslash or after a quote, as in a doubled quote."""
 _MAX_INCLUDE_DEPTH = 10
-_ESCAPED = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t"}
+_CHARACTER_BY_ESCAPE = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t"}
 
 
 class Line(NamedTuple):
-    """A line of a configuration, with its file and line number if it has them.
+    """This is one line of a configuration. `path` and `number` are left at their defaults if it comes from no file.
 
     `name` and `value` are empty if the line sets no parameter. `fault` says why an include directive could not be followed.
     """
@@ -108,7 +108,7 @@ def _unescaped(match: re.Match[str]) -> str:
     octal, character = match.groups()
     if octal:
         return os.fsdecode(bytes([int(octal, 8) % 256]))
-    return _ESCAPED.get(character, character)
+    return _CHARACTER_BY_ESCAPE.get(character, character)
 
 
 def replacement(rejected: RejectedParameter) -> str:
@@ -126,9 +126,17 @@ def rejected_lines(
 ) -> dict[int, RejectedParameter]:
     """Returns the lines that the server's `output` complains about, by their index in `file_lines`.
 
-    The server has read one file that the function `text` made of `file_lines`, so its line numbers are those indexes plus
-    one. `remaining_indexes` are the lines that were not left out of that file.
+    The server was given all of `file_lines` joined into one file (see `text`), so a line number in its output is an index
+    plus one. `remaining_indexes` are the lines that were not left out of that file.
     """
+    rejected = _rejected_by_line_number(output, file_lines, remaining_indexes)
+    return rejected or _rejected_by_name(output, file_lines, remaining_indexes)
+
+
+def _rejected_by_line_number(
+    output: Sequence[str], file_lines: Sequence[Line], remaining_indexes: Sequence[int]
+) -> dict[int, RejectedParameter]:
+    """Returns the lines whose numbers the server's messages give: syntax errors and unknown parameters."""
     rejected = {}
     for message in output:
         location = _ERROR_LOCATION.search(message)
@@ -139,9 +147,14 @@ def rejected_lines(
             is_unknown = rejections.UNRECOGNIZED in message
             reason = rejections.UNKNOWN if is_unknown else "syntax error"
             rejected[index] = file_lines[index].rejected(reason, unknown=is_unknown)
-    if rejected:
-        return rejected
-    # Other messages name only a parameter. Of several lines that set it, the last one is in effect.
+    return rejected
+
+
+def _rejected_by_name(
+    output: Sequence[str], file_lines: Sequence[Line], remaining_indexes: Sequence[int]
+) -> dict[int, RejectedParameter]:
+    """Returns the lines whose parameters the server's messages name. Of several lines that set one, the last counts."""
+    rejected = {}
     effective_lines = {file_lines[index].name: index for index in remaining_indexes if file_lines[index].name}
     effective_values = {name: file_lines[index].value for name, index in effective_lines.items()}
     for parameter in rejections.parse_messages(output, effective_values):

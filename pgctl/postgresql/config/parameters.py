@@ -58,7 +58,10 @@ def role_of(conf: ServerConfig) -> str:
 
 
 def for_main_file(instance: Instance, conf: ServerConfig, major: int) -> dict[str, str]:
-    """Returns all parameters for postgresql.conf, except the recovery settings, hba_file and ident_file."""
+    """Returns all parameters for postgresql.conf, except the recovery settings, hba_file and ident_file.
+
+    `conf` is what the agent has decided for this server, such as its synchronous standbys.
+    """
     configured = {**instance.options.parameters, **_role_parameters(instance.options, role_of(conf))}
     result = _DEFAULTS | {
         name: as_text(value)
@@ -100,6 +103,7 @@ def readable_log_destination(configured: Mapping[str, str]) -> dict[str, str]:
 
 
 def _role_parameters(options: Options, role: str) -> dict[str, object]:
+    """Returns the parameters of `parameters_<role>`, without the managed ones, which must not depend on the role."""
     configured = options.role_parameters.get(role, {})
     by_name = {name.lower(): value for name, value in configured.items() if value is not None}
     return {name: value for name, value in by_name.items() if name not in managed_parameters.NAMES}
@@ -115,7 +119,11 @@ def as_text(value: object) -> str:
 
 
 def raised_to_control_data(command_line: Mapping[str, str], control: ControlData | None) -> dict[str, str]:
-    """Raises each parameter that must not be lower than on the primary to its value in pg_control."""
+    """Returns the command line's parameters, with some increased to the values in pg_control.
+
+    A hot standby does not start if a parameter such as max_connections is lower than on its primary, and pg_control
+    records the primary's values.
+    """
     control_values = dict(control.settings) if control else {}
     result = dict(command_line)
     for name in managed_parameters.NOT_BELOW_PRIMARY:

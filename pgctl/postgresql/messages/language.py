@@ -20,10 +20,11 @@ from pgctl.postgresql.instance import Instance
 
 _PLACEHOLDER = r"%(?:\d+\$)?[-+#0-9.*]*[hlz]*[a-zA-Z]"
 """Matches a placeholder of printf, such as `%s`, `%08X` or `%2$lu`."""
+_NOT_PRINTABLE_ASCII = "[^ -~]"
 _MO_MAGIC = 0x950412DE
-_KEY_LENGTH = 3
+_PREFIX_LENGTH = 3
 """Translations are indexed by their first characters, so that a message is compared with only a few."""
-_FEWEST_LETTERS = 8
+_MIN_FIXED_CHARS = 8
 """A translation with less text of its own, such as `%s: %s`, would fit any message."""
 
 
@@ -32,16 +33,16 @@ class Language:
 
     def __init__(self, translations: Mapping[str, str] | None = None) -> None:
         self.translations = translations or {}
-        self._by_beginning: dict[str, list[tuple[str, list[str]]]] = defaultdict(list)
+        self._fragments_by_prefix: dict[str, list[tuple[str, list[str]]]] = defaultdict(list)
         """Each original with the fragments of its translation, by the translation's first characters.
 
         The key is empty for a translation that has a placeholder among those characters.
         """
         for original, translation in self.translations.items():
             fragments = _fragments(translation)
-            if sum(map(len, fragments)) >= _FEWEST_LETTERS:
-                key = fragments[0][:_KEY_LENGTH] if len(fragments[0]) >= _KEY_LENGTH else ""
-                self._by_beginning[key].append((original, fragments))
+            if _total_length(fragments) >= _MIN_FIXED_CHARS:
+                key = fragments[0][:_PREFIX_LENGTH] if len(fragments[0]) >= _PREFIX_LENGTH else ""
+                self._fragments_by_prefix[key].append((original, fragments))
 
     def translate(self, original: str) -> str:
         return self.translations.get(original, original)
@@ -52,9 +53,9 @@ class Language:
 
     def original(self, message: str) -> str:
         """Returns the English format string that a message was made from, or the message itself if none fits."""
-        candidates = (*self._by_beginning.get(message[:_KEY_LENGTH], ()), *self._by_beginning.get("", ()))
+        candidates = (*self._fragments_by_prefix.get(message[:_PREFIX_LENGTH], ()), *self._fragments_by_prefix.get("", ()))
         matches: list[tuple[int, str]] = [
-            (sum(map(len, fragments)), original) for original, fragments in candidates if _has_fragments(message, fragments)
+            (_total_length(fragments), original) for original, fragments in candidates if _has_fragments(message, fragments)
         ]
         if not matches:
             return message
@@ -63,11 +64,18 @@ class Language:
 
 
 def _fragments(translation: str) -> list[str]:
-    """Returns the fixed parts of a translation. Accents are left out, as a server in the C locale writes `?` for them."""
-    # In a Latin script each character outside ASCII ends a fragment, as a placeholder does. In other scripts that would
-    # leave no text.
+    """Returns the fixed texts between the placeholders of a translation.
+
+    A server in the C locale writes `?` for an accented letter. So in a Latin script each character outside ASCII separates
+    fragments too, as a placeholder does. That is not done in other scripts, where it would leave no text.
+    """
     is_mostly_ascii = 2 * len(translation.encode("ascii", "ignore")) > len(translation)
-    return re.split(rf"{_PLACEHOLDER}|[^ -~]" if is_mostly_ascii else _PLACEHOLDER, translation)
+    separator = f"{_PLACEHOLDER}|{_NOT_PRINTABLE_ASCII}" if is_mostly_ascii else _PLACEHOLDER
+    return re.split(separator, translation)
+
+
+def _total_length(fragments: list[str]) -> int:
+    return sum(map(len, fragments))
 
 
 def _has_fragments(message: str, fragments: list[str]) -> bool:
@@ -88,10 +96,10 @@ ENGLISH = Language()
 
 @lru_cache(maxsize=1)
 def spellings(language: Language, keywords: tuple[str, ...]) -> frozenset[bytes]:
-    """Returns the words to search a log in this language for.
+    """Returns the texts to search for in a log in this language, to find the messages that have an English keyword.
 
-    These are the English keywords. If a message has a keyword and its translation does not, the longest fragment of that
-    translation is added.
+    The keywords themselves are always among them. If an English message has a keyword and its translation does not, the
+    longest fragment of that translation is added.
     """
     words = set(keywords)
     for original, translation in language.translations.items():

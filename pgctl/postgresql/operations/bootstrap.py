@@ -27,7 +27,7 @@ _KEYS_NOT_PASSED = frozenset({"command", "no_params", "keep_existing_recovery_co
 """All other keys of a bootstrap method's section are passed to its command, as `--key=value`."""
 _DEFAULT_HBA = ("local all all md5", "host all all samehost md5")
 """The default pg_hba.conf for a restored cluster, as a server does not start with an empty one."""
-_ROLES_WITHIN = 60.0
+_CREATE_ROLES_TIMEOUT_S = 60.0
 
 
 def custom_method(section: BootstrapSection) -> Mapping[str, object] | None:
@@ -57,9 +57,12 @@ def create_data(instance: Instance, section: BootstrapSection) -> None:
 
 
 def _run_custom_method(instance: Instance, name: str, method: Mapping[str, object]) -> None:
+    """Runs the operator's command, which usually restores a backup, and prepares the data for their first start."""
     description = f"the command of the bootstrap method {name}"
-    script.run_command(script.measuring(instance, instance.data_dir), description, custom_command(instance, method), {})
-    # The restored files may include what the agent of the backed-up cluster had saved in its data directory.
+    instance_with_progress = script.measuring(instance, instance.data_dir)
+    script.run_command(instance_with_progress, description, custom_command(instance, method), {})
+    # The agent of the backed-up cluster kept copies of its settings, and of the names of its synchronous standbys and slots,
+    # in the data directory. They must not apply to the new cluster, so the first is removed and the second is emptied.
     settings_copy.remove(instance.data_dir)
     dcs_copies.write_names(instance.data_dir, instance.scope, KeptNames())
     if _recovery_settings(method):
@@ -90,7 +93,7 @@ def _run_initdb(instance: Instance, section: BootstrapSection, data_dir: Path) -
             command.append(f"--pwfile={pwfile}")
         result = instance.run(
             command + accepted,
-            None,
+            until=None,
             variables={"LC_MESSAGES": "C"},
             on_line=instance.progress,
             cancelled=instance.cancelled,
@@ -120,15 +123,7 @@ def open_cluster(instance: Instance, section: BootstrapSection, conf: ServerConf
     """
     method = custom_method(section)
     if method is not None:
-        needs_tcp = bool(section.post_bootstrap)
-        # A copy of a cluster that still runs must start no subscriptions or scheduled jobs (`copy_isolation`).
-        is_copy = (instance.data_dir / outside_links.COPY_MARK).exists()
-        server_arguments = outside_links.NO_WORKERS if is_copy else ()
-        recovery = _recovery_settings(method)
-        with restored.running_privately(instance, recovery, conf, extra=server_arguments, tcp=needs_tcp) as host:
-            if is_copy:
-                copy_isolation.switch_off(instance, host)
-            _create_roles(instance, section, host)
+        _prepare_restored_data(instance, section, method, conf)
     _append_hba(instance, section)
     parameter_check.write_files(instance, conf)
     deadline = instance.after(instance.options.pg_ctl_timeout)
@@ -138,10 +133,26 @@ def open_cluster(instance: Instance, section: BootstrapSection, conf: ServerConf
         _create_roles(instance, section, host)
 
 
-def _append_hba(instance: Instance, section: BootstrapSection) -> None:
-    """Adds the lines of bootstrap.pg_hba to the file in use, or to that of the data directory.
+def _prepare_restored_data(
+    instance: Instance, section: BootstrapSection, method: Mapping[str, object], conf: ServerConfig
+) -> None:
+    """Recovers the data of the operator's method on a server that is closed to clients, and creates the roles there."""
+    needs_tcp = bool(section.post_bootstrap)
+    # A copy of a cluster that still runs must start no subscriptions or scheduled jobs (`copy_isolation`).
+    is_copy = (instance.data_dir / outside_links.COPY_MARK).exists()
+    server_arguments = outside_links.NO_WORKERS if is_copy else ()
+    recovery = _recovery_settings(method)
+    with restored.running_privately(instance, recovery, conf, extra=server_arguments, tcp=needs_tcp) as host:
+        if is_copy:
+            copy_isolation.switch_off(instance, host)
+        _create_roles(instance, section, host)
 
-    They are ignored if the operator has set postgresql.pg_hba or hba_file.
+
+def _append_hba(instance: Instance, section: BootstrapSection) -> None:
+    """Adds the lines of bootstrap.pg_hba to the pg_hba.conf that the server will use.
+
+    If that file does not exist yet, it begins as a copy of the one in the data directory. Nothing is done if the operator
+    has set postgresql.pg_hba or hba_file.
     """
     if instance.options.pg_hba or paths.is_operators_auth_file(instance, "hba"):
         return
@@ -160,13 +171,13 @@ def _create_roles(instance: Instance, section: BootstrapSection, host: str) -> N
     initdb has created its superuser already. The script runs in between because it may create the replication role. At the
     end the mark of an unfinished bootstrap is removed.
     """
-    deadline = instance.after(_ROLES_WITHIN)
+    deadline = instance.after(_CREATE_ROLES_TIMEOUT_S)
     with connection.local(instance, "bootstrap", deadline, host=host) as conn:
         conn.keep_unlogged(deadline)
         if custom_method(section) is not None:
             roles.create_superuser(conn, instance.section.superuser, deadline)
         _run_post_bootstrap(instance, section, host)
-        roles.create_replication_and_rewind(conn, instance.section, instance.after(_ROLES_WITHIN))
+        roles.create_replication_and_rewind(conn, instance.section, instance.after(_CREATE_ROLES_TIMEOUT_S))
     files.remove_if_there(files.unfinished_marker(instance.data_dir))
 
 

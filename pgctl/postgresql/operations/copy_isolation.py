@@ -21,7 +21,7 @@ from pgctl.postgresql.sql.connection import Row
 
 log = logging.getLogger(__name__)
 
-_WITHIN = 60.0
+_STATEMENT_TIMEOUT_S = 60.0
 _SCHEDULER_PARAMETERS = {
     "timescaledb": ("timescaledb.max_background_workers", "0"),
     "pg_partman_bgw": ("pg_partman_bgw.dbname", ""),
@@ -31,11 +31,15 @@ _KNOWN_LIBRARIES = frozenset({
     *_SCHEDULER_PARAMETERS, "pg_cron", "auth_delay", "auto_explain", "passwordcheck", "pg_prewarm", "pg_stat_statements",
     "pgaudit",
 })  # fmt: skip
+"""Any other preloaded library is reported, because it might run jobs that pgctl cannot switch off."""
 _SUBSCRIPTIONS = """SELECT quote_ident(subname), quote_ident(datname), subslotname, subenabled
 FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE subenabled OR subslotname IS NOT NULL ORDER BY 2, 1"""
 _DETACH_SUBSCRIPTIONS = "UPDATE pg_subscription SET subenabled = false, subslotname = NULL"
-"""ALTER SUBSCRIPTION with DISABLE and `slot_name = NONE` does the same. But it fires event triggers, and cannot reach a
-database that accepts no connections. With the slot's name, DROP SUBSCRIPTION would drop the original's slot."""
+"""This disables all subscriptions, and makes them forget their slots on the publishers.
+
+The original cluster still uses those slots, and a DROP SUBSCRIPTION in the copy would otherwise drop them. The catalog is
+updated directly, because ALTER SUBSCRIPTION fires event triggers, and cannot reach a database that accepts no connections.
+"""
 _EXTENSIONS = "SELECT extname FROM pg_extension"
 _FOREIGN_SERVERS = "SELECT quote_ident(srvname) FROM pg_foreign_server ORDER BY 1"
 _CRON_JOBS = "SELECT jobid FROM cron.job WHERE active ORDER BY 1"
@@ -51,7 +55,7 @@ class _Server:
 
     def rows(self, sql: str, database: str = "") -> list[Row]:
         """Runs a statement without firing triggers, because the trigger of pg_cron fails unless its library is preloaded."""
-        deadline = self._instance.after(_WITHIN)
+        deadline = self._instance.after(_STATEMENT_TIMEOUT_S)
         with connection.local(self._instance, "recovery", deadline, database=database, host=self._host) as conn:
             conn.rows("SET search_path = pg_catalog", None, deadline)
             conn.rows("SET session_replication_role = replica", None, deadline)

@@ -16,7 +16,7 @@ from pgctl.postgresql.instance import Instance
 
 log = logging.getLogger(__name__)
 
-_PARAMETERS = {
+_FILE_PARAMETERS = {
     "ssl_cert_file": "server.crt",
     "ssl_key_file": "server.key",
     "ssl_ca_file": "",
@@ -31,7 +31,7 @@ _PARAMETERS = {
 def save(instance: Instance) -> None:
     """Copies the host's files out of the data directory. Raises ServerError.
 
-    An earlier copy stays: the files in the data directory may be another host's by now.
+    If a copy exists already, it is not replaced: an interrupted rewind or clone may have overwritten the originals.
     """
     data_dir = instance.data_dir.resolve()
     saved = _saved_directory(instance)
@@ -80,15 +80,15 @@ def _saved_directory(instance: Instance) -> Path:
 
 
 def _keys_and_certificates(instance: Instance) -> list[Path]:
-    """Returns the files that the `_PARAMETERS` name. Of the sources of a value, each overrides those listed before it."""
+    """Returns the files that the `_FILE_PARAMETERS` name. Each source of values below overrides those before it."""
     values = {
-        **_PARAMETERS,
+        **_FILE_PARAMETERS,
         **own_file.values(paths.main(instance)),
         **instance.options.parameters,
         **own_file.values(instance.data_dir / "postgresql.auto.conf"),
     }
     # A keytab may be named as `FILE:path`. An absolute path replaces the data directory in the join.
-    return [instance.data_dir / str(values[name]).removeprefix("FILE:") for name in _PARAMETERS if values[name]]
+    return [instance.data_dir / str(values[name]).removeprefix("FILE:") for name in _FILE_PARAMETERS if values[name]]
 
 
 def _operator_config_files(instance: Instance) -> list[Path]:
@@ -102,7 +102,10 @@ def _operator_config_files(instance: Instance) -> list[Path]:
 
 
 def _relative_paths_inside(data_dir: Path, file_paths: list[Path]) -> Iterator[Path]:
-    """Yields those files that exist in the data directory, relative to it. A link counts, and so does its target."""
+    """Yields what must be saved for these files to stay usable, as paths relative to the data directory.
+
+    That is each existing file itself, and each symlink in its path, as far as they lie inside the data directory.
+    """
     for path in filter(os.path.exists, file_paths):
         links = [component for component in (path, *path.parents) if component.is_symlink()]
         link_locations = [link.parent.resolve() / link.name for link in links]

@@ -25,7 +25,7 @@ from pgctl.primitives.units import Wall
 
 log = logging.getLogger(__name__)
 
-_SYSTEM_IDENTIFIER = slice(24, 32)
+_SYSTEM_IDENTIFIER_BYTES = slice(24, 32)
 """These bytes of a WAL file hold the system identifier. Source: PostgreSQL 15, xlog_internal.h (XLogLongPageHeaderData)."""
 
 
@@ -43,7 +43,7 @@ class Locations(NamedTuple):
 def record_locations(data_dir: Path) -> None:
     """Records the directories that the data directory links to, if they have changed. A failure is only logged.
 
-    A recorded tablespace stays while its files exist, as the data directory may be half removed.
+    A tablespace stays in the record while its files exist, even if its link is gone: the data directory may be half removed.
     """
     try:
         current = _current_locations(data_dir)
@@ -72,14 +72,21 @@ def move_orphans_away(data_dir: Path, now: Wall) -> None:
         for directory, inode in recorded.tablespaces:
             if _is_same_directory(directory, inode) and Path(directory).parent not in in_use:
                 _move_tablespace_away(Path(directory), now)
-        # The recorded WAL directory is first linked to the data directory again. The last step then moves its WAL away.
-        wal = Path(recorded.wal)
-        is_wal_unused = recorded.wal != "" and wal.is_dir() and wal not in in_use
-        if is_wal_unused and staging.external_wal(data_dir) is None and _is_own_wal_or_empty(wal, recorded.cluster):
-            data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-            remove_data.remember_wal(data_dir, wal)
+        _relink_wal_directory(data_dir, recorded, in_use)
     if (external_wal := staging.external_wal(data_dir)) is not None:
         set_aside.keep_wal(data_dir, external_wal, now)
+
+
+def _relink_wal_directory(data_dir: Path, recorded: Locations, in_use: frozenset[Path]) -> None:
+    """Links the data directory to its recorded WAL directory again, so that `staging.external_wal` finds that directory.
+
+    Nothing is done if there is such a link already, or if the WAL directory may belong to another server by now.
+    """
+    wal = Path(recorded.wal)
+    is_wal_unused = recorded.wal != "" and wal.is_dir() and wal not in in_use
+    if is_wal_unused and staging.external_wal(data_dir) is None and _is_own_wal_or_empty(wal, recorded.cluster):
+        data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        remove_data.remember_wal(data_dir, wal)
 
 
 def _is_own_wal_or_empty(wal: Path, system_identifier: str) -> bool:
@@ -122,7 +129,7 @@ def _wal_system_identifier(wal: Path) -> str:
     """Returns the system identifier in the newest WAL file, or an empty string if there is none."""
     for name in reversed(segments.names_in(wal)):
         with (wal / name).open("rb") as segment:
-            identifier = int.from_bytes(segment.read(32)[_SYSTEM_IDENTIFIER], "little")
+            identifier = int.from_bytes(segment.read(32)[_SYSTEM_IDENTIFIER_BYTES], "little")
         if identifier:  # a preallocated segment may be empty
             return str(identifier)
     return ""
@@ -142,7 +149,10 @@ def _directories_in_use(data_dir: Path) -> frozenset[Path]:
 
 
 def _move_tablespace_away(path: Path, now: Wall) -> None:
-    """Moves the directory beside its tablespace, or renames it within the tablespace if that is a volume."""
+    """Moves a version directory out of its tablespace, into `<tablespace>.left-<date>`.
+
+    If that fails, as when the tablespace is a volume of its own, the directory is renamed within the tablespace.
+    """
     suffix = files.dated_suffix("left", now)
     sibling = path.parent.with_name(f"{path.parent.name}.{suffix}")
     try:

@@ -19,17 +19,18 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.run import Cancelled
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import ServerError, explained
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.units import Instant, Seconds
 
 _SMALL_CLUSTER_BYTES = 64 * 1024**2
-"""About half of that is the catalogs of a new cluster."""
+"""A smaller cluster is not prewarmed. The catalogs of a new cluster alone take about half of this size."""
 _BUFFERS_PER_SECOND = 250_000
-"""So many buffers are listed for each second of the timeout. That is 2 GB, and few disks could read more."""
+"""So many buffers (2 GB) are listed for each second of the timeout. Few disks could read more in that time."""
 _READS_AT_ONCE = 8
-"""A longer queue would delay the standby's WAL, for which commits may wait."""
+"""So many chunks are requested from the disk at once. More would delay the standby's WAL, for which commits may wait."""
 _DEFAULT_TABLESPACE = 1663
 _GLOBAL_TABLESPACE = 1664
 _UNDEFINED_FILE = "58P01"
+"""CREATE FUNCTION fails with this SQLSTATE if the function's library is not installed."""
 
 _UNAVOIDABLE_TRIGGERS = """
 SELECT evtname FROM pg_event_trigger WHERE evtenabled IN ('A', 'R')
@@ -64,13 +65,7 @@ def list_hot_regions(instance: Instance, within: Seconds, cancelled: Cancelled) 
         conn.cancelled = cancelled
         if triggers := conn.rows(_UNAVOIDABLE_TRIGGERS, None, deadline):
             raise ServerError(f'listing the hot pages would fire the event trigger "{triggers[0][0]}"')
-        try:
-            conn.rows(_DECLARE_FUNCTION, None, deadline)
-        except connection.QueryFailed as error:
-            if error.sqlstate != _UNDEFINED_FILE:
-                raise
-            hint = "Install PostgreSQL's contrib modules, or set prewarm_timeout to 0."
-            raise ServerError("the library pg_buffercache is missing", hint=hint) from error
+        _declare_buffers_function(conn, deadline)
         block_bytes, segment_bytes = conn.row(_SIZES, None, deadline)
         query = _HOT_REGIONS.format(
             block=block_bytes,
@@ -85,8 +80,19 @@ def list_hot_regions(instance: Instance, within: Seconds, cancelled: Cancelled) 
     return [Region(*row) for row in rows]
 
 
+def _declare_buffers_function(conn: connection.Connection, deadline: Instant) -> None:
+    """Begins a transaction, and declares the temporary function that lists the shared buffers. Raises ServerError."""
+    try:
+        conn.rows(_DECLARE_FUNCTION, None, deadline)
+    except connection.QueryFailed as error:
+        if error.sqlstate != _UNDEFINED_FILE:
+            raise
+        hint = "Install PostgreSQL's contrib modules, or set prewarm_timeout to 0."
+        raise ServerError("the library pg_buffercache is missing", hint=hint) from error
+
+
 def _is_small_cluster(data_dir: Path) -> bool:
-    """Adds up the file sizes only until the limit is reached. For a small cluster that is faster than a login."""
+    """Returns whether the databases are too small to be worth prewarming. It stops adding up file sizes at the limit."""
     return all(total < _SMALL_CLUSTER_BYTES for total in accumulate(_file_sizes(data_dir)))
 
 
@@ -104,7 +110,7 @@ def read_into_cache(data_dir: Path, regions: Sequence[Region], most_bytes: int, 
     total = 0
     major = files.known_major(data_dir)
     for region in regions:
-        for directory in _directories(data_dir, major, region):
+        for directory in _region_directories(data_dir, major, region):
             for size in _read_chunks(directory / region.file_name, region.offsets):
                 total += size
                 if total >= most_bytes or cancelled():
@@ -112,7 +118,7 @@ def read_into_cache(data_dir: Path, regions: Sequence[Region], most_bytes: int, 
     return total, True
 
 
-def _directories(data_dir: Path, major: int, region: Region) -> list[Path]:
+def _region_directories(data_dir: Path, major: int, region: Region) -> list[Path]:
     """Returns a list with the directory of the region's file. The list is empty if its tablespace is not here."""
     if region.tablespace == _GLOBAL_TABLESPACE:
         return [data_dir / "global"]

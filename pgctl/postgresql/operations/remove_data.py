@@ -20,7 +20,10 @@ WAL_LINK = ".pg_wal"
 """In an empty data directory, this link remembers the location of pg_wal."""
 
 SHELTER = ".pgctl-replaced"
-"""On a volume, this directory holds the data that a clone replaces (`replaced_data`)."""
+"""A data directory that is a mount point cannot be renamed before a clone, so the old data move into this subdirectory.
+
+See `replaced_data`.
+"""
 
 NEVER_REMOVED = frozenset({"lost+found", SHELTER})
 """These entries of a directory are not the server's files, and stay when the directory is emptied."""
@@ -44,9 +47,9 @@ def own_tablespace_files(data_dir: Path, tablespace: Path) -> list[Path]:
 
 
 def remove(data_dir: Path, reason: str, permission: Permission | None, keep: str = "") -> None:
-    """Removes the data, except for the entry named `keep`. If the file system refuses, it sets the data aside instead.
+    """Empties the data directory, except for the entry named `keep`. If that fails, the directory is renamed instead.
 
-    Raises ServerError; with `keep` also OSError.
+    Raises ServerError. It raises OSError if the entry `keep` cannot be moved back after the renaming.
     """
     permissions.require(permission, Removal.PRESENT_DATA)
     _remove(data_dir, reason, keep)
@@ -56,7 +59,7 @@ def remove_remains(data_dir: Path, reason: str) -> None:
     """Removes files that have no pg_control, so that no server can use them. Raises ServerError if they have one."""
     if (data_dir / files.PG_CONTROL).exists():
         raise ServerError(f'"{data_dir}" is not removed, because it is a data directory')
-    _remove(data_dir, reason, "")
+    _remove(data_dir, reason, keep="")
 
 
 def _remove(data_dir: Path, reason: str, keep: str) -> None:
@@ -77,7 +80,8 @@ def _remove(data_dir: Path, reason: str, keep: str) -> None:
             real_dir = data_dir.resolve()
             real_dir.mkdir(mode=0o700)
             (files.sibling_path(real_dir, "failed") / keep).rename(real_dir / keep)
-    # The mark of an interrupted rewind names the inode of pg_control, and the next pg_control may get the same inode.
+    # The mark of an interrupted rewind identifies its data by the inode of pg_control. The next pg_control may get the same
+    # inode, and the new data would then count as half rewound.
     rewinding.unmark(data_dir)
 
 
@@ -162,19 +166,23 @@ def move_linked_files(data_dir: Path, suffix: str) -> None:
     for link, target in reversed(linked_directories(data_dir)):
         if link.name == "pg_wal":
             _move_wal_into_data_dir(link, target)
-            continue
-        # A tablespace inside the data directory moves with it, and a relative link stays valid then.
-        if target.is_relative_to(data_dir):
+        elif target.is_relative_to(data_dir):
+            # Such a tablespace moves with the data directory, and only a relative link stays valid then.
             link.unlink()
             link.symlink_to(os.path.relpath(target, link.parent))
-            continue
-        own_files = own_tablespace_files(data_dir, target)
-        sibling = target.with_name(f"{target.name}.{suffix}")
-        sibling.mkdir(mode=0o700, exist_ok=True)
-        for entry in own_files:
-            entry.rename(sibling / entry.name)
-        link.unlink()
-        link.symlink_to(sibling)
+        else:
+            _move_tablespace_files(data_dir, link, target, suffix)
+
+
+def _move_tablespace_files(data_dir: Path, link: Path, tablespace: Path, suffix: str) -> None:
+    """Moves this server's files from a tablespace to `<tablespace>.<suffix>`, and points the tablespace's link there."""
+    own_files = own_tablespace_files(data_dir, tablespace)
+    sibling = tablespace.with_name(f"{tablespace.name}.{suffix}")
+    sibling.mkdir(mode=0o700, exist_ok=True)
+    for entry in own_files:
+        entry.rename(sibling / entry.name)
+    link.unlink()
+    link.symlink_to(sibling)
 
 
 def _move_wal_into_data_dir(link: Path, external_wal: Path) -> None:

@@ -4,9 +4,9 @@ The roles and pg_hba.conf of a restored cluster may not admit this agent. So the
 private directory, with trust authentication. Only the post_bootstrap script may connect over TCP, with a password. The
 restored cluster's own files stay unchanged, and apply from the next start on.
 
-Recovery has no time limit. It runs with hot_standby off, so it neither ends nor pauses if the backup's primary allowed more
-connections than are configured here. The postmaster then reports `ready` only when recovery is over. The exception is a
-recovery that pauses at its target: that server accepts queries until the operator ends the pause.
+Recovery has no time limit. It runs with hot_standby off, because a hot standby aborts or pauses its recovery if the backup's
+primary had a higher max_connections. With hot_standby off, the postmaster reports `ready` only when recovery is over.
+hot_standby is on only for a recovery that is to pause at its target, so that the operator can inspect the data and resume.
 
 Source: PostgreSQL 15, 20.5.5 Recovery Target; 27.4.3 Administrator's Overview.
 """
@@ -35,7 +35,7 @@ _PRIVATE_HBA = "local all all trust\nhost all all samehost md5\n"
 """`md5` accepts passwords that are stored as SCRAM verifiers too."""
 
 _SOCKET_DIRECTORY_PREFIX = "pgctl-restore-"
-_ASK_WITHIN = 2.0
+_QUERY_TIMEOUT_S = 2.0
 _POLL_INTERVAL = Seconds(0.5)
 
 
@@ -54,7 +54,8 @@ def running_privately(
     listens on its configured address, for clients on this host. Raises ServerError.
     """
     parameter_check.write_files(instance, conf, recovery)
-    pauses = (recovery or {}).get("recovery_target_action", "").strip().lower() == "pause"
+    target_action = (recovery or {}).get("recovery_target_action", "")
+    pauses = target_action.strip().lower() == "pause"
     directory = _make_socket_directory(instance)
     try:
         files.write(directory / "pg_hba.conf", _PRIVATE_HBA, 0o600)
@@ -109,7 +110,7 @@ def _await_resume(instance: Instance, host: str) -> None:
             raise ServerError("the restored server ended before its recovery did", hint=hint)
         if instance.cancelled():
             raise ServerError("the restore was cancelled while its recovery paused")
-        deadline = instance.after(_ASK_WITHIN)
+        deadline = instance.after(_QUERY_TIMEOUT_S)
         with suppress(ServerError), connection.local(instance, "bootstrap", deadline, host=host) as conn:
             paused = conn.row("SELECT pg_is_wal_replay_paused()", None, deadline)[0]
             instance.progress(
@@ -124,7 +125,10 @@ def _await_resume(instance: Instance, host: str) -> None:
 
 
 def server_arguments(instance: Instance, directory: Path, *, pauses: bool = False, tcp: bool = False) -> tuple[str, ...]:
-    """Returns the arguments that keep the recovering server private. Its limits are never below those of the backup."""
+    """Returns the arguments that keep a recovering server private, with its socket and its pg_hba.conf in `directory`.
+
+    Limits such as max_connections are set as for a standby, so they are at least as high as in the backup's pg_control.
+    """
     standby_parameters = start.managed_parameters(instance, ServerConfig(standby=True))
     settings = {name: standby_parameters[name] for name in sorted(NOT_BELOW_PRIMARY)} | {
         "hot_standby": "on" if pauses else "off",
@@ -154,6 +158,7 @@ def _make_socket_directory(instance: Instance) -> Path:
 
 
 def _remove_former_socket_directory(instance: Instance) -> None:
+    """Removes the socket directory that bootstrap.unfinished names, which a killed agent may have left behind."""
     former = Path((files.read_versioned(files.unfinished_marker(instance.data_dir)) or "").strip())
     if former.name.startswith(_SOCKET_DIRECTORY_PREFIX):
         shutil.rmtree(former, ignore_errors=True)

@@ -1,4 +1,8 @@
-"""Asks the source of a rewind for what pg_rewind needs of it: a checkpoint on its timeline, and WAL that is gone here."""
+"""Prepares a rewind with the help of its *source*, the primary from which pg_rewind copies.
+
+pg_rewind needs a checkpoint on the source's new timeline. It also reads the local WAL back to the last checkpoint before the
+two servers diverged. Segments that have been recycled here are fetched from the source.
+"""
 
 from pgctl.model.server.server_config import LITTLE_WAL, Upstream
 from pgctl.model.wal.lsns import Lsn
@@ -10,13 +14,13 @@ from pgctl.postgresql.wal import segments
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
 
-_ANSWER_WITHIN = 15.0
+_QUERY_TIMEOUT_S = 15.0
 _POLL_INTERVAL = Seconds(0.1)
-_FETCHED_AT_ONCE = 1024**3
-"""Bytes of WAL. Only pg_rewind knows how far back it must read, and it names one missing segment at a time."""
+_MAX_FETCHED_BYTES = 1024**3
+"""Up to so much WAL is fetched at once, because pg_rewind names only one missing segment in each run."""
 _PIECE_BYTES = 1024**2
-"""Bytes of a segment in one query, which is the smallest size of a segment."""
-_CURRENT_TIMELINE = "substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8)"
+"""A segment is read in pieces of this size, which is also the smallest size that a segment can have."""
+_CURRENT_TIMELINE_IN_HEX = "substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8)"
 _MAY_CHECKPOINT = """
 SELECT rolsuper OR pg_has_role(to_regrole('pg_checkpoint'), 'USAGE') FROM pg_roles WHERE rolname = current_user"""
 
@@ -24,16 +28,18 @@ SELECT rolsuper OR pg_has_role(to_regrole('pg_checkpoint'), 'USAGE') FROM pg_rol
 def check(instance: Instance, source: Upstream) -> int:
     """Returns the source's timeline. Raises NotBegun if it is no primary, or if the rewind role lacks a privilege.
 
-    pg_rewind's own message about privileges may be in any language. Raises ServerError if the role has no password and
-    needs one. Waiting does not help then, so it counts as a failed rewind, and a clone follows.
+    The privileges are checked here because pg_rewind's own message about them may be in any language.
+
+    If the role needs a password and has none, a plain ServerError is raised instead. Waiting would not help then, so this
+    counts as a failed rewind, and a clone follows.
     """
-    deadline = instance.after(_ANSWER_WITHIN)
+    deadline = instance.after(_QUERY_TIMEOUT_S)
     try:
         with _connect(instance, source) as conn:
             roles.check_rewind(conn, deadline)
             if conn.row("SELECT pg_is_in_recovery()", None, deadline)[0]:
                 raise ServerError("the server to rewind from is in recovery", hint="Wait until it is promoted.")
-            return int(conn.row(f"SELECT {_CURRENT_TIMELINE}", None, deadline)[0], 16)
+            return int(conn.row(f"SELECT {_CURRENT_TIMELINE_IN_HEX}", None, deadline)[0], 16)
     except ServerError as error:
         role = connection.rewind_role(instance)
         if connection.lacks_password(role, error):
@@ -54,7 +60,7 @@ def await_checkpoint(instance: Instance, source: Upstream, *, may_request: bool)
         with _connect(instance, source) as conn:
             if _has_checkpoint(instance, conn):
                 return
-            if may_request and conn.row(_MAY_CHECKPOINT, None, instance.after(_ANSWER_WITHIN))[0]:
+            if may_request and conn.row(_MAY_CHECKPOINT, None, instance.after(_QUERY_TIMEOUT_S))[0]:
                 with _connect(instance, source) as requester:
                     requester.begin("CHECKPOINT")
             instance.progress(f"waiting for the first checkpoint of {source.name}")
@@ -76,9 +82,10 @@ def fetch_wal(instance: Instance, source: Upstream, missing: str) -> bool:
     if not segment_size or (instance.wal_dir / missing).exists():
         return False
     missing_start = segments.start_of(missing, segment_size)
+    lower_limit = max(0, missing_start - _MAX_FETCHED_BYTES)
     try:
         with _connect(instance, source) as conn:
-            for start in range(missing_start, max(0, missing_start - _FETCHED_AT_ONCE), -segment_size):
+            for start in range(missing_start, lower_limit, -segment_size):
                 name = segments.name_of(int(missing[:8], 16), Lsn(start), segment_size)
                 if not _has_space(instance, segment_size) or not _fetch_segment(instance, conn, name, segment_size):
                     break
@@ -99,7 +106,7 @@ def _fetch_segment(instance: Instance, conn: Connection, name: str, size: int) -
     pieces = []
     for offset in range(0, size, _PIECE_BYTES):
         file_range = [f"pg_wal/{name}", offset, _PIECE_BYTES]
-        piece = conn.row("SELECT pg_read_binary_file(%s, %s, %s, true)", file_range, instance.after(_ANSWER_WITHIN))[0]
+        piece = conn.row("SELECT pg_read_binary_file(%s, %s, %s, true)", file_range, instance.after(_QUERY_TIMEOUT_S))[0]
         if piece is None:
             return False
         pieces.append(piece)
@@ -110,15 +117,16 @@ def _fetch_segment(instance: Instance, conn: Connection, name: str, size: int) -
 
 
 def _connect(instance: Instance, source: Upstream) -> Connection:
-    conn = connection.remote(instance, source, connection.rewind_role(instance), instance.after(_ANSWER_WITHIN))
+    conn = connection.remote(instance, source, connection.rewind_role(instance), instance.after(_QUERY_TIMEOUT_S))
     conn.cancelled = instance.cancelled
     return conn
 
 
 def _has_checkpoint(instance: Instance, conn: Connection) -> bool:
-    sql = f"SELECT timeline_id, {_CURRENT_TIMELINE} FROM pg_control_checkpoint()"
-    checkpointed, current = conn.row(sql, None, instance.after(_ANSWER_WITHIN))
-    return int(checkpointed) == int(current, 16)
+    """Returns whether the source's latest checkpoint is on the timeline that it writes now."""
+    sql = f"SELECT timeline_id, {_CURRENT_TIMELINE_IN_HEX} FROM pg_control_checkpoint()"
+    checkpoint_timeline, current_timeline_in_hex = conn.row(sql, None, instance.after(_QUERY_TIMEOUT_S))
+    return int(checkpoint_timeline) == int(current_timeline_in_hex, 16)
 
 
 def _unusable_source_error(source: Upstream, error: ServerError) -> NotBegun:

@@ -17,20 +17,20 @@ from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 
-_CONNECT_WITHIN = 5.0
+_CONNECT_TIMEOUT_S = 5.0
 _BATCH_SIZE = 2000
-_BATCH_WITHIN = 60.0
+_BATCH_TIMEOUT_S = 60.0
 """Seconds for one batch of files. The whole listing has no limit."""
-_DEEPEST = 8
+_MAX_DEPTH = 8
 """Links may form a loop, so the listing ends at this depth."""
 _NOT_COPIED = frozenset({
     "pg_wal", "pg_dynshmem", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots", "pg_stat_tmp", "pg_subtrans",
     "lost+found",
 })  # fmt: skip
 _ALWAYS_COPIED = frozenset({"base", "global", "pg_commit_ts", "pg_logical", "pg_multixact", "pg_xact"})
-_TEMPORARY = r"pgsql_tmp.*|t\d+_\d+(_[a-z]+)?(\.\d+)?"
+_TEMPORARY_FILE_NAME = r"pgsql_tmp.*|t\d+_\d+(_[a-z]+)?(\.\d+)?"
 """Matches temporary files and the files of temporary tables, such as `t3_16384_fsm`."""
-_RELATION = r"(\d+)(_fsm|_vm)?(\.\d+)?"
+_RELATION_FILE_NAME = r"(\d+)(_fsm|_vm)?(\.\d+)?"
 """Matches a relation's files other than its init fork, such as `16384_vm.1`, and captures the file node."""
 _NAMES = "SELECT pg_ls_dir(%s, true, false)"
 _SIZES = (
@@ -46,6 +46,7 @@ class SourceSize(NamedTuple):
     """The sizes in bytes of what a base backup of the source would copy."""
 
     data: int
+    """The files at the top of the data directory, and the subdirectories that are always copied, such as `base`."""
     maybe_copied: int
     """The other subdirectories, such as `log`. A base backup skips those that are links, but SQL does not show which are."""
     tablespaces: dict[Path, int]
@@ -55,9 +56,9 @@ class SourceSize(NamedTuple):
 
 def measure(instance: Instance, source: Upstream) -> SourceSize:
     """Returns the sizes of the source's files. Raises ServerError."""
-    with connection.remote(instance, source, connection.rewind_role(instance), instance.after(_CONNECT_WITHIN)) as conn:
+    with connection.remote(instance, source, connection.rewind_role(instance), instance.after(_CONNECT_TIMEOUT_S)) as conn:
         listing = _Listing(instance, conn)
-        major, wal_segment = conn.row(_MAJOR_AND_SEGMENT_SIZE, None, instance.after(_BATCH_WITHIN))
+        major, wal_segment = conn.row(_MAJOR_AND_SEGMENT_SIZE, None, instance.after(_BATCH_TIMEOUT_S))
         data = 0
         maybe_copied = 0
         for name, size, is_directory in listing.entries("."):
@@ -68,7 +69,7 @@ def measure(instance: Instance, source: Upstream) -> SourceSize:
             elif name != "pg_tblspc":
                 maybe_copied += listing.size_of(name)
         tablespaces = {}
-        for oid, location in conn.rows(_TABLESPACES, None, instance.after(_BATCH_WITHIN)):
+        for oid, location in conn.rows(_TABLESPACES, None, instance.after(_BATCH_TIMEOUT_S)):
             link = f"pg_tblspc/{oid}"
             versions = [name for name in listing.names(link) if name.startswith(f"PG_{major}_")]
             tablespaces[Path(location)] = sum(listing.size_of(f"{link}/{name}") for name in versions)
@@ -76,13 +77,13 @@ def measure(instance: Instance, source: Upstream) -> SourceSize:
 
 
 def copied_names(names: list[str]) -> list[str]:
-    """Returns the entries of a directory that a base backup includes."""
+    """Returns the entries of a directory that a base backup includes. Of an unlogged table, that is only the init fork."""
     unlogged = {name.removesuffix("_init") for name in names if name.endswith("_init")}
 
     def is_left_out(name: str) -> bool:
-        if relation := re.fullmatch(_RELATION, name):
+        if relation := re.fullmatch(_RELATION_FILE_NAME, name):
             return relation[1] in unlogged
-        return name in _NOT_COPIED or re.fullmatch(_TEMPORARY, name) is not None
+        return name in _NOT_COPIED or re.fullmatch(_TEMPORARY_FILE_NAME, name) is not None
 
     return [name for name in names if not is_left_out(name)]
 
@@ -103,12 +104,14 @@ class _Listing(NamedTuple):
             yield from self._query(_SIZES, names[start : start + _BATCH_SIZE], directory)
 
     def size_of(self, directory: str) -> int:
-        if directory.count("/") >= _DEEPEST:
+        if directory.count("/") >= _MAX_DEPTH:
             return 0
-        entries = self.entries(directory)
-        return sum(self.size_of(f"{directory}/{name}") if is_directory else size for name, size, is_directory in entries)
+        total = 0
+        for name, size, is_directory in self.entries(directory):
+            total += self.size_of(f"{directory}/{name}") if is_directory else size
+        return total
 
     def _query(self, sql: str, *parameters: object) -> list[connection.Row]:
         if self.instance.cancelled():
             raise ServerError("measuring the source was cancelled")
-        return self.conn.rows(sql, parameters, self.instance.after(_BATCH_WITHIN))
+        return self.conn.rows(sql, parameters, self.instance.after(_BATCH_TIMEOUT_S))

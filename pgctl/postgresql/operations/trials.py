@@ -23,7 +23,7 @@ from pgctl.primitives import net
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 
-_WITHIN = Seconds(2.0)
+_LOGIN_TIMEOUT = Seconds(2.0)
 _TOO_MANY_CONNECTIONS = "53300"
 _TRANSIENT = ("57", "40", "55P03", "53")
 """SQLSTATEs: the server starts or stops, or a query was cancelled, met recovery or a lock, or ran out of resources."""
@@ -33,14 +33,15 @@ _READ_ONLY = "25006"
 _LOGIN_REFUSED = "28000"
 _ONLY_AGENT_AFFECTED = ("28", "42501", "0A000", "22021", "22P05", _READ_ONLY)
 """SQLSTATEs that say nothing of other clients: the agent's role is kept out, or names cannot be converted to UTF-8."""
-_DATABASE_WITHIN = Seconds(10.0)
-_MOST_LIBRARIES = 200
+_DATABASE_TIMEOUT = Seconds(10.0)
+_MAX_LIBRARIES = 200
 _LIBRARIES = f"""
 SELECT probin FROM pg_proc WHERE oid >= 16384 AND prolang = (SELECT oid FROM pg_language WHERE lanname = 'c')
 UNION SELECT plugin::text FROM pg_replication_slots WHERE database = current_database()
-ORDER BY 1 LIMIT {_MOST_LIBRARIES}"""
+ORDER BY 1 LIMIT {_MAX_LIBRARIES}"""
+"""This lists the libraries that a database needs: those of C functions that are not built in, and its slots' plugins."""
 _LIBRARY_PATHS = "SELECT setting, current_setting('dynamic_library_path') FROM pg_config WHERE name = 'PKGLIBDIR'"
-_EXPIRED = "SELECT rolname FROM pg_roles WHERE rolvaliduntil < now() AND rolname = ANY (%s)"
+_EXPIRED_ROLES = "SELECT rolname FROM pg_roles WHERE rolvaliduntil < now() AND rolname = ANY (%s)"
 
 
 def try_database(
@@ -50,11 +51,11 @@ def try_database(
 
     Returns what `observations.read_database` reads, or None if the database cannot be read, and the failures.
     """
-    deadline = instance.after(_DATABASE_WITHIN)
+    deadline = instance.after(_DATABASE_TIMEOUT)
     try:
         with ExitStack() as stack:
             conn = session or stack.enter_context(
-                connection.local(instance, "inspection", deadline, database=name, timeout=_DATABASE_WITHIN)
+                connection.local(instance, "inspection", deadline, database=name, timeout=_DATABASE_TIMEOUT)
             )
             report = observations.read_database(conn, deadline)
             return report, tuple(_missing_libraries(instance, conn, name, deadline))
@@ -69,6 +70,7 @@ def try_database(
 
 
 def _missing_libraries(instance: Instance, conn: Connection, database: str, deadline: Instant) -> Iterator[FailedTrial]:
+    """Yields a failure for each library that the database needs, and that is not installed on this host."""
     libraries = [str(name) for (name,) in conn.rows(_LIBRARIES, None, deadline)]
     if not libraries:
         return
@@ -87,9 +89,9 @@ def _missing_libraries(instance: Instance, conn: Connection, database: str, dead
 def try_replication(instance: Instance, upstream: Upstream) -> FailedTrial | None:
     """Opens a replication connection to another member, and closes it at once."""
     try:
-        connection.remote_replication(instance, upstream, instance.after(_WITHIN)).close()
+        connection.remote_replication(instance, upstream, instance.after(_LOGIN_TIMEOUT)).close()
     except ServerError as error:
-        # Too many connections usually pass. Here they mean that no WAL sender is free, which counts as a failure.
+        # "Too many connections" is transient for a normal session. Here it means that max_wal_senders is reached.
         lacks_wal_sender = _sqlstate(error) == _TOO_MANY_CONNECTIONS
         if not _is_lasting_failure(error, upstream) and not lacks_wal_sender:
             raise
@@ -100,10 +102,11 @@ def try_replication(instance: Instance, upstream: Upstream) -> FailedTrial | Non
 def try_rewind(instance: Instance, upstream: Upstream) -> FailedTrial | None:
     """Logs in to another member as pg_rewind would, and checks the privileges that it needs.
 
-    Only a superuser can keep a login trigger from firing. For another role it fires, and is not allowed to write.
+    The trial must write nothing, but a login trigger might. A superuser's session switches such triggers off. Another role
+    may not do that, so its session is read-only.
     """
     role = connection.rewind_role(instance)
-    deadline = instance.after(_WITHIN)
+    deadline = instance.after(_LOGIN_TIMEOUT)
     options = "-c default_transaction_read_only=on"
     if role.username == instance.section.superuser.username:
         options = f"{connection.superuser_options(instance)} {own_sessions.UNLOGGED}"
@@ -115,9 +118,11 @@ def try_rewind(instance: Instance, upstream: Upstream) -> FailedTrial | None:
             return None
         if not _is_lasting_failure(error, upstream):
             raise
-        if connection.lacks_password(role, error):  # libpq may give up by itself then, without a SQLSTATE
+        if connection.lacks_password(role, error):
+            # libpq may give up before the server has refused the login, so the SQLSTATE is filled in here.
             return _login_failure(Trial.NO_REWIND, upstream, role.username, error)._replace(sqlstate=_LOGIN_REFUSED)
-        hint = "" if _sqlstate(error) else error.hint  # an error with a SQLSTATE is the server's; any other has pgctl's hint
+        is_from_server = bool(_sqlstate(error))
+        hint = "" if is_from_server else error.hint
         return _login_failure(Trial.REWIND, upstream, role.username, error)._replace(hint=hint)
     return None
 
@@ -128,9 +133,9 @@ def _login_failure(trial: Trial, upstream: Upstream, role: str, error: ServerErr
 
 def expired_roles(instance: Instance, names: list[str]) -> set[str]:
     """Returns those of these roles whose password has expired. Roles are the same on all members."""
-    deadline = instance.after(_WITHIN)
-    with connection.local(instance, "inspection", deadline, timeout=_WITHIN) as conn:
-        return {name for (name,) in conn.rows(_EXPIRED, [names], deadline)}
+    deadline = instance.after(_LOGIN_TIMEOUT)
+    with connection.local(instance, "inspection", deadline, timeout=_LOGIN_TIMEOUT) as conn:
+        return {name for (name,) in conn.rows(_EXPIRED_ROLES, [names], deadline)}
 
 
 def _is_lasting_failure(error: ServerError, upstream: Upstream) -> bool:
@@ -140,7 +145,7 @@ def _is_lasting_failure(error: ServerError, upstream: Upstream) -> bool:
     dropped.
     """
     if isinstance(error, NoAnswer):
-        return not net.accepts_connection(upstream.host, upstream.port, _WITHIN)
+        return not net.accepts_connection(upstream.host, upstream.port, _LOGIN_TIMEOUT)
     return not _sqlstate(error).startswith(_TRANSIENT)
 
 

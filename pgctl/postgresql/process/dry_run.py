@@ -23,8 +23,9 @@ from pgctl.primitives.units import Instant, parse_bool
 log = logging.getLogger(__name__)
 
 _HBA_LINES = "SELECT line_number, type IS NOT NULL, error FROM pg_hba_file_rules ORDER BY line_number"
-"""A line stops a start if it could not be parsed, and then it has no type. The column `error` does not tell: it also has
-warnings, as for `hostssl` without SSL, and it lacks some errors.
+"""This lists each line of pg_hba.conf with whether it could be parsed. A line that could not has no type, and stops a start.
+
+The column `error` is no reliable sign: it also has warnings, as for `hostssl` without SSL, and it lacks some errors.
 """
 _CONFIG_FILES = """
 SELECT sourcefile FROM pg_file_settings WHERE sourcefile IS NOT NULL
@@ -33,10 +34,15 @@ _TLS_PARAMETERS = """
 WITH written AS MATERIALIZED (SELECT * FROM pg_file_settings)
 SELECT name, coalesce((SELECT w.setting FROM written w WHERE lower(w.name) = s.name ORDER BY seqno DESC LIMIT 1), boot_val)
 FROM pg_settings s WHERE starts_with(name, 'ssl') AND context = 'sighup'"""
-"""These are the values of the next start, which the server may not have reloaded yet."""
-_WITHOUT_SOCKET = {"listen_addresses": "", "unix_socket_directories": "", "shared_buffers": "1MB", "lc_messages": "C"}
-_HAS_NO_SOCKET = "no socket created for listening"
-"""A postmaster with the parameters `_WITHOUT_SOCKET` exits with this message, after it has loaded its certificate."""
+"""This reads the `ssl*` parameters from the files, as the next start would. They may not be reloaded yet."""
+_PARAMETERS_WITHOUT_SOCKET = {
+    "listen_addresses": "",
+    "unix_socket_directories": "",
+    "shared_buffers": "1MB",
+    "lc_messages": "C",
+}
+_NO_SOCKET_MESSAGE = "no socket created for listening"
+"""A postmaster with `_PARAMETERS_WITHOUT_SOCKET` exits with this message, after it has loaded its certificate."""
 _UNREADABLE_FILE = ("58P01", "42501")
 """SQLSTATEs: the file is missing, or the server may not read it."""
 _FAILURE = "the server could not start again"
@@ -70,7 +76,7 @@ def read_inputs(instance: Instance, deadline: Instant) -> Inputs:
             hba_errors = _hba_errors(conn, deadline)
     except ServerError as error:
         log.debug("could not check pg_hba.conf and the certificate: %s", error)
-        return Inputs((), (), {})
+        return Inputs(files=(), hba_errors=(), tls={})
     tls_paths = {
         name: str(instance.data_dir / value) for name, value in tls.items() if value and name.endswith(("_file", "_dir"))
     }
@@ -87,13 +93,16 @@ def _hba_errors(conn: Connection, deadline: Instant) -> tuple[str, ...]:
         return (error.message,)
     if not lines:
         return ("the file is invalid: it contains no entries",)
-    return tuple(
-        f"line {number} is invalid" + (f": {error}" if error else "") for number, is_parsed, error in lines if not is_parsed
-    )
+    errors = []
+    for number, is_parsed, message in lines:
+        if not is_parsed:
+            errors.append(f"line {number} is invalid" + (f": {message}" if message else ""))
+    return tuple(errors)
 
 
 def start_error(instance: Instance, conf: ServerConfig, inputs: Inputs, deadline: Instant) -> ServerError | None:
     """Returns the error with which a start would fail. Raises ServerError if the check cannot be run."""
+    # With -C, postgres reads its configuration files, prints one parameter, and exits.
     result = instance.run([*start.command(instance, conf), "-C", "data_directory"], deadline)
     if not result.ok:
         server_log: str | None = "\n".join(result.lines)
@@ -117,20 +126,24 @@ def _tls_error(instance: Instance, tls: Mapping[str, str], deadline: Instant) ->
         return None
     permissions.restrict(instance)  # as each start does
     with suppress(OSError), tempfile.TemporaryDirectory(prefix="pgctl-tls-") as directory:
-        # This is as much of a data directory as a postmaster needs to get that far.
-        for name in ("global", "pg_notify", "pg_dynshmem"):
-            Path(directory, name).mkdir()
-        Path(directory, "postgresql.conf").touch()
-        for name in ("PG_VERSION", "global/pg_control"):
-            shutil.copyfile(instance.data_dir / name, Path(directory, name))
+        _create_minimal_data_dir(instance, Path(directory))
 
         def log_of_start(parameters: Mapping[str, str]) -> str:
-            options = (f"--{name}={value}" for name, value in {**parameters, **_WITHOUT_SOCKET}.items())
+            options = (f"--{name}={value}" for name, value in {**parameters, **_PARAMETERS_WITHOUT_SOCKET}.items())
             return "\n".join(instance.run(["postgres", "-D", directory, *options], deadline).lines)
 
         log_with_tls = log_of_start(tls)
-        fails_with_tls = _HAS_NO_SOCKET not in log_with_tls
+        fails_with_tls = _NO_SOCKET_MESSAGE not in log_with_tls
         # A second start without TLS must get as far as the sockets. Otherwise something else than TLS is at fault.
-        if fails_with_tls and _HAS_NO_SOCKET in log_of_start({}):
+        if fails_with_tls and _NO_SOCKET_MESSAGE in log_of_start({}):
             return log_with_tls
     return None
+
+
+def _create_minimal_data_dir(instance: Instance, directory: Path) -> None:
+    """Creates as much of a data directory as a postmaster needs to get as far as opening its sockets. Raises OSError."""
+    for name in ("global", "pg_notify", "pg_dynshmem"):
+        (directory / name).mkdir()
+    (directory / "postgresql.conf").touch()
+    for name in ("PG_VERSION", "global/pg_control"):
+        shutil.copyfile(instance.data_dir / name, directory / name)

@@ -17,8 +17,10 @@ _MIN_EMPTY_LOCK_AGE_S = 3.0
 def stale_lock_environment(instance: Instance, socket_directories: Iterable[Path]) -> dict[str, str]:
     """Returns the environment variables that make a new server ignore the lock files of its dead predecessor.
 
-    Their pid may belong to another program by now, or to a zombie in a container without an init. The server ignores a lock
-    file that names its grandparent. Source: PostgreSQL, miscinit.c.
+    PostgreSQL refuses to start while the pid in a lock file exists. But that pid may belong to another program by now, or to
+    a zombie in a container without an init. The server ignores a lock file whose pid is in PG_GRANDPARENT_PID.
+
+    Source: PostgreSQL, miscinit.c.
     """
     data_dir = os.path.realpath(instance.data_dir)
     for path in _lock_files(instance, socket_directories):
@@ -34,7 +36,7 @@ def stale_lock_environment(instance: Instance, socket_directories: Iterable[Path
 def remove_empty_locks(instance: Instance) -> None:
     """Removes the lock files that a power cut has left empty, with which PostgreSQL refuses to start.
 
-    A starting server's file is empty for an instant too, so a new one stays.
+    A starting server's lock file is empty for an instant too, so a file that was written just now is not removed.
     """
     for path in _lock_files(instance, instance.socket_directories):
         with suppress(OSError):
@@ -51,7 +53,8 @@ def _lock_files(instance: Instance, socket_directories: Iterable[Path]) -> list[
 def orphans(instance: Instance) -> list[int]:
     """Returns the server processes of this data directory. While there is no postmaster, they are the ones that outlived it.
 
-    A process in another container may work in another directory of the same name, so the directories are compared.
+    They are recognized by the inode of their working directory, because in another container the same path may be another
+    directory.
     """
     names = {"postgres", os.path.basename(instance.program("postgres"))[: os_processes.MAX_NAME_CHARS]}
     return [
@@ -85,7 +88,7 @@ def end_all_in(instance: Instance, directory: Path) -> None:
 
 
 def end_programs(instance: Instance, arguments: tuple[str, ...]) -> None:
-    """Kills the programs that have one of these texts in their command lines, each with the session that it leads.
+    """Kills the programs that have one of `arguments` in their command lines, and the processes in their Unix sessions.
 
     A program in another container may name another data directory by the same path, and is spared. Raises ServerError.
     """

@@ -4,9 +4,9 @@ The startup process tries the archive, pg_wal and the upstream in turn, and slee
 event shows that. A query to the leader confirms that it is reachable and lacks the segment. No log message is parsed, as it
 may be in any language. Source: PostgreSQL 15, 28.2.3 (RecoveryRetrieveRetryInterval).
 
-A standby that has not reached consistency accepts no session. The title of its startup process names the segment that it
-requested from the archive, until a source delivers it. While it tries a source, there is a WAL receiver, or a
-restore_command as its child. Source: XLogFileRead.
+A standby that has not reached consistency accepts no session, so its processes are examined instead. The title of its
+startup process names the segment that it waits for. It is still trying to get that segment while it has a WAL receiver, or
+while the startup process has a child, which is the restore_command. Source: XLogFileRead.
 
 A segment's *suffix* is its file name without the timeline: the last 16 of the 24 digits.
 """
@@ -51,6 +51,22 @@ def find(instance: Instance, leader: Upstream, lsn: Lsn, deadline: Instant) -> s
         is_waiting = bool(suffix_in_title) and not is_trying_source
     if not is_waiting:
         return ""
+    suffix, is_missing = _ask_leader_for_segment(instance, leader, lsn, suffix_in_title, deadline)
+    # Missing WAL lets a clone replace the local data. That is unsafe if pg_resetwal may have cost the leader some commits.
+    if not is_missing or resets.upstream_was_reset(instance, leader, controldata.read(instance), deadline):
+        return ""
+    if suffix_in_title and not _is_still_waiting_for(instance, suffix_in_title):
+        return ""
+    return suffix
+
+
+def _ask_leader_for_segment(
+    instance: Instance, leader: Upstream, lsn: Lsn, suffix_in_title: str, deadline: Instant
+) -> tuple[str, bool]:
+    """Returns the suffix of the segment that the standby waits for, and whether the leader can no longer send it.
+
+    The segment is that of `suffix_in_title`, or the one that contains `lsn` if `suffix_in_title` is empty.
+    """
     with connection.remote(instance, leader, connection.rewind_role(instance), deadline) as conn:
         segment_size, current_file = conn.row(_SEGMENT_SIZE_AND_CURRENT_FILE, None, deadline)
         suffix = suffix_in_title or segments.suffix(lsn, int(segment_size))
@@ -60,12 +76,13 @@ def find(instance: Instance, leader: Upstream, lsn: Lsn, deadline: Instant) -> s
         else:
             current_suffix = current_file[8:]
             is_missing = current_suffix > suffix  # otherwise the leader has yet to write the segment
-    # The answer lets a clone replace the local data, so the leader must be known to have all their commits.
-    if not is_missing or resets.upstream_was_reset(instance, leader, controldata.read(instance), deadline):
-        return ""
-    if suffix_in_title and awaited_at_start(instance) != (suffix_in_title, False):
-        return ""  # the standby has moved on meanwhile, or is trying a source again
-    return suffix
+    return suffix, is_missing
+
+
+def _is_still_waiting_for(instance: Instance, suffix: str) -> bool:
+    """Returns whether a starting standby has neither moved on from this segment, nor begun to try a source again."""
+    awaited_suffix, is_trying_source = awaited_at_start(instance)
+    return awaited_suffix == suffix and not is_trying_source
 
 
 def _is_unstreamable(instance: Instance, current_file: str, suffix: str, leader_files: set[str]) -> bool:

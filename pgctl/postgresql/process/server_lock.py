@@ -1,9 +1,11 @@
-"""Makes a running server hold a lock on its data directory, by which an agent in another container knows of that server.
+"""Makes a running server hold a lock on its data directory, so that an agent in another container notices that server.
 
-PostgreSQL's own lock is a process id and a shared memory segment, and in other namespaces both look like leftovers of a
-crash. So the server inherits a descriptor of the directory with a read lock on one byte, whose offset is the number of its
-PID namespace. The lock ends with the server's last process, needs no file, and never hinders an agent that can see that
-server.
+PostgreSQL guards a data directory with a process id and a shared memory segment. From another container neither can be seen,
+so a running server looks as if it had crashed, and a second one would start.
+
+So the server inherits a descriptor of the directory, with a read lock on one byte. The offset of that byte is the number of
+the server's PID namespace. A lock on any other byte therefore belongs to a server in another container. The lock ends with
+the server's last process, and needs no file.
 
 Whoever starts a server first locks its own byte, and then looks for locks on other bytes. So of two simultaneous starts at
 least one gives up.
@@ -30,13 +32,14 @@ log = logging.getLogger(__name__)
 
 _F_OFD_GETLK = 36
 _F_OFD_SETLK = 37
-"""A Python that was built for an old C library lacks these names."""
+"""These two commands of fcntl test and set a lock. A Python that was built for an old C library lacks their names."""
 _FLOCK = struct.Struct("hhqqi4x")
 """This is `struct flock`: type, whence, start, length and pid."""
 _FORK_TIMEOUT_S = 10.0
 _KEEPER_SCRIPT = (
     "import select, sys; select.select([int(sys.argv[1])], [], [])  # pgctl: holds a server's lock until it ends"
 )
+"""This program keeps its inherited descriptors open until the process behind the pidfd in its argument has exited."""
 
 
 def check(data_dir: Path) -> None:
@@ -114,4 +117,5 @@ def _pid_namespace() -> int:
 def _is_locked(directory: int, start: int, length: int) -> bool:
     """Returns whether another descriptor has locked one of these bytes; length 0 means all that follow."""
     conflicting_lock = fcntl.fcntl(directory, _F_OFD_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, start, length, 0))
-    return bool(_FLOCK.unpack(conflicting_lock)[0] != fcntl.F_UNLCK)
+    lock_type, *_ = _FLOCK.unpack(conflicting_lock)
+    return bool(lock_type != fcntl.F_UNLCK)

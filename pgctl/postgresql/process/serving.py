@@ -21,23 +21,23 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
 PROBE_FILE = ".pgctl-probe"
-"""Hidden, so that pg_ls_waldir() does not count it."""
+"""The disk probe writes this file. It is hidden, so that pg_ls_waldir() does not count it."""
 LOGIN_WITHIN = 6.0
 """Seconds for the logins of one probe."""
 OTHER_DATABASE = "template1"
-"""The database that shows whether an error is that of the agent's database alone."""
+"""If a login to the agent's database fails, this one is tried, to learn whether the whole server is affected."""
 
 _SOCKET_LOGIN_TIMEOUT_S = 1.0
 _AUTHENTICATION_FAILED = "28"
 """The class of SQLSTATEs for a failed authentication."""
 _BLOCK = bytes(4096)
-_BROKEN_DISK = (errno.EIO, errno.EROFS)
+_BROKEN_DISK_ERRNOS = (errno.EIO, errno.EROFS)
 _OVERLOADED = ("53", "55P03", "57014")
 """SQLSTATEs: too many clients or too little memory, and timeouts."""
 _HARMLESS = ("08", "28", "3D", "55000", "57")
 """SQLSTATEs that concern the agent's own role or database, or a server that starts or stops."""
 _LOGIN_WAITING_TITLE = re.compile(r" (initializing|authentication|startup) waiting$")
-_CATALOG_LOCKED = "new sessions wait for a lock on a system catalog"
+_CATALOG_LOCKED_DETAIL = "new sessions wait for a lock on a system catalog"
 _MAX_DETAIL_CHARS = 200
 """Characters of an error that are published."""
 _RECENT_LOGIN_S = 5.0
@@ -66,14 +66,14 @@ def log_in(instance: Instance, postmaster: Postmaster, since: Instant, last: Log
     If the login gets no answer, the postmaster counts as hung only if it has started no process after `since`.
     """
     if last.locked and _logins_wait_for_lock(postmaster):
-        return last  # another one would only take up a connection until the lock is released
+        return last  # another login would only take up a connection until the lock is released
     deadline = instance.after(LOGIN_WITHIN)
     avoids_socket = last.avoids_socket
     if not avoids_socket and (directory := _socket_directory(instance)):
         try:
             connection.local(instance, "probe", instance.after(_SOCKET_LOGIN_TIMEOUT_S), host=directory).close()
             return LoginProbe()
-        except ServerError as error:  # the usual login shows whether that means anything
+        except ServerError as error:  # only the usual login, below, decides whether the server is broken
             avoids_socket = isinstance(error, SessionRefused) and error.sqlstate.startswith(_AUTHENTICATION_FAILED)
     return _log_in_as_usual(instance, postmaster, since, deadline)._replace(avoids_socket=avoids_socket)
 
@@ -94,7 +94,7 @@ def _log_in_as_usual(instance: Instance, postmaster: Postmaster, since: Instant,
         return result if result.cause is None else _try_session(instance, deadline, OTHER_DATABASE)
     except NoAnswer:
         if _logins_wait_for_lock(postmaster):
-            return LoginProbe(detail=_CATALOG_LOCKED, locked=True)
+            return LoginProbe(detail=_CATALOG_LOCKED_DETAIL, locked=True)
         if postmasters.started_since(postmaster, since):
             return LoginProbe(detail="new sessions take seconds to start", slow=True)
         return LoginProbe(Cause.POSTMASTER)
@@ -134,10 +134,10 @@ def _logins_wait_for_lock(postmaster: Postmaster) -> bool:
 
 
 def write_block(directory: Path) -> str | None:
-    """Overwrites one block and waits for the disk, as a commit does. That may never end.
+    """Overwrites one block and waits for the disk, as a commit does. On a hung disk the call never returns.
 
-    Returns the error of a disk that is broken. Any other error, as of a full disk, says nothing: WAL is written into files
-    that exist. The result is then None, as after a success.
+    Returns the error text if the disk is broken or read-only, and otherwise None. A full disk does not count as broken,
+    because commits go on while their WAL fits into existing segments.
     """
     try:
         file = os.open(directory / PROBE_FILE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, files.default_file_mode(directory))
@@ -147,5 +147,5 @@ def write_block(directory: Path) -> str | None:
         finally:
             os.close(file)
     except OSError as error:
-        return error.strerror if error.errno in _BROKEN_DISK else None
+        return error.strerror if error.errno in _BROKEN_DISK_ERRNOS else None
     return None

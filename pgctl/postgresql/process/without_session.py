@@ -1,8 +1,10 @@
 """Works out the state of a running server that gives the agent no session, from its files, processes and last known state.
 
-A refusal shows that the server is alive. A wrong password, a missing line in pg_hba.conf or too many clients say nothing
-about its health, and stopping it would not help. It counts as starting only while it serves no client at all: either it says
-so, or every session fails on damaged files.
+A server that refuses a login is alive. A wrong password, a missing line in pg_hba.conf or too many clients say nothing about
+its health, and stopping it would not help. The server counts as STARTING only while it serves no client at all: it answers
+that it is starting or stopping, or every session fails on damaged files.
+
+`phase_by_files` is the role that the server's files show, PRIMARY or STANDBY.
 """
 
 import re
@@ -23,10 +25,10 @@ from pgctl.primitives.units import Instant
 
 _CANNOT_CONNECT_NOW = "57P03"
 """With this SQLSTATE the server says that it starts, recovers after a crash, or shuts down."""
-_DAMAGED = ("42501", "58", "XX")
+_DAMAGED_FILES_SQLSTATES = ("42501", "58", "XX")
 """SQLSTATEs for server files that are unreadable, missing or damaged."""
-_ACCEPTS = 0
-_REJECTS = 1
+_ISREADY_ACCEPTING = 0
+_ISREADY_REJECTING = 1
 """Exit statuses of pg_isready."""
 _PROGRAM_TIMEOUT_S = 2.0
 _STREAMING_TITLE = re.compile(r"(walreceiver|walsender) .*streaming ([0-9A-F]+/[0-9A-F]+)")
@@ -51,17 +53,18 @@ def phase_by_answer(instance: Instance, attempt: Attempt, phase_by_files: Phase,
     error = attempt.error
     if isinstance(error, NoAnswer):
         has_written = phase_by_files is Phase.PRIMARY and (segments.last_write(instance) or 0) > attempt.began
-        return phase_by_files if has_written or serving.is_only_busy(instance, attempt.backend) else Phase.HUNG
+        is_working = has_written or serving.is_only_busy(instance, attempt.backend)
+        return phase_by_files if is_working else Phase.HUNG
     if isinstance(error, QueryFailed):  # the server gave a session and an answer, so it is up
         return phase_by_files
     if isinstance(error, SessionRefused):
-        is_damaged = error.sqlstate.startswith(_DAMAGED) and not _can_use_other_database(instance, deadline)
+        is_damaged = error.sqlstate.startswith(_DAMAGED_FILES_SQLSTATES) and not _can_use_other_database(instance, deadline)
         return Phase.STARTING if is_damaged or error.sqlstate == _CANNOT_CONNECT_NOW else phase_by_files
     # The connection has failed without a word from the server, so pg_isready is asked whether it accepts any.
     status = _run_pg_isready(instance, deadline)
-    if status == _ACCEPTS:
+    if status == _ISREADY_ACCEPTING:
         return phase_by_files
-    return Phase.STARTING if status == _REJECTS else Phase.HUNG
+    return Phase.STARTING if status == _ISREADY_REJECTING else Phase.HUNG
 
 
 def _can_use_other_database(instance: Instance, deadline: Instant) -> bool:
@@ -82,7 +85,7 @@ def _run_pg_isready(instance: Instance, deadline: Instant) -> int | None:
         until = Instant(min(deadline, instance.clock.now() + _PROGRAM_TIMEOUT_S))
         with suppress(ServerError):
             status = instance.run(command, until).status
-        if status in (_ACCEPTS, _REJECTS):
+        if status in (_ISREADY_ACCEPTING, _ISREADY_REJECTING):
             break
     return status
 
@@ -96,9 +99,9 @@ def role(control: ControlData | None, phase_by_files: Phase) -> Phase:
 def bring_up_to_date(
     instance: Instance, last: ServerState, phase: Phase, control: ControlData | None, postmaster: Postmaster
 ) -> ServerState:
-    """Updates `last`, a state of the same postmaster, from the server's files and process titles.
+    """Returns `last`, an earlier state of the same postmaster, updated from pg_control, pg_wal and the process titles.
 
-    Each source shows a position that the server has reached at least, so the largest is taken.
+    Each of these gives only a lower bound of the server's WAL position, so the largest is taken.
     """
     streamed = _streamed_lsns(postmaster)
     timeline = segments.newest_timeline(instance) or last.timeline

@@ -52,7 +52,7 @@ class NotesReader:
     def __init__(self) -> None:
         self._kept_data = KeptDataReader()
         self._notes: Notes | None = None
-        self._watched: tuple[str, ...] = ()
+        self._watched_paths: tuple[str, ...] = ()
         self._stamp: object = None
         self._changed_at = math.inf
         self._read_at = -math.inf
@@ -63,21 +63,26 @@ class NotesReader:
             self._notes = None
             return self._read_files(instance, server)
         now = instance.clock.now()
-        stamp = instance.data_dir, server.postmaster, files.stamp(self._watched)
+        stamp = instance.data_dir, server.postmaster, files.stamp(self._watched_paths)
         if stamp != self._stamp:
             self._stamp = stamp
             self._changed_at = now
-        # A second change may get the timestamp of the first, so the files are read until that is no longer possible.
-        was_read_after_change = self._changed_at + _TIMESTAMP_RESOLUTION_S <= self._read_at
-        is_current = was_read_after_change and now < self._read_at + _MAX_CACHE_AGE_S
-        # Former data directories are never cached: their size is measured over several cycles, and their removal changes
-        # no watched directory.
-        if self._notes is None or not is_current or self._notes.kept_data or self._notes.replaced_data:
-            self._watched = _paths_to_watch(instance.data_dir)
+        if self._notes is None or not self._can_reuse(self._notes, now):
+            self._watched_paths = _paths_to_watch(instance.data_dir)
             outside.record_locations(instance.data_dir)
             self._notes = self._read_files(instance, server)
             self._read_at = now
         return self._notes
+
+    def _can_reuse(self, cached: Notes, now: float) -> bool:
+        """Returns whether the cached notes still show what is in the files."""
+        # Notes that list former data directories are never reused: the size of those is measured over several cycles, and
+        # their removal changes no watched directory.
+        if cached.kept_data or cached.replaced_data:
+            return False
+        # Two changes in quick succession may get the same timestamp, so only a reading well after a change is trusted.
+        was_read_after_change = self._changed_at + _TIMESTAMP_RESOLUTION_S <= self._read_at
+        return was_read_after_change and now < self._read_at + _MAX_CACHE_AGE_S
 
     def _read_files(self, instance: Instance, server: ServerState) -> Notes:
         data_dir = instance.data_dir

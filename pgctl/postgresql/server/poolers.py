@@ -47,19 +47,9 @@ def _describe_transactions(instance: Instance) -> str:
 
 def pause(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> tuple[dict[Pooler, str], bool]:
     """Pauses the poolers. Returns each one's failure (empty for none), and whether a transaction outlasted `longest`."""
-    problems: dict[Pooler, str] = {}
     has_timed_out = False
     with ExitStack() as stack:
-        consoles: list[tuple[Pooler, Connection]] = []
-        for pooler in poolers:
-            try:
-                console = stack.enter_context(_connect(instance, pooler))
-                if _shares_port(instance, console):
-                    problems[pooler] = _SHARED_PORT_PROBLEM
-                else:
-                    consoles.append((pooler, console))
-            except ServerError as error:
-                problems[pooler] = _reason(error)
+        consoles, problems = _open_consoles(instance, poolers, stack)
         # All poolers get the command before any answer is awaited, so that they pause at the same time.
         for pooler, console in consoles:
             console.begin(_command("PAUSE", pooler))
@@ -73,6 +63,27 @@ def pause(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> tu
             except ServerError as error:
                 problems[pooler] = _reason(error)
     return problems, has_timed_out
+
+
+def _open_consoles(
+    instance: Instance, poolers: Iterable[Pooler], stack: ExitStack
+) -> tuple[list[tuple[Pooler, Connection]], dict[Pooler, str]]:
+    """Logs in to the poolers. Returns the consoles of those that can be paused, and why each other one cannot.
+
+    `stack` closes the connections.
+    """
+    consoles: list[tuple[Pooler, Connection]] = []
+    problems: dict[Pooler, str] = {}
+    for pooler in poolers:
+        try:
+            console = stack.enter_context(_connect(instance, pooler))
+            if _shares_port(instance, console):
+                problems[pooler] = _SHARED_PORT_PROBLEM
+            else:
+                consoles.append((pooler, console))
+        except ServerError as error:
+            problems[pooler] = _reason(error)
+    return consoles, problems
 
 
 class Consoles:
@@ -94,7 +105,8 @@ class Consoles:
         login = self._logins.pop(pooler, None)
         if login is not None and login.ended.wait(_ANSWER_TIMEOUT_S):
             with suppress(ServerError):
-                if resume(instance, pooler, login.result()) is None:
+                problem = resume(instance, pooler, login.result())
+                if problem is None:
                     return None
         return resume(instance, pooler)
 
@@ -129,7 +141,7 @@ def _answer_deadline(instance: Instance) -> Instant:
 
 
 def _command(verb: str, pooler: Pooler) -> str:
-    """Quotes names, as the console reads them like SQL."""
+    """Returns PAUSE or RESUME for the pooler's database, or for all its databases if none is configured."""
     return f"{verb} {quoted(pooler.database)}" if pooler.database else verb
 
 

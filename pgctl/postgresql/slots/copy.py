@@ -27,18 +27,18 @@ from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 
-_WITHIN = 5.0
-_LARGEST_SLOT_FILE = 1 << 20
+_QUERY_TIMEOUT_S = 5.0
+_MAX_SLOT_FILE_BYTES = 1 << 20
 _READ_SLOTS = """
 SELECT slot_name, restart_lsn, pg_read_binary_file('pg_replslot/' || slot_name || '/state', 0, %s, false),
        (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size')
 FROM pg_replication_slots WHERE slot_type = 'logical' AND slot_name = ANY(%s) AND NOT temporary ORDER BY slot_name
 """
-_LARGEST_SNAPSHOT = 1 << 24
+_MAX_SNAPSHOT_BYTES = 1 << 24
 _READ_SNAPSHOT = """
 SELECT pg_read_binary_file(%s, 0, %s, true), (SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = %s)
 """
-_HINT = "Grant the rewind role EXECUTE on pg_read_binary_file(text, bigint, bigint, boolean) on the leader."
+_PRIVILEGE_HINT = "Grant the rewind role EXECUTE on pg_read_binary_file(text, bigint, bigint, boolean) on the leader."
 
 
 class SlotFile(NamedTuple):
@@ -63,10 +63,12 @@ def read_slot_files(instance: Instance, leader: Upstream, names: Iterable[str]) 
     """Returns the files of those of the leader's logical slots whose WAL this standby has. Raises ServerError."""
     try:
         rows = connection.query_remote(
-            instance, leader, _READ_SLOTS, [_LARGEST_SLOT_FILE, list(names)], instance.after(_WITHIN)
+            instance, leader, _READ_SLOTS, [_MAX_SLOT_FILE_BYTES, list(names)], instance.after(_QUERY_TIMEOUT_S)
         )
     except ServerError as error:
-        raise ServerError(f"could not read the logical slots of {leader.name}", detail=str(error), hint=_HINT) from error
+        raise ServerError(
+            f"could not read the logical slots of {leader.name}", detail=str(error), hint=_PRIVILEGE_HINT
+        ) from error
     copyable = []
     for name, restart_lsn, content, segment_size in rows:
         # The standby has the slot's WAL if it has the segment of restart_lsn, on any timeline.
@@ -103,14 +105,15 @@ def copy_missing(instance: Instance, conf: ServerConfig) -> None:
 def ensure_snapshot(instance: Instance, leader: Upstream, name: str, restart_lsn: Lsn) -> bool:
     """Copies the snapshot at a slot's restart_lsn, if it is missing. Returns whether decoding can begin there.
 
-    The leader keeps a snapshot while its slot restarts there. So none is needed if the file is absent and the slot, which is
-    read afterwards, has not moved. Raises ServerError.
+    The leader keeps the snapshot file for as long as its slot has this restart_lsn. So if the leader has no such file, and
+    its slot has not moved meanwhile, the slot has never had a snapshot and needs none. If the slot has moved, the snapshot
+    may have been removed, and the result is False. Raises ServerError.
     """
     relative = f"pg_logical/snapshots/{restart_lsn >> 32:X}-{restart_lsn & 0xFFFFFFFF:X}.snap"
     if (instance.data_dir / relative).exists():
         return True
     ((content, leader_restart_lsn),) = connection.query_remote(
-        instance, leader, _READ_SNAPSHOT, [relative, _LARGEST_SNAPSHOT, name], instance.after(_WITHIN)
+        instance, leader, _READ_SNAPSHOT, [relative, _MAX_SNAPSHOT_BYTES, name], instance.after(_QUERY_TIMEOUT_S)
     )
     if content is None:
         return leader_restart_lsn is not None and lsns.parse(leader_restart_lsn) == restart_lsn

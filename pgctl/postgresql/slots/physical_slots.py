@@ -32,7 +32,7 @@ ADVANCE = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
 _ALL_IN_USE = "53400"
 """The SQLSTATE with which the server says that max_replication_slots is reached."""
 _CREATE_ON_UPSTREAM_WITHIN = 1.0
-_NO_XMIN = b"h" + bytes(24)
+_FEEDBACK_WITHOUT_XMIN = b"h" + bytes(24)
 """Hot standby feedback without a time, an xmin or a catalog_xmin. Source: PostgreSQL 15, 55.4 (START_REPLICATION)."""
 
 
@@ -43,8 +43,8 @@ def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan,
     """
     if not (plan.drop or plan.create or plan.advance or plan.clear_xmin):
         return
-    # If the disk is full, this removes the WAL of the slots that are dropped, or that may lose their WAL (`give_up`). It
-    # comes first, because a dropped slot no longer shows which WAL it has retained.
+    # If the disk is full, this removes the WAL that is retained by the slots to drop, and by those whose WAL the plan gives
+    # up. That must happen before the drop, because a dropped slot no longer shows which WAL it has retained.
     full_disk.free_wal(instance, (*plan.drop, *plan.give_up))
     conn = session()
     changes: list[Step] = [
@@ -56,7 +56,9 @@ def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan,
         (f"advance {name}", partial(conn.rows, ADVANCE, [name, lsns.show(target_lsn)], deadline))
         for name, target_lsn in plan.advance
     ]
-    if failures := try_each(changes, logging.INFO) + try_each(advances, logging.DEBUG):
+    failures = try_each(changes, log_level=logging.INFO)
+    failures += try_each(advances, log_level=logging.DEBUG)
+    if failures:
         raise ServerError("some replication slots could not be changed", detail="; ".join(failures))
 
 
@@ -112,9 +114,9 @@ def _create(conn: Connection, name: str, deadline: Instant) -> None:
 def _clear_xmin(instance: Instance, name: str, deadline: Instant) -> None:
     """Clears a slot's xmin, by sending the feedback that a standby without hot_standby_feedback sends when it connects.
 
-    No SQL function clears an xmin, and a recreated slot would retain WAL only from the last checkpoint on. This confirms no
-    position, so the slot keeps its WAL.
+    No SQL function clears an xmin. Dropping and recreating the slot would, but the new slot would retain WAL only from the
+    last checkpoint on. The feedback confirms no WAL position, so the slot keeps its WAL.
     """
     with connection.local_replication(instance, deadline) as conn:
         position = conn.row("IDENTIFY_SYSTEM", None, deadline)[2]
-        conn.send_in_stream(f"START_REPLICATION SLOT {quoted(name)} PHYSICAL {position}", _NO_XMIN, deadline)
+        conn.send_in_stream(f"START_REPLICATION SLOT {quoted(name)} PHYSICAL {position}", _FEEDBACK_WITHOUT_XMIN, deadline)

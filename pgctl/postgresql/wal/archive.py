@@ -21,9 +21,9 @@ _COMMAND_TIMEOUT = 60.0
 
 
 def archive_ready_segments(instance: Instance) -> None:
-    """Archives the rest of a crashed primary's WAL, which pg_rewind removes and point-in-time recovery may need.
+    """Archives the segments that a crashed primary had marked `.ready`, and stops at the first failure.
 
-    It stops at the first failure.
+    pg_rewind would remove these segments, and a point-in-time recovery may need them.
     """
     command = archive_command(instance.options.parameters)
     if not command:
@@ -97,15 +97,16 @@ def expand_placeholders(command: str, *, path: str, name: str, **other_values: s
 
 
 def archive_own_timeline(instance: Instance, control: ControlData | None, *, keeps_timeline: bool = False) -> None:
-    """Marks the WAL of the timeline that a recovery has begun as ready for archiving. Raises ServerError.
+    """Marks the newest timeline's history file and segments `.ready`, for the server's archiver. Raises ServerError.
 
-    It is called once this member is the leader. With `keeps_timeline` the server continues on this timeline, and archives
-    the last segment itself when that is full.
+    It is called once this member is the leader, after a recovery has begun that timeline. With `keeps_timeline` the last
+    segment is not marked: the server continues to write it, and archives it when it is full.
     """
     wal_dir = instance.wal_dir
     # The WAL ends in the segment of the last checkpoint. Files with later names are only preallocated.
     last_segment = control.redo_wal_file if control else ""
-    for path in wal_dir.glob(f"{segments.newest_timeline(instance) or 0:08X}*"):
+    timeline = segments.newest_timeline(instance) or 0
+    for path in wal_dir.glob(f"{timeline:08X}*"):
         is_finished = path.name < last_segment or (path.name == last_segment and not keeps_timeline)
         if path.suffix == ".history" or is_finished:
             files.write(wal_dir / "archive_status" / f"{path.name}.ready", "")

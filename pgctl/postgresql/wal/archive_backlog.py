@@ -1,9 +1,11 @@
 """Keeps the segments that a promoted server has *inherited* from its former primary, which may not have archived them.
 
-A standby marks all that it receives as `.done`, so nobody archives what the former primary's archiver had yet to do.
-Marking those segments `.ready` would block the archiver on the first duplicate that archive_command refuses. So they are
-*held*, by removing their marks: the archiver ignores such a segment, and a checkpoint marks it `.ready` instead of removing
-it. `pgctl.backup` then archives those that the archive lacks.
+A standby marks every segment that it receives as `.done`. So after a failover nobody archives the segments that the former
+primary had not archived yet. Marking them all `.ready` would block the archiver on the first one that the archive has
+already, because archive_command refuses duplicates.
+
+So these segments are *held*: their marks are removed. The archiver ignores a segment without a mark, and a checkpoint marks
+it `.ready` instead of removing it. `pgctl.backup` then archives those held segments that the archive lacks.
 
 Source: PostgreSQL 15, xlogarchive.c (XLogArchiveCheckDone), walreceiver.c.
 """
@@ -73,12 +75,16 @@ def status_file(instance: Instance, name: str, state: str) -> Path:
 
 def inherited_segments(history: TimelineHistory, size: int) -> Iterator[str]:
     """Yields the names of the complete segments of the ancestor timelines in this history, newest first."""
-    if size and (switches := timelines.with_ordered_switches(history).switches):
-        # The numbers run from the segment before the last switch down to 1, the first segment of any cluster. A segment
-        # belongs to the oldest timeline that ended in a later segment.
-        for number in range(switches[-1].lsn // size - 1, 0, -1):
-            timeline = next(switch.timeline for switch in switches if number < switch.lsn // size)
-            yield segments.name_of(timeline, Lsn(number * size), size)
+    if not size:
+        return
+    switches = timelines.with_ordered_switches(history).switches
+    if not switches:
+        return
+    last_complete_number = switches[-1].lsn // size - 1  # the segment before the one with the last switch
+    for number in range(last_complete_number, 0, -1):  # a cluster's first segment has the number 1
+        # A segment belongs to the oldest timeline that ended in a later segment.
+        timeline = next(switch.timeline for switch in switches if number < switch.lsn // size)
+        yield segments.name_of(timeline, Lsn(number * size), size)
 
 
 def hold_before_promotion(instance: Instance, timeline: int, lsn: Lsn) -> None:
@@ -94,11 +100,15 @@ def hold_before_promotion(instance: Instance, timeline: int, lsn: Lsn) -> None:
 def hold(instance: Instance, timeline: int) -> None:
     """Keeps checkpoints from removing the segments that the server has inherited by its promotion to `timeline`.
 
-    Only a server that archives has marked its new history file. For any other server the backlog is emptied.
+    If the server does not archive, nothing needs to be kept, and the backlog is emptied.
     """
-    # A history without ancestors has no inherited segments, which is how the backlog is emptied.
-    archives = any(status_file(instance, f"{timeline:08X}.history", state).exists() for state in ("ready", "done"))
-    history = timeline_history.local_if_readable(instance, timeline) if archives else TimelineHistory(timeline)
+    # Only a server that archives has marked its new history file.
+    is_archiving = any(status_file(instance, f"{timeline:08X}.history", state).exists() for state in ("ready", "done"))
+    if not is_archiving:
+        history_without_ancestors = TimelineHistory(timeline)
+        _hold(instance, history_without_ancestors)
+        return
+    history = timeline_history.local_if_readable(instance, timeline)
     if history is not None:
         _hold(instance, history)
 

@@ -1,11 +1,13 @@
-"""Sends the rest of the current WAL segment to a standby while clients still write, so that a shutdown need not.
+"""Shortens the write downtime of a switchover, by filling the current WAL segment while clients still write.
 
-A primary that archives ends its segment before the shutdown checkpoint, and streams the zeros that pad it. A standby gets
-the checkpoint only after them: 16 MB take 7 s at 20 Mbit/s. So the segment is filled beforehand, in portions that the
-standby confirms, until the rest would take only a moment. Room is left for what clients write until the stop.
+When a primary that archives shuts down, it *pads* its current segment with zeros, and writes the shutdown checkpoint into
+the next one. A standby gets that checkpoint only after the padding, and 16 MB take 7 s at 20 Mbit/s.
 
-The filling takes the place of the padding, and consists of logical messages that are rolled back, which
-replay ignores and no consumer applies. Source: PostgreSQL 15, xlog.c (ShutdownXLOG, CopyXLogRecordToWAL).
+So before the shutdown the agent writes *filling* into the segment, in portions that the standby confirms, until little is
+left to pad. It leaves room for what clients write until the stop. The filling consists of logical messages that are rolled
+back, which replay ignores and no consumer applies.
+
+Source: PostgreSQL 15, xlog.c (ShutdownXLOG, CopyXLogRecordToWAL).
 """
 
 import math
@@ -20,11 +22,11 @@ from pgctl.primitives.units import Seconds
 
 _SMALLEST_PORTION = 256 * 1024
 _LARGEST_PORTION = 16 * 1024**2
-_MOST_SEGMENTS = 3
-"""Clients or archive_timeout may begin a new segment meanwhile. After so many the padding is accepted."""
-_UNTIL_STOP = 1.0
+_MAX_SEGMENTS_TO_FILL = 3
+"""Clients or archive_timeout may begin a new segment meanwhile. The filling is given up after so many segments of WAL."""
+_SECONDS_UNTIL_STOP = 1.0
 """Seconds for which clients may still write afterwards, as while the poolers pause."""
-_ANSWER_WITHIN = 5.0
+_QUERY_TIMEOUT_S = 5.0
 _POLL_INTERVAL = Seconds(0.01)
 _SETTINGS = "SELECT current_setting('archive_mode') <> 'off', pg_size_bytes(current_setting('wal_segment_size'))"
 _POSITION = "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint"
@@ -40,8 +42,8 @@ def send_ahead(instance: Instance, standby: str) -> None:
 
     It returns early if the server does not archive, or if the standby does not receive WAL.
     """
-    with connection.local(instance, "holdups", instance.after(_ANSWER_WITHIN)) as conn:
-        archives, segment_size = conn.row(_SETTINGS, None, instance.after(_ANSWER_WITHIN))
+    with connection.local(instance, "holdups", instance.after(_QUERY_TIMEOUT_S)) as conn:
+        archives, segment_size = conn.row(_SETTINGS, None, instance.after(_QUERY_TIMEOUT_S))
         if not _await_receipt(instance, conn, standby) or not archives:
             return
         began = instance.clock.now()
@@ -49,15 +51,17 @@ def send_ahead(instance: Instance, standby: str) -> None:
         filled = 0
         portion = _SMALLEST_PORTION
         while portion:
-            conn.rows(_FILL, [portion], instance.after(_ANSWER_WITHIN))
+            conn.rows(_FILL, [portion], instance.after(_QUERY_TIMEOUT_S))
             if not _await_receipt(instance, conn, standby):
                 return
             filled += portion
             position = _read_position(instance, conn)
-            if position - start >= _MOST_SEGMENTS * segment_size:
+            if position - start >= _MAX_SEGMENTS_TO_FILL * segment_size:
                 return
             room_in_segment = -position % segment_size  # the bytes up to the next multiple of the segment size
-            portion = next_portion(room_in_segment, position - start, filled, instance.clock.now() - began)
+            portion = next_portion(
+                room_in_segment, written=position - start, filled=filled, seconds=instance.clock.now() - began
+            )
 
 
 def next_portion(room_in_segment: int, written: int, filled: int, seconds: float) -> int:
@@ -71,7 +75,7 @@ def next_portion(room_in_segment: int, written: int, filled: int, seconds: float
     """
     sendable_in_a_moment = max(_SMALLEST_PORTION, written / seconds * holdups.BRIEF_ROUND_S)
     client_bytes_per_second = (written - filled) / seconds
-    room_left_at_stop = room_in_segment - client_bytes_per_second * _UNTIL_STOP
+    room_left_at_stop = room_in_segment - client_bytes_per_second * _SECONDS_UNTIL_STOP
     if 0 <= room_left_at_stop <= sendable_in_a_moment:
         return 0
     if room_left_at_stop < 0:  # the clients would overflow this segment, so the next one has to be filled
@@ -83,7 +87,7 @@ def next_portion(room_in_segment: int, written: int, filled: int, seconds: float
 
 
 def _read_position(instance: Instance, conn: Connection) -> int:
-    return int(conn.row(_POSITION, None, instance.after(_ANSWER_WITHIN))[0])
+    return int(conn.row(_POSITION, None, instance.after(_QUERY_TIMEOUT_S))[0])
 
 
 def _await_receipt(instance: Instance, conn: Connection, standby: str) -> bool:
@@ -92,7 +96,7 @@ def _await_receipt(instance: Instance, conn: Connection, standby: str) -> bool:
     received = 0
     deadline = instance.after(replay.STALLED_AFTER_S)
     while instance.clock.now() < deadline and not instance.cancelled():
-        rows = conn.rows(_RECEIVED, None, instance.after(_ANSWER_WITHIN))
+        rows = conn.rows(_RECEIVED, None, instance.after(_QUERY_TIMEOUT_S))
         latest = max((position for name, position in rows if sync.is_shown_as(standby, name)), default=None)
         if latest is None:
             return False

@@ -1,14 +1,17 @@
 """This module writes placeholder history files, so that a promotion skips timeline numbers that others have claimed.
 
-PostgreSQL chooses the first timeline for which it finds no history file. A placeholder holds only a comment, so no standby
-can follow its timeline. After the promotion the placeholder must stay, because a standby on an older timeline asks for the
-history file of every number in between. If the promotion did not happen, the placeholder must go, because its timeline may
-turn out to be real. So a placeholder is removed if no later history file exists.
+At a promotion PostgreSQL chooses the first timeline for which it finds no history file. A *placeholder* is a history file
+that holds only a comment, so no standby can follow its timeline.
 
-A standby that follows only through the archive needs the placeholder too. But if the archive holds the real file, archiving
-the placeholder would block the archiver. So it is archived only if restore_command finds no such file. Without a
-restore_command it is not archived. Such a standby then cannot find a timeline after a skipped one, and needs its number in
+After the promotion a placeholder must stay, because a standby on an older timeline asks for the history file of every number
+in between. If the promotion did not happen, the placeholder must go, because another member may really use that timeline.
+So a placeholder is removed if no later history file exists.
+
+A standby that follows only through the archive needs the placeholders too. But if the archive holds a real history file of
+that name, archiving the placeholder would block the archiver. So a placeholder is archived only if restore_command finds no
+such file. Without a restore_command none is archived, and such a standby needs the new timeline's number in
 recovery_target_timeline. The repository of `pgctl backup enable` gets its placeholders later (`backup.plain_restore`).
+
 Source: PostgreSQL 15, timeline.c, findNewestTimeLine; 26.3 Continuous Archiving.
 """
 
@@ -68,7 +71,10 @@ def missing_in_archive(instance: Instance, names: Sequence[str], deadline: Insta
 
 
 def _may_be_in_archive(instance: Instance, restore_command: str, name: str, until: Instant) -> bool:
-    """Returns whether the archive has the file, or does not answer in time. A real file must never be replaced."""
+    """Returns whether restore_command finds the file. If it does not answer in time, the file counts as present.
+
+    That is the safe guess, because a placeholder must never replace a real history file.
+    """
     path = instance.data_dir / _PROBE_FILE
     command = cluster_timelines.unguarded(restore_command)
     shell_command = archive.expand_placeholders(command, path=_PROBE_FILE, name=name, r="0" * 24)  # %r: no restartpoint

@@ -4,11 +4,12 @@ pg_resetwal discards all WAL, and with it the changes that had not reached the d
 segment, with the same system identifier and timeline. So it looks like a primary that is merely ahead, although a standby
 may have commits that it has lost.
 
-The new segment begins with a checkpoint that points to no earlier record. It lies after the redo position of the last
-checkpoint, and no standby can replay up to it. So data are from before the reset exactly if their redo position is lower.
+The new segment can be recognized: it begins with a checkpoint that points to no earlier record. The *position of the reset*
+is the LSN at which that segment begins. No standby can replay up to that position, so data are from before the reset exactly
+if the redo position of their last checkpoint is lower.
 
-A standby's slot retains that segment. Without one the segment is recycled, so the agent notes the position in the data
-directory. Every clone, rewind and backup takes that file along, and so every later leader has it.
+Unless a standby's slot retains that segment, it is soon recycled. So the agent records the position in a file in the data
+directory (`RECORD_FILE`). Every clone, rewind and backup takes that file along, and so every later leader has it.
 
 `was_reset_only_here` uses the same evidence for the opposite case, in which the local data were reset.
 
@@ -42,12 +43,14 @@ UPGRADED = "upgraded to PostgreSQL"
 
 _FIRST_RECORD_OFFSET = 40
 """The first record of a segment begins after a page header of this many bytes."""
-_SEGMENT_HEAD = struct.Struct("=8xQI12xI4xI4xQ")
-"""Reads a segment's address, the length of a record that continues into it, and its size. Then it reads the length of the
-first record, and the position of the record before that.
+_SEGMENT_HEAD_FORMAT = struct.Struct("=8xQI12xI4xI4xQ")
+"""This unpacks five numbers from the beginning of a segment.
+
+From the page header come the segment's LSN (xlp_pageaddr), the remaining length of a record that continues from the previous
+segment (xlp_rem_len), and the segment size. From the first record come its length, and the LSN of its predecessor (xl_prev).
 """
-_READ_RECORD_AND_OLDEST_SEGMENT = f"""SELECT encode(pg_read_binary_file('{RECORD_FILE}', 0, 1024, true), 'escape'),
-    encode(pg_read_binary_file('pg_wal/' || min(name COLLATE "C"), 0, {_SEGMENT_HEAD.size}, true), 'hex')
+_READ_RECORD_FILE_AND_SEGMENT_HEAD = f"""SELECT encode(pg_read_binary_file('{RECORD_FILE}', 0, 1024, true), 'escape'),
+    encode(pg_read_binary_file('pg_wal/' || min(name COLLATE "C"), 0, {_SEGMENT_HEAD_FORMAT.size}, true), 'hex')
 FROM pg_ls_dir('pg_wal', true, false) AS name WHERE name ~ '^[0-9A-F]{{24}}$'"""
 
 
@@ -87,7 +90,8 @@ def upstream_was_reset(instance: Instance, upstream: Upstream, control: ControlD
 def was_reset_only_here(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
     """Returns whether the last checkpoint here is that of a reset which `upstream` does not have. Raises ServerError.
 
-    No standby can start from that checkpoint. After a later one, the records are compared as usual (`same_log`).
+    Such data cannot become a standby of `upstream`. If a later checkpoint has followed the reset, the result is False, and
+    `same_log` compares the WAL records of the two servers as usual.
     """
     position = _local_reset_position(instance)
     if position is None or control is None or control.checkpoint_lsn != position + _FIRST_RECORD_OFFSET:
@@ -97,8 +101,11 @@ def was_reset_only_here(instance: Instance, upstream: Upstream, control: Control
 
 def _local_reset_position(instance: Instance) -> Lsn | None:
     """Returns the position of a reset, if the oldest local segment shows one."""
-    with suppress(OSError, IndexError), (instance.wal_dir / segments.names(instance)[0]).open("rb") as segment:
-        return _reset_position(segment.read(_SEGMENT_HEAD.size))
+    segment_names = segments.names(instance)
+    if not segment_names:
+        return None
+    with suppress(OSError), (instance.wal_dir / segment_names[0]).open("rb") as segment:
+        return _reset_position(segment.read(_SEGMENT_HEAD_FORMAT.size))
     return None
 
 
@@ -107,16 +114,18 @@ def _remote_reset_position(instance: Instance, upstream: Upstream, deadline: Ins
 
     Raises ServerError.
     """
-    ((noted, head),) = connection.query_remote(instance, upstream, _READ_RECORD_AND_OLDEST_SEGMENT, None, deadline)
-    noted_position = json_values.position(json_values.fields(json_values.load(noted or "")).get("lsn"))
-    return _reset_position(bytes.fromhex(head or "")) or noted_position
+    ((record_text, head_in_hex),) = connection.query_remote(
+        instance, upstream, _READ_RECORD_FILE_AND_SEGMENT_HEAD, None, deadline
+    )
+    recorded_position = json_values.position(json_values.fields(json_values.load(record_text or "")).get("lsn"))
+    return _reset_position(bytes.fromhex(head_in_hex or "")) or recorded_position
 
 
 def _reset_position(head: bytes) -> Lsn | None:
     """Returns the position of a segment with this beginning if pg_resetwal has written it, or else None."""
-    if len(head) < _SEGMENT_HEAD.size:
+    if len(head) < _SEGMENT_HEAD_FORMAT.size:
         return None
-    address, rest_of_record, segment_size, record_length, predecessor = _SEGMENT_HEAD.unpack(head)
+    address, rest_of_record, segment_size, record_length, predecessor = _SEGMENT_HEAD_FORMAT.unpack(head)
     has_no_earlier_record = record_length > 0 and not rest_of_record and not predecessor
     is_of_initdb = address == segment_size  # a new cluster's WAL begins in segment 1, also without an earlier record
     return Lsn(address) if has_no_earlier_record and not is_of_initdb else None

@@ -49,8 +49,8 @@ def size(instance: Instance) -> int:
 def last_write(instance: Instance) -> float | None:
     """Returns when the server last wrote to a segment, in seconds since 1970, or None if that is unknown.
 
-    It is also None if pg_control is newer than every segment. A start and a checkpoint write both, and are no sign of a
-    commit.
+    It is also None if pg_control is newer than every segment. The last write was then probably that of a start or of a
+    checkpoint, which update pg_control afterwards, and is no sign that clients commit.
     """
     with suppress(OSError):
         last = max(((instance.wal_dir / name).stat().st_mtime for name in names(instance)), default=0.0)
@@ -107,7 +107,7 @@ def timeline_at(instance: Instance, lsn: Lsn) -> int | None:
         return None
     timelines = timelines_with(instance, suffix(Lsn(lsn - 1), segment_size))
     for timeline in reversed(timelines):
-        # pg_rewind may leave a segment of the timeline that it undid, but removes the history file.
+        # A timeline counts only with its history file, because pg_rewind may leave a segment of a timeline that it undid.
         history = timeline_history.local_if_readable(instance, timeline)
         if history is not None and history.switches and 0 < history.switches[-1].lsn < lsn:
             return timeline
@@ -123,7 +123,10 @@ def short_timelines(instance: Instance, timeline: int, ending: str = "") -> list
     segment_size = size(instance)
     if history is None or not history.switches or not segment_size:
         return []
-    end_segments = [(switch.timeline, suffix(switch.lsn, segment_size)) for switch in history.switches]
-    ending = ending or end_segments[-1][1]
-    # A timeline begins in the segment in which its parent has ended.
-    return [timeline for (_, begin), (timeline, end) in pairwise(end_segments) if begin == end == ending]
+    ending = ending or suffix(history.switches[-1].lsn, segment_size)
+    ancestors = []
+    # Each switch is the end of one timeline, and the beginning of the next.
+    for begin, end in pairwise(history.switches):
+        if suffix(begin.lsn, segment_size) == suffix(end.lsn, segment_size) == ending:
+            ancestors.append(end.timeline)
+    return ancestors
