@@ -77,14 +77,14 @@ def configuration(reader: Reader, *, source: str, run_dir: Callable[[str, str], 
     _warn_of_unused_keys(reader)
     _report_citus(reader)
     return Configuration(
-        agent=_agent(reader, run_dir, postgres_section.data_dir),
+        agent=_build_agent(reader, run_dir, postgres_section.data_dir),
         store=store(reader),
-        rest=_rest(reader),
+        rest=_build_rest(reader),
         ctl=ctl(reader),
         postgres=postgres_section,
-        bootstrap=_bootstrap(reader),
-        watchdog=_watchdog(reader),
-        log=_log(reader),
+        bootstrap=_build_bootstrap(reader),
+        watchdog=_build_watchdog(reader),
+        log=_build_log(reader),
         source=source,
         warnings=tuple(f"{problem.key_path} {problem.message}" for problem in reader.problems if not problem.error),
         secrets={
@@ -115,8 +115,8 @@ def store(reader: Reader) -> StoreSection:
     kinds = [kind for kind in table.DCS_SECTIONS if isinstance(reader.raw(kind), Mapping)]
     if len(kinds) > 1 and "raft" in kinds:
         kinds.remove("raft")  # it is not supported, so any other configured DCS is preferred
-    options: Mapping[str, Any] = reader.raw(kinds[0]) if kinds else {}
     kind = kinds[0] if kinds else ""
+    options: Mapping[str, Any] = reader.raw(kind) if kinds else {}
     if not kinds:
         reader.report(
             "etcd3",
@@ -161,12 +161,16 @@ def ctl(reader: Reader) -> CtlSection:
 def _api_url(reader: Reader) -> str:
     """Returns the URL of this host's agent, or an empty text if the document names no single address."""
     address = addresses.split(reader.text("restapi.connect_address") or reader.text("restapi.listen"), 8008)
-    if address is None or address[0] in _ALL_INTERFACES:
+    if address is None:
         return ""
-    return f"{'https' if reader.text('restapi.certfile') else 'http'}://{addresses.join(*address)}/patroni"
+    host, port = address
+    if host in _ALL_INTERFACES:
+        return ""
+    scheme = "https" if reader.text("restapi.certfile") else "http"
+    return f"{scheme}://{addresses.join(host, port)}/patroni"
 
 
-def _agent(reader: Reader, choose_run_dir: Callable[[str, str], str], data_dir: str) -> AgentSection:
+def _build_agent(reader: Reader, choose_run_dir: Callable[[str, str], str], data_dir: str) -> AgentSection:
     name = reader.text("name") or reader.text("postgresql.name")
     if not name:
         reader.report("name", "is missing")
@@ -174,25 +178,29 @@ def _agent(reader: Reader, choose_run_dir: Callable[[str, str], str], data_dir: 
         reader.report("name", f'must not be "{name}"', "Choose a name without slashes that is not reserved.")
     scope = reader.required_text("scope")
     tags_section = reader.section("tags")
+    _warn_of_wrong_tags(reader, tags_section)
+    for key, reason in postgresql_section.unreadable_values(reader.section("postgresql")):
+        reader.report(f"postgresql.{key}", reason, error=False)  # no error: earlier releases accepted such a file
+    run_dir = choose_run_dir(reader.text("pgctl.run_dir"), data_dir)
+    if data_dir and f"{run_dir}/".startswith(f"{data_dir.rstrip('/')}/"):
+        reader.report("pgctl.run_dir", "must not be inside the data directory", "A clone or rewind would delete its files.")
+    return AgentSection(name, scope, run_dir, tags=tags.read(tags_section), site=reader.text("site").strip() or None)
+
+
+def _warn_of_wrong_tags(reader: Reader, tags_section: Mapping[str, Any]) -> None:
     for sentence in tags.contradictions(tags_section):
         reader.report("tags", sentence, error=False)
     for tag, reason in tags.unreadable(tags_section):
         reader.report(f"tags.{tag}", reason, error=False)
-    for key, reason in postgresql_section.unreadable_values(reader.section("postgresql")):
-        reader.report(f"postgresql.{key}", reason, error=False)  # earlier releases started with such a file
-    run_dir = choose_run_dir(reader.text("pgctl.run_dir"), data_dir)
-    if data_dir and f"{run_dir}/".startswith(f"{data_dir.rstrip('/')}/"):
-        reader.report("pgctl.run_dir", "must not be inside the data directory", "A clone or rewind would delete its files.")
-    return AgentSection(name, scope, run_dir, tags.read(tags_section), reader.text("site").strip() or None)
 
 
-def _rest(reader: Reader) -> RestSection:
+def _build_rest(reader: Reader) -> RestSection:
     listen = reader.address("restapi.listen", 8008)
     if listen is None:
         reader.required_text("restapi.listen")
     host, port = listen or ("", 8008)
-    administrator = _account(reader, "restapi.authentication")
-    other_accounts = {level: _account(reader, f"restapi.{level}") for level in ("operator", "reader")}
+    administrator = _read_api_account(reader, "restapi.authentication")
+    other_accounts = {level: _read_api_account(reader, f"restapi.{level}") for level in ("operator", "reader")}
     for level, account in other_accounts.items():
         if account.username and not administrator.username:
             reader.report(f"restapi.{level}", "needs restapi.authentication too", "Members log in to each other with it.")
@@ -208,7 +216,7 @@ def _rest(reader: Reader) -> RestSection:
         RestSection,
         listen_host=host,
         listen_port=port,
-        connect_address=_connect_address(reader, "restapi", 8008, (host,), port),
+        connect_address=_connect_address(reader, "restapi", default_port=8008, listen_hosts=(host,), listen_port=port),
         administrator=administrator,
         **other_accounts,
         verify_client=verify,
@@ -228,10 +236,9 @@ def _extra_headers(reader: Reader, key_path: str) -> dict[str, str]:
     return headers
 
 
-def _account(reader: Reader, key_path: str) -> Credentials:
-    return Credentials(
-        *reader.username_and_password(key_path), previous_password=reader.text(f"{key_path}.previous_password")
-    )
+def _read_api_account(reader: Reader, key_path: str) -> Credentials:
+    username, password = reader.username_and_password(key_path)
+    return Credentials(username, password, previous_password=reader.text(f"{key_path}.previous_password"))
 
 
 def _connect_address(
@@ -281,15 +288,15 @@ def postgres(reader: Reader, home: str) -> PostgresSection:
         data_dir=data_dir,
         listen_hosts=hosts,
         port=port,
-        connect_address=_connect_address(reader, "postgresql", port, hosts, port),
+        connect_address=_connect_address(reader, "postgresql", default_port=port, listen_hosts=hosts, listen_port=port),
         proxy_address=addresses.join(*proxy) if proxy else "",
         config_dir=_absolute(reader.text("postgresql.config_dir", data_dir)),
         bin_names=reader.text_mapping("postgresql.bin_name"),
         pgpass=reader.text("postgresql.pgpass", f"{home}/pgpass"),
-        superuser=_credentials(reader, "superuser", legacy_key="superuser"),
-        replication=_credentials(reader, "replication", legacy_key="replication"),
-        rewind=_credentials(reader, "rewind", legacy_key="pg_rewind"),
-        pooler=_credentials(reader, "pooler"),
+        superuser=_read_role(reader, "superuser", legacy_key="superuser"),
+        replication=_read_role(reader, "replication", legacy_key="replication"),
+        rewind=_read_role(reader, "rewind", legacy_key="pg_rewind"),
+        pooler=_read_role(reader, "pooler"),
         local=dict(reader.section("postgresql")),
     )
 
@@ -311,7 +318,7 @@ def _postgres_listen(reader: Reader) -> tuple[tuple[str, ...], int]:
     return (*(host.strip("[]") for host in other_hosts), last_host), port
 
 
-def _credentials(reader: Reader, role: str, legacy_key: str = "") -> Credentials:
+def _read_role(reader: Reader, role: str, legacy_key: str = "") -> Credentials:
     """Reads `postgresql.authentication.<role>`, or else `postgresql.<legacy_key>`. Unknown keys in it are dropped."""
     key_path = f"postgresql.authentication.{role}"
     if legacy_key and not reader.section(key_path):
@@ -325,7 +332,7 @@ def _credentials(reader: Reader, role: str, legacy_key: str = "") -> Credentials
     )
 
 
-def _bootstrap(reader: Reader) -> BootstrapSection | None:
+def _build_bootstrap(reader: Reader) -> BootstrapSection | None:
     """Builds the section `bootstrap`. It returns None if there is none, and the member then never creates a cluster."""
     section = reader.section("bootstrap")  # also reports a value that is not a mapping
     if not isinstance(reader.raw("bootstrap"), Mapping):
@@ -363,7 +370,7 @@ def _initdb_options(reader: Reader, bootstrap: Mapping[str, Any]) -> tuple[objec
     return reader.items("bootstrap.initdb")
 
 
-def _watchdog(reader: Reader) -> WatchdogSection:
+def _build_watchdog(reader: Reader) -> WatchdogSection:
     mode = reader.text("watchdog.mode").lower()
     if mode not in _WATCHDOG_MODES:
         reader.report("watchdog.mode", f'must be automatic, off or required, not "{mode}": off is used', error=False)
@@ -375,7 +382,7 @@ def _watchdog(reader: Reader) -> WatchdogSection:
     return _fill_section(reader, "watchdog", WatchdogSection, mode=_WATCHDOG_MODES.get(mode, "off"), safety_margin=margin)
 
 
-def _log(reader: Reader) -> LogSection:
+def _build_log(reader: Reader) -> LogSection:
     log_format = reader.raw("log.format")
     log_type = reader.text("log.type", "plain").lower()
     if log_type not in ("plain", "json"):

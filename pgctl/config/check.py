@@ -1,4 +1,5 @@
-"""Finds all problems of a configuration, each with its key path, such as `postgresql.listen`. Only `machine` does I/O.
+"""Finds all problems of a configuration, each with its key path, such as `postgresql.listen`. Its
+only I/O is through a `ThisMachine`, which examines this host's ports and files.
 
 An error keeps the agent from working as configured. A warning is about a key without effect, usually a misspelt one.
 """
@@ -17,6 +18,8 @@ from pgctl.primitives import spelling
 
 _MAX_SECTIONS_IN_HINT = 3
 """The most sections that a hint names for a misplaced key."""
+_ANY_PORT = 1
+"""The default port for an address of which only the syntax is checked."""
 _LOCAL_HOSTS = frozenset({"127.0.0.1", "0.0.0.0", "*", "::1", "localhost", ""})
 _REQUIRED_KEYS = (
     "restapi.connect_address",
@@ -44,7 +47,10 @@ _SYNONYMS = (
     ("certfile", "cert", "sslcert"),
     ("keyfile", "key", "sslkey"),
 )
-"""The names that different sections have for the same TLS file. A hint by spelling would suggest another file."""
+"""The names that different sections have for the same TLS file.
+
+They are tried before the nearest spelling, which could be the name of another file: `cacert` resembles `cert`.
+"""
 _FREE_FORM_KEYS = frozenset({"tags", "bootstrap", "raft", "postgresql"}) | {
     key.key_path for key in table.TABLE if key.shape in ("mapping", "any", "options", "list")
 }
@@ -69,7 +75,7 @@ def problems(
     _check_required_keys(reader, configuration)
     _check_dcs_addresses(reader, configuration.store)
     _check_types(reader)
-    _check_unknown_keys(reader, reader.document, "")
+    _check_unknown_keys(reader, reader.document, prefix="")
     _check_settings(reader)
     reader.problems.extend(access_problems(configuration))
     if machine is not None:
@@ -138,10 +144,11 @@ def _check_required_keys(reader: Reader, configuration: Configuration) -> None:
     }
     for key_path, address in connect_addresses.items():
         host_and_port = addresses.split(address, 0) if reader.text(key_path) else None
-        if host_and_port and host_and_port[0] in _LOCAL_HOSTS and configuration.store.kind != "sqlite":
-            reader.report(
-                key_path, f'must not be "{host_and_port[0]}"', "Name an address where other members reach this host."
-            )
+        if host_and_port is None:
+            continue
+        host, _ = host_and_port
+        if host in _LOCAL_HOSTS and configuration.store.kind != "sqlite":
+            reader.report(key_path, f'must not be "{host}"', "Name an address where other members reach this host.")
 
 
 def _check_dcs_addresses(reader: Reader, store: StoreSection) -> None:
@@ -149,15 +156,21 @@ def _check_dcs_addresses(reader: Reader, store: StoreSection) -> None:
         value = store.options.get(key)
         urls = value if isinstance(value, list) else str(value or "").split(",")
         for url in urls:
-            # An item has the form [scheme://][user:password@]host[:port][/path].
-            login_and_address = str(url).rpartition("://")[2].partition("/")[0]
-            host_and_port = login_and_address.rpartition("@")[2]
-            if host_and_port and addresses.split(host_and_port, 1) is None:
+            host_and_port = _address_in_url(str(url))
+            if host_and_port and addresses.split(host_and_port, _ANY_PORT) is None:
                 reader.report(f"{store.kind}.{key}", f'must be host:port, not "{host_and_port}"')
             elif host_and_port.strip() == sample.STORE_ADDRESS:
                 reader.report(
                     f"{store.kind}.{key}", f"is still the sample's {host_and_port}", "Name the address of your DCS."
                 )
+
+
+def _address_in_url(url: str) -> str:
+    """Returns the part `host[:port]` of `[scheme://][user:password@]host[:port][/path]`."""
+    _, _, after_scheme = url.rpartition("://")
+    login_and_address, _, _ = after_scheme.partition("/")
+    _, _, address = login_and_address.rpartition("@")
+    return address
 
 
 def _check_types(reader: Reader) -> None:
@@ -192,12 +205,12 @@ def _unknown_key_hint(key: str, prefix: str, known_keys: set[str]) -> str:
     synonyms = [name for name in names_of_same_file if name in known_keys]
     if synonyms:
         return spelling.hint_in_brackets(synonyms[0], known_keys)
-    if proper_section := _proper_section(key, prefix):
+    if proper_section := _find_right_section(key, prefix):
         return f": it belongs to {proper_section}"
     return spelling.hint_in_brackets(key, known_keys)
 
 
-def _proper_section(key: str, prefix: str) -> str | None:
+def _find_right_section(key: str, prefix: str) -> str | None:
     """Returns the section to which a misplaced key belongs, or None if no section below `prefix` has such a key.
 
     For a key at the top of the document it names several candidates, as in `restapi or postgresql`. The section of a DCS is

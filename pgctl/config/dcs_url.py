@@ -40,7 +40,8 @@ def section(url: str, document: Mapping[str, object]) -> StoreSection:
         raise _invalid_url_error(url) from error
     if scheme == "kubernetes":
         return StoreSection(scheme, _kubernetes_options(parts.netloc, parts.query, document), namespace, scope)
-    hosts = _parse_hosts(parts.netloc.rpartition("@")[2], url)
+    _, _, host_list = parts.netloc.rpartition("@")
+    hosts = _parse_hosts(host_list, url)
     kind = _choose_kind(scheme, hosts)
     hosts_with_ports = [(host, port or PORTS[kind]) for host, port in hosts]
     options = _inherited_options(kind, document) | _address_option(kind, hosts_with_ports)
@@ -104,13 +105,13 @@ def _parse_hosts(netloc: str, url: str) -> list[tuple[str, int | None]]:
     for item in netloc.split(","):
         is_port_only = item.startswith(":") and item.count(":") == 1
         address = f"localhost{item}" if not item or is_port_only else item
-        # The address names its port if two different default ports give the same result.
         parsed = addresses.split(address, 1)
         with_other_default = addresses.split(address, 2)
         if parsed is None or with_other_default is None:
             raise _invalid_url_error(url)
         host, port = parsed
-        hosts.append((host, port if parsed == with_other_default else None))
+        has_explicit_port = parsed == with_other_default  # the default port, 1 or 2, has made no difference
+        hosts.append((host, port if has_explicit_port else None))
     return hosts
 
 

@@ -40,7 +40,8 @@ _KUBERNETES_VARIABLES = {
 _ACCOUNTS = {"restapi": ("authentication", "operator", "reader"), "ctl": ("authentication",)}
 """The keys of the accounts in each section.
 
-If a file has a section twice, YAML drops the first one. Its accounts are kept, because otherwise the REST API would be open.
+If a file has a section twice, YAML drops the first occurrence. pgctl keeps the accounts of that occurrence, because without
+them the REST API would need no login.
 """
 _QUOTE_HINT = "Quote it. If a server has the converted password by now, quote that one, or change it on the server too."
 _PREFERENCE_VARIABLES = (
@@ -72,7 +73,7 @@ def load_ctl(
     environment = dict(os.environ) if environment is None else environment
     document, source, _ = ctl_document(path, environment)
     uses_access_file = "access" in document and not dcs_url_text
-    if uses_access_file and path not in (None, "", _default_path()):  # the user has named that file
+    if uses_access_file and _is_named_by_user(path):
         _refuse_dcs_in_variables(source, environment)
     url = dcs_url_text or next((environment[name] for name in DCS_VARIABLES if environment.get(name)), None)
     if url:
@@ -81,7 +82,7 @@ def load_ctl(
         document |= {store.kind: dict(store.options), "namespace": store.namespace}
     document = with_platform_settings(document, environment, agent=False)
     if insecure:
-        document = merge.merge_patch(document, {"ctl": {"insecure": True}})[0]
+        document, _ = merge.merge_patch(document, {"ctl": {"insecure": True}})
     act_for_files(document, agent=False)
     reader = Reader(document)
     configuration = build.ctl_configuration(reader, source=source)
@@ -95,15 +96,28 @@ def load_agent_file(path: str, *, insecure: bool = False) -> CtlConfiguration:
     return load_ctl(path, insecure=insecure, environment=environment)
 
 
+def _is_named_by_user(path: str | None) -> bool:
+    """Returns whether `path` names another file than the one that would be read by default."""
+    return path not in (None, "", _default_path())
+
+
 def _refuse_dcs_in_variables(access_file: str, environment: Mapping[str, str]) -> None:
     """Raises ConfigError if a variable names a DCS, which would be read instead of the access file's agents."""
     for name, value in environment.items():
-        sections = variables.document({name: value})[0] if variables.is_recognised(name) else {}
-        if value and (name in DCS_VARIABLES or any(kind in sections for kind in table.DCS_SECTIONS)):
+        sets_dcs_section = _sets_dcs_section(name, value)
+        if value and (name in DCS_VARIABLES or sets_dcs_section):
             raise ConfigError(
                 f"the access file {access_file} and the variable {name} may lead to different clusters",
                 hint=f"Unset {name} to use the file's cluster.",
             )
+
+
+def _sets_dcs_section(variable: str, value: str) -> bool:
+    """Returns whether the variable sets a key in the section of a DCS, as PGCTL_ETCD3_HOSTS does."""
+    if not variables.is_recognised(variable):
+        return False
+    sections, _ = variables.document({variable: value})
+    return any(kind in sections for kind in table.DCS_SECTIONS)
 
 
 def ctl_document(
@@ -161,9 +175,10 @@ def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str
         if name is not None:
             return _parse_document(environment[name], name, problems), name, tuple(problems)
     _require_file(path)
-    from_variables, unusable = variables.document(environment)
-    merged = table.merge_documents(_read_file_or_directory(path, problems) if path else {}, from_variables)
-    problems += [Problem("environment", sentence) for sentence in unusable]
+    variables_document, variable_errors = variables.document(environment)
+    files_document = _read_file_or_directory(path, problems) if path else {}
+    merged = table.merge_documents(files_document, variables_document)
+    problems += [Problem("environment", sentence) for sentence in variable_errors]
     return merged, path or "environment", tuple(problems)
 
 
@@ -233,7 +248,9 @@ def _default_files() -> list[str]:
         return [*user_files, *host_files]
     (file_of_unit,) = patroni_units()
     unit, _ = patroni_units()[file_of_unit]
-    return [*user_files, file_of_unit, *host_files] if unit.runs_agent else [*user_files, *host_files, file_of_unit]
+    if unit.runs_agent:
+        return [*user_files, file_of_unit, *host_files]
+    return [*user_files, *host_files, file_of_unit]
 
 
 @cache
@@ -308,8 +325,8 @@ def _parse_document(text: str, source: str, problems: list[Problem]) -> dict[str
         raise ConfigError(f"{source} is {'empty' if parsed is None else 'not a mapping of names to values'}")
     sections = {str(key): _convert_legacy_auth(value) if key in _ACCOUNTS else value for key, value in parsed.items()}
     for repetition in repetitions:
-        exception = ", except for accounts that it lacks" if repetition.key_path in _ACCOUNTS else ""
-        problems.append(Problem(repetition.key_path, repetition.warning(source) + exception, error=False))
+        caveat = ", except for accounts that it lacks" if repetition.key_path in _ACCOUNTS else ""
+        problems.append(Problem(repetition.key_path, repetition.warning(source) + caveat, error=False))
     for retyped in yaml_text.retyped(text):
         if _is_meant_as_text(retyped):
             problems.append(Problem(retyped.key_path, retyped.warning(source), _QUOTE_HINT, error=False))
@@ -319,11 +336,13 @@ def _parse_document(text: str, source: str, problems: list[Problem]) -> dict[str
 
 def _restore_dropped_accounts(sections: dict[str, Any], repetitions: list[yaml_text.Repeated]) -> None:
     """Adds to a repeated section the accounts that only its earlier occurrences have, so that the REST API stays closed."""
-    for name, _, dropped in reversed(repetitions):
-        earlier = _convert_legacy_auth(dropped)
-        last = sections.get(name)
-        if name in _ACCOUNTS and isinstance(earlier, dict) and isinstance(last, dict):
-            sections[name] = last | {key: earlier[key] for key in _ACCOUNTS[name] if key in earlier and key not in last}
+    for repetition in reversed(repetitions):
+        name = repetition.key_path
+        dropped_section = _convert_legacy_auth(repetition.dropped)
+        section = sections.get(name)
+        if name in _ACCOUNTS and isinstance(dropped_section, dict) and isinstance(section, dict):
+            lost_accounts = [key for key in _ACCOUNTS[name] if key in dropped_section and key not in section]
+            sections[name] = section | {key: dropped_section[key] for key in lost_accounts}
 
 
 def _is_meant_as_text(retyped: yaml_text.Retyped) -> bool:

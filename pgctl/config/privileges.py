@@ -1,4 +1,6 @@
-"""Root must not execute, write or follow what a less privileged user controls. So it becomes that user first.
+"""Drops root's privileges before pgctl uses a file that another user controls.
+
+Root must not execute, write or follow what a less privileged user controls, so the process becomes that user first.
 
 A user controls a path if they can replace or write any part of it: a directory, a link, or the file. What only root
 controls cannot change between the check and its use. Otherwise the process becomes the user, and the kernel makes every
@@ -44,7 +46,7 @@ class _Process:
     reason = ""
     """A sentence that says which user root has become, and why. It is empty while the process has become no other user."""
     keeps_login = False
-    """Whether `keep_login` was called."""
+    """Whether libpq is to keep root's role, password file and service file when root becomes another user."""
 
 
 def enable_protection() -> None:
@@ -98,7 +100,10 @@ def acting_for(path: str) -> Iterator[None]:
 
 
 def act_as(name: str, path: str, *, keep_root: bool) -> None:
-    """Becomes the user who is to own `path`, if that user exists. With `keep_root`, `as_root` remains possible."""
+    """Makes root become the user `name`, if that user exists. `path` is named in messages as the reason.
+
+    With `keep_root`, root stays the process's saved user id, so that `as_root` can return to it.
+    """
     _, _, saved_uid = os.getresuid()
     if _Process.root and saved_uid == 0:
         with suppress(KeyError):
@@ -179,13 +184,17 @@ def _writers(path: str) -> set[int]:
     is_plain_directory = stat.S_ISDIR(status.st_mode) and not status.st_mode & stat.S_ISVTX
     mode_applies = stat.S_ISREG(status.st_mode) or is_plain_directory
     is_shared = mode_applies and status.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
-    if status.st_uid != 0 or not is_shared or os.statvfs(path).f_flag & os.ST_RDONLY:
+    if status.st_uid != 0 or not is_shared or _is_mounted_read_only(path):
         return {status.st_uid}
     # Root owns it, and the mode lets others write it. An access control list is not read: it could name any user.
     with suppress(OSError):
         if "system.posix_acl_access" in os.listxattr(path):
             return {ANYBODY}
     return {ANYBODY} if status.st_mode & stat.S_IWOTH else _group_members(status.st_gid)
+
+
+def _is_mounted_read_only(path: str) -> bool:
+    return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
 
 
 def _group_members(gid: int) -> set[int]:
@@ -198,7 +207,9 @@ def _group_members(gid: int) -> set[int]:
 def _is_mapped(uid: int) -> bool:
     """Returns whether the user exists in this user namespace. The host's root may appear as an unmapped user in one."""
     with suppress(OSError), open("/proc/self/uid_map", encoding="ascii") as file:
-        return any(int(first) <= uid < int(first) + int(count) for first, _, count in map(str.split, file))
+        # Each line maps a range of ids: its first id in this namespace, its first id outside, and its length.
+        id_ranges = map(str.split, file)
+        return any(int(first_id) <= uid < int(first_id) + int(length) for first_id, _, length in id_ranges)
     return True
 
 
@@ -237,7 +248,7 @@ def _user(uid: int) -> _User:
         name = str(uid)
         gid = _NO_GROUP
         home = "/nonexistent"
-    return _User(uid, gid, os.getgrouplist(name, gid), {"HOME": home, "USER": name, "LOGNAME": name})
+    return _User(uid, gid, groups=os.getgrouplist(name, gid), variables={"HOME": home, "USER": name, "LOGNAME": name})
 
 
 def _become(uid: int, path: str, *, keep_root: bool) -> None:
@@ -280,7 +291,8 @@ def _keeping_imports() -> Iterator[None]:
     # Imports search `sys.path`, and the `__path__` of each package that is loaded.
     package_paths = (getattr(module, "__dict__", {}).get("__path__") for module in list(sys.modules.values()))
     search_lists = [paths for paths in (sys.path, *package_paths) if isinstance(paths, list)]
-    descriptors = {path: os.open(path, os.O_PATH) for path in set().union(*search_lists) if os.path.isdir(path)}
+    searched_paths = set().union(*search_lists)
+    descriptors = {path: os.open(path, os.O_PATH) for path in searched_paths if os.path.isdir(path)}
     yield
     still_reachable = [path for path in descriptors if os.path.isdir(path)]
     for path in still_reachable:

@@ -30,6 +30,8 @@ ROLE_OPTIONS = (
 """The connection options of libpq that a database role may have."""
 BINARIES = ("pg_ctl", "initdb", "pg_controldata", "pg_basebackup", "postgres", "pg_isready", "pg_rewind")
 ROLES = ("superuser", "replication", "rewind", "pooler")
+_NO_VARIABLES = ""
+"""The `variable_prefix` of keys that no environment variable sets."""
 
 
 class ConfigKey(NamedTuple):
@@ -48,7 +50,8 @@ class ConfigKey(NamedTuple):
 def _keys(section: str, variable_prefix: str | None = None, **names_by_shape: str) -> list[ConfigKey]:
     """Returns keys of a section. Each keyword is a shape, and lists the names of that shape: `text="host port"`.
 
-    By default a key's variable begins with the section's name. With an empty `variable_prefix` the keys have no variables.
+    By default a key's variable begins with the section's name. `variable_prefix` gives another beginning, or is
+    `_NO_VARIABLES`.
     """
     if variable_prefix is None:
         variable_prefix = f"{section}_".replace(".", "_").upper()
@@ -152,9 +155,11 @@ TABLE: tuple[ConfigKey, ...] = (
     ),
     *_keys("sqlite", text="path"),
     *_postgresql_keys(),
-    *_keys("bootstrap", "", mapping="dcs", text="method post_bootstrap post_init", options="initdb", list="pg_hba"),
+    *_keys(
+        "bootstrap", _NO_VARIABLES, mapping="dcs", text="method post_bootstrap post_init", options="initdb", list="pg_hba"
+    ),
     ConfigKey("bootstrap.users", "mapping", ignored="create users in post_bootstrap instead"),
-    *_keys("watchdog", "", text="mode device driver", any="safety_margin"),
+    *_keys("watchdog", _NO_VARIABLES, text="mode device driver", any="safety_margin"),
     ConfigKey("tags", "mapping"),
     *_keys("citus", number="group", text="database"),
     *_keys("pgctl", text="run_dir"),
@@ -197,4 +202,5 @@ def merge_documents(base: Mapping[str, Any], override: Mapping[str, Any]) -> dic
         new_options = override.get(name)
         if isinstance(options, Mapping) and isinstance(new_options, Mapping) and not ADDRESS_OPTIONS.isdisjoint(new_options):
             reduced_base[name] = {key: value for key, value in options.items() if key not in ADDRESS_OPTIONS}
-    return merge.merge_patch(reduced_base, override)[0]
+    merged, _ = merge.merge_patch(reduced_base, override)
+    return merged

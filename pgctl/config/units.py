@@ -96,8 +96,10 @@ def read(name: str, root: str = "") -> Unit:
 
 def _unit_files(name: str, root: str) -> tuple[str, ...]:
     """Returns the service's main file, and then its drop-ins in the order in which they apply. A masked one has none."""
-    prefix, at_sign, _ = name.partition("@")
-    file_names = dict.fromkeys((f"{name}.service", f"{prefix}{at_sign}.service"))  # an instance, then its template
+    file_names = [f"{name}.service"]
+    template, _, instance = name.partition("@")
+    if instance:  # `patroni@15-main` also has the files of its template, `patroni@.service`
+        file_names.append(f"{template}@.service")
     candidates = (f"{root}{directory}/{file_name}" for file_name in file_names for directory in _UNIT_DIRECTORIES)
     main_file = next(filter(os.path.exists, candidates), None)
     if main_file is None or not os.path.isfile(main_file):
@@ -156,13 +158,14 @@ def check_readable(unit: Unit) -> None:
     for path in unit.files:
         status = os.stat(path)
         read_permission = stat.S_IRGRP if status.st_gid in groups else stat.S_IROTH
-        if user.pw_uid not in (0, status.st_uid) and not status.st_mode & read_permission:
+        is_root_or_owner = user.pw_uid in (0, status.st_uid)
+        if not is_root_or_owner and not status.st_mode & read_permission:
             raise ConfigError(f"the user {user.pw_name} cannot read {path}", hint=_UNREADABLE_HINT)
 
 
 def variables(unit: Unit, root: str = "") -> dict[str, str]:
     """Returns the environment that the unit sets, as far as this user may read its files."""
-    assignments = [word for line in unit.values("Environment") for word in _words(line)]
+    assignments = [word for line in unit.values("Environment") for word in _split_words(line)]
     for path in environment_files(unit, root):
         with suppress(OSError), open(path, encoding="utf-8", errors="replace") as file:
             assignments += [line for line in map(_without_quotes, file) if not line.startswith(("#", ";"))]
@@ -182,7 +185,7 @@ def _without_quotes(line: str) -> str:
     name, equals, value = (part.strip() for part in line.partition("="))
     is_quoted = value.startswith(("'", '"'))
     if is_quoted:
-        return name + equals + " ".join(_words(value))
+        return name + equals + " ".join(_split_words(value))
     return name + equals + re.sub(r"\\(.)", r"\1", value)  # a backslash escapes the next character
 
 
@@ -215,12 +218,12 @@ def _path_from_arguments(arguments: list[str], unit: Unit, environment: Mapping[
 
 def _arguments_after(program: str, command: str) -> list[str] | None:
     """Returns the words that follow `program` in a command, or None if it is not there. Python or env may precede it."""
-    words = _words(command.lstrip("-+!:"))  # these prefixes are flags for systemd
+    words = _split_words(command.lstrip("-+!:"))  # these prefixes are flags for systemd
     index = next((index for index, word in enumerate(words) if os.path.basename(word) == program), None)
     return None if index is None else words[index + 1 :]
 
 
-def _words(line: str) -> list[str]:
+def _split_words(line: str) -> list[str]:
     """Splits a line into words as a shell does. A line with an unclosed quote gives no words."""
     try:
         return shlex.split(line)

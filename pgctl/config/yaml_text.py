@@ -31,6 +31,7 @@ class Repeated(NamedTuple):
 
     key_path: str
     lines: tuple[int, int]
+    """The line numbers of the earlier and of the later occurrence."""
     dropped: Any
     """The earlier value, which has no effect."""
 
@@ -40,12 +41,14 @@ class Repeated(NamedTuple):
 
 
 class Retyped(NamedTuple):
-    """The place of an unquoted value that YAML has changed, such as 1.10 to 1.1. `retyped` finds these, for warnings."""
+    """An unquoted value that YAML has changed, with its place in the text. The function `retyped` finds them."""
 
     key_path: str
     line: int
     typed: str
+    """The text that the user has typed, such as `1.10`."""
     value: Any
+    """The value that YAML has made of that text, such as 1.1."""
 
     @property
     def is_octal_or_base_60(self) -> bool:

@@ -48,10 +48,8 @@ class Exchange:
         """Whether the request is waiting for DNS, so that a timeout can name that as its cause."""
         self._send_and_read = send_and_read
         self._outcome: BaseHTTPResponse | Exception | None = None
-        self._cancelled = False
-        """Whether the request may no longer be sent."""
-        self._abandoned = False
-        """Whether the caller has stopped waiting for the answer."""
+        self._is_sending_forbidden = False
+        self._has_caller_given_up = False
         self._lock = threading.Lock()
 
     def _run(self) -> None:
@@ -66,7 +64,7 @@ class Exchange:
     def _deliver(self, response: BaseHTTPResponse) -> None:
         """Keeps the answer for the caller, or closes it if the caller has stopped waiting."""
         with self._lock:
-            if self._abandoned:
+            if self._has_caller_given_up:
                 response.close()
             else:
                 self._outcome = response
@@ -81,14 +79,14 @@ class Exchange:
         with self._lock:
             if self._outcome is not None:
                 return self._outcome
-            self._abandoned = True
+            self._has_caller_given_up = True
         self.cancel()
         return socket.gaierror(socket.EAI_AGAIN, "timed out") if self.resolving else TimeoutError()
 
     def cancel(self) -> None:
         """Forbids sending, and wakes the thread that waits on the socket. Any thread may call it."""
         with self._lock:
-            self._cancelled = True
+            self._is_sending_forbidden = True
         if self.used_socket is not None:
             with suppress(OSError):  # closed already
                 socket.socket.shutdown(self.used_socket, socket.SHUT_RDWR)  # only the reading thread may shut TLS down
@@ -96,7 +94,7 @@ class Exchange:
     def begin_sending(self, used_socket: socket.socket) -> None:
         """Records that the request is about to be sent on this socket. Raises TimeoutError if the exchange was cancelled."""
         with self._lock:
-            if self._cancelled:
+            if self._is_sending_forbidden:
                 raise TimeoutError
             self.used_socket = used_socket
 

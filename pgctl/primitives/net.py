@@ -106,14 +106,14 @@ class Stream:
         self._response = response
         self._clock = clock
         self._closed = False
-        self._reading = False
+        self._has_reader = False
 
     def lines(self, timeout: Seconds) -> Iterator[bytes]:
         """Yields the non-empty lines as they arrive, until `timeout` has passed or `close` is called. It works only once.
 
         Raises NoReply if the other side ends the answer or the connection breaks.
         """
-        self._reading = True
+        self._has_reader = True
         try:
             yield from self._read_lines(timeout)
         finally:
@@ -146,7 +146,7 @@ class Stream:
         """
         self._closed = True
         self._exchange.cancel()
-        if not self._reading:
+        if not self._has_reader:
             self._response.close()
 
 
@@ -177,7 +177,8 @@ class Http:
             get_renewed_context()
         self._context = lambda: get_renewed_context().current()
         self._check_host = tls.check_host
-        self._new_pools = partial(new_pools, *_parse_proxy(proxy)) if proxy else new_pools
+        proxy_url, proxy_headers = _parse_proxy(proxy) if proxy else ("", None)
+        self._new_pools = partial(new_pools, proxy_url, proxy_headers)
         self._pools = self._new_pools()
         self._running_exchanges: set[Exchange] = set()
         self._closed = False
@@ -208,14 +209,14 @@ class Http:
         """
         content = bytearray()
 
-        def read(response: BaseHTTPResponse) -> None:
+        def read_body(response: BaseHTTPResponse) -> None:
             while chunk := response.read(_CHUNK_BYTES):
                 content.extend(chunk)
                 if len(content) > limit:
                     response.close()
                     raise ValueError(f"the answer is too large: more than {limit} bytes")
 
-        _, response = self._exchange(self._pools, method, url, timeout, body, headers, read)
+        _, response = self._exchange(self._pools, method, url, timeout, body, headers, read=read_body)
         return Response(response.status, _lower_case_headers(response), bytes(content))
 
     def stream(
@@ -224,7 +225,7 @@ class Http:
         """Sends a request, and waits up to `timeout` for the headers of the answer. Raises NotSent or NoReply."""
         # `Stream.close` shuts the socket down. In a shared pool, another request could be using that socket by then.
         pools = new_pools()
-        exchange, response = self._exchange(pools, method, url, timeout, body, headers, read=lambda _: None)
+        exchange, response = self._exchange(pools, method, url, timeout, body, headers, read=_leave_body_unread)
         return Stream(exchange, response, self._clock)
 
     def close(self) -> None:
@@ -296,6 +297,10 @@ class Http:
         if self._closed:  # the request has returned its connection to the pool after `close` had emptied that
             self.close()
         return outcome
+
+
+def _leave_body_unread(_response: BaseHTTPResponse) -> None:
+    """Reads nothing, because `Stream.lines` reads the body later."""
 
 
 def _has_line_break(text: str) -> bool:

@@ -60,21 +60,21 @@ class Pool:
 
     def __init__(self, spare: int) -> None:
         self._spare = spare
-        self._idle: list[_Inbox] = []
+        self._idle_inboxes: list[_Inbox] = []
 
     def fill(self) -> None:
         """Starts the spare threads, so that they are there when no more can be started. Raises RuntimeError."""
-        while len(self._idle) < self._spare:
-            self._idle.append(self._start_thread())
+        while len(self._idle_inboxes) < self._spare:
+            self._idle_inboxes.append(self._start_thread())
 
     def reserve(self) -> None:
-        """Makes this the pool of the calling thread."""
+        """Makes every later `Call` of the calling thread use this pool instead of the default one."""
         _this_thread.pool = self
 
     def take(self, call: Call[object]) -> None:
-        """Hands the call to a thread. Raises RuntimeError."""
+        """Runs the call in an idle thread, or else in a new one. Raises RuntimeError if none can be started."""
         try:
-            inbox = self._idle.pop()
+            inbox = self._idle_inboxes.pop()
         except IndexError:
             inbox = self._start_thread()
         inbox.put(call)
@@ -84,7 +84,7 @@ class Pool:
         self._spare = 0
         with suppress(IndexError):  # ends the loop; a test for emptiness could race with `take`
             while True:
-                self._idle.pop().put(None)
+                self._idle_inboxes.pop().put(None)
 
     def _start_thread(self) -> _Inbox:
         inbox = _Inbox()
@@ -98,9 +98,9 @@ class Pool:
         while stays_in_pool and (call := inbox.get()):
             threading.current_thread().name = call.name
             call.run()
-            stays_in_pool = len(self._idle) < self._spare
+            stays_in_pool = len(self._idle_inboxes) < self._spare
             if stays_in_pool:
-                self._idle.append(inbox)  # before the call ends, so that the caller's next call finds this thread
+                self._idle_inboxes.append(inbox)  # before the call ends, so that the caller's next call finds this thread
             call.ended.set()
             del call  # an idle thread keeps no result alive
 

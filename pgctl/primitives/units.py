@@ -34,6 +34,8 @@ _SECONDS_PER_INFORMAL_UNIT = {
 """Units of time that people write, and that PostgreSQL does not know."""
 _DURATION_PART = r"(\d+(?:\.\d+)?|an?\b)\s*([a-z]+)\s*"
 """A number and its unit. A duration has one or more of them, as in `1h30m`."""
+_LEADING_ZEROS = r"\A0+(?=\d+ ?[a-z]+\Z)"
+"""The zeros before a number with a unit. They are dropped, because `012h` is twelve hours and not an octal number."""
 _NUMBER_WITH_UNIT = re.compile(r"\s*([-+]?)(0[xX][0-9a-fA-F]+|\d+\.?\d*(?:[eE][-+]?\d+)?|\.\d+)\s*([A-Za-z]*)\s*\Z")
 """A sign, a hexadecimal or decimal number, and a unit, as in `-1.5 kB`, `0x10` or `1e3ms`."""
 
@@ -98,24 +100,31 @@ def parse_duration(value: str | int | float) -> Seconds:
     releases do not read those forms, so pass on the number and not the text. A month is 30 days, and a year 365.
     """
     if isinstance(value, str):
-        value = re.sub(r"\A0+(?=\d+ ?[a-z]+\Z)", "", value)  # 012h is twelve hours, and not an octal number
+        value = re.sub(_LEADING_ZEROS, "", value)
     try:
         return parse_seconds(value)
     except ValueError:
         if not isinstance(value, str):
             raise
+    return _parse_informal_duration(value)
 
-    # It is not in PostgreSQL's form, so read it as a sum of parts. A very long text is refused without a search.
+
+def _parse_informal_duration(value: str) -> Seconds:
+    """Converts a sum of parts with informal units, such as `1h30m` or `2 weeks`, to seconds. Raises ValueError."""
     text = value.strip().lower()
-    parts = re.findall(_DURATION_PART, text) if len(text) < 100 else []
+    parts = re.findall(_DURATION_PART, text) if len(text) < 100 else []  # a very long text is refused without a search
     units = _SECONDS_PER_UNIT | _SECONDS_PER_INFORMAL_UNIT
     has_only_parts = bool(parts) and not re.sub(_DURATION_PART, "", text)
     if not has_only_parts or any(unit not in units for _, unit in parts):
         raise ValueError(f'"{value}" is not a duration such as 90s, 30m, 1h30m or 7d')
     if re.search(r"\d\s*M(?![A-Za-z])", value):  # as in 30M
         raise ValueError(f'"{value}" is ambiguous, because M can mean minutes, months or megabytes: write m or min')
-    counts = [float(number) if number[0].isdigit() else 1.0 for number, _ in parts]  # "a" and "an" mean one
-    return Seconds(sum(count * units[unit] for count, (_, unit) in zip(counts, parts, strict=True)))
+    return Seconds(sum(_parse_count(number) * units[unit] for number, unit in parts))
+
+
+def _parse_count(number: str) -> float:
+    """Converts the number before a unit, for which "a" and "an" mean one."""
+    return float(number) if number[0].isdigit() else 1.0
 
 
 def parse_bytes(value: str | int | float) -> Bytes:

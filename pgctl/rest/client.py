@@ -89,7 +89,10 @@ class ApiCall:
     @property
     def address(self) -> str:
         """The host and port, for messages."""
-        return self.api_url.partition("://")[2].partition("/")[0].rpartition("@")[2]
+        _, _, after_scheme = self.api_url.partition("://")
+        login_and_address, _, _ = after_scheme.partition("/")
+        _, _, address = login_and_address.rpartition("@")
+        return address
 
     @property
     def url(self) -> str:
@@ -138,7 +141,10 @@ class PendingCall:
 
 
 def listening(client: "MemberClient", members: Sequence[Member], statuses: Iterable[PeerStatus]) -> frozenset[str]:
-    """Returns the members whose agents gave no answer, and whose servers accept connections. Their hosts are not lost."""
+    """Returns the members whose agents gave no answer, and whose PostgreSQL servers accept connections.
+
+    On such a member's host only the agent has failed. The servers are probed one after the other.
+    """
     unanswered = _without_answer(statuses)
     return frozenset(
         member.name
@@ -305,15 +311,15 @@ class MemberClient:
         deadline = self._clock.now() + longest
         statuses: dict[str, PeerStatus] = {}
         trials_left: dict[str, int | None] = {}
-        awaited = {str(member.name): member for member in members}
+        members_to_ask = {str(member.name): member for member in members}
         path = schema.with_trials(budget * 2 / 3, is_routine=is_routine)  # the remaining third is for the answer
-        while awaited and (not statuses or self._clock.now() < deadline):  # the first round is made in any case
-            for status in self.status(list(awaited.values()), budget=budget, path=path):
+        while members_to_ask and (not statuses or self._clock.now() < deadline):  # the first round is made in any case
+            for status in self.status(list(members_to_ask.values()), budget=budget, path=path):
                 statuses[status.name] = status
                 report = status.report
                 has_stalled = report.trials_left == trials_left.get(status.name)
                 if not report.trials_under_way or has_stalled:
-                    del awaited[status.name]
+                    del members_to_ask[status.name]
                 trials_left[status.name] = report.trials_left
         return tuple(statuses.values())
 
@@ -362,7 +368,7 @@ class MemberClient:
             identify_deadline = Instant(now + min(_MAX_IDENTIFY_S, _SHARE_TO_IDENTIFY * (deadline - now)))
             status_call = replace(call, method="GET", path=None, body=None, is_poll=True)
             status_result = self._call_intended_member(status_call, identify_deadline)
-            if status_result.response is None or _denial(status_result.response):
+            if status_result.response is None or _why_access_denied(status_result.response):
                 return replace(status_result, call=call)
         result = self._call_with_logins(call, deadline)
         return _check_identity(result) if call.asks_for_status else result
@@ -433,7 +439,10 @@ def failure_in(response: Response) -> Failure:
 
 
 def _check_ca_of_access_file(text: str) -> None:
-    """Raises ConfigError now, because a connection that fails for it would look like an unreachable agent."""
+    """Raises ConfigError unless the text is a certificate in PEM.
+
+    This is checked before any call, because a call that failed for this reason would look like an unreachable agent.
+    """
     try:
         Tls(cacert_text=text).context()
     except (ConfigError, TypeError) as error:  # the latter if it is not ASCII
@@ -460,7 +469,7 @@ def _verification_problem(error: NotSent) -> AccessProblem | None:
 def _check_identity(result: CallResult) -> CallResult:
     """Returns the result of a status request, or a failure if the response does not prove to be the intended member's."""
     call = result.call
-    if result.response is None or _denial(result.response):  # it has failed already, and names nobody
+    if result.response is None or _why_access_denied(result.response):  # it has failed already, and names nobody
         return result
     document = result.document
     mismatch = identity.mismatch(call.name, call.cluster, report_document.read_identity(document))
@@ -471,7 +480,7 @@ def _check_identity(result: CallResult) -> CallResult:
     return CallResult(call, problem=f"the agent at {urlsplit(call.url).netloc} {mismatch}", other_agent=True)
 
 
-def _denial(response: Response) -> AccessProblem | None:
+def _why_access_denied(response: Response) -> AccessProblem | None:
     """Returns why the agent has denied access, or None if it has not."""
     if response.status not in (401, 403):
         return None
@@ -525,5 +534,5 @@ def _peer_status(result: CallResult) -> PeerStatus:
     is_denied = response.status in (401, 403)
     reason = f": {response.text[:100]}" if is_denied and response.text.isprintable() else ""
     return replace(
-        status, problem=f"answered {response.status}{reason}", refused=is_denied, access_problem=_denial(response)
+        status, problem=f"answered {response.status}{reason}", refused=is_denied, access_problem=_why_access_denied(response)
     )

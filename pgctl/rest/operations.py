@@ -140,6 +140,16 @@ class Notified(NamedTuple):
     answers: tuple[str, ...] = ()
 
 
+def _read_restart_timeout(value: object) -> float:
+    """Converts a number, or a text with a unit, to seconds. Raises ValueError."""
+    if isinstance(value, str | int | float):
+        with suppress(ValueError):
+            seconds = parse_seconds(value)
+            if 0 < seconds < 1e9:
+                return seconds
+    raise ValueError("Timeout should be a positive number of seconds")
+
+
 def _read_restart_field(body: Document, name: str) -> Any:
     """Returns the validated value of one field of a restart request. Raises ValueError, also for an unknown field."""
     value = body[name]
@@ -149,10 +159,7 @@ def _read_restart_field(body: Document, name: str) -> Any:
         case "restart_pending" | "in_turn":
             return bool(bodies.read_field(bool | None, body, name))
         case "timeout":
-            with suppress(ValueError):
-                if isinstance(value, str | int | float) and 0 < (seconds := parse_seconds(value)) < 1e9:
-                    return seconds
-            raise ValueError("Timeout should be a positive number of seconds")
+            return _read_restart_timeout(value)
         case "role" if value not in ("primary", "standby_leader", "replica"):
             raise ValueError("PostgreSQL role should be either primary, standby_leader, or replica")
         case "postgres_version" if (reason := restarts.version_error(str(value))) is not None:
@@ -160,6 +167,16 @@ def _read_restart_field(body: Document, name: str) -> Any:
         case "schedule" | "role" | "postgres_version":
             return str(value)
     raise ValueError(f"Unknown filter for the scheduled restart: {name}")
+
+
+def _read_restart(body: Document) -> Restart:
+    return Restart(**{name: _read_restart_field(body, name) for name in body})
+
+
+def _read_reinitialize(body: Document) -> Reinitialize:
+    """Reads the request, whose keys may have hyphens instead of underscores, as in `from-leader`."""
+    request: Reinitialize = bodies.read(Reinitialize, {name.replace("-", "_"): value for name, value in body.items()})
+    return request
 
 
 def _read_switchover(body: Document) -> FailoverRequest:
@@ -186,13 +203,8 @@ def _write_switchover(request: FailoverRequest) -> Document:
 
 
 # These requests are also sent by Patroni's clients, so they are read in the forms that those send, such as `from-leader`.
-_RESTART = Form(
-    lambda body: Restart(**{name: _read_restart_field(body, name) for name in body}), bodies.write_without_defaults
-)
-_REINITIALIZE: Form[Reinitialize] = Form(
-    lambda body: bodies.read(Reinitialize, {name.replace("-", "_"): value for name, value in body.items()}),
-    bodies.write_without_defaults,
-)
+_RESTART = Form(_read_restart, bodies.write_without_defaults)
+_REINITIALIZE: Form[Reinitialize] = Form(_read_reinitialize, bodies.write_without_defaults)
 _PLAN = bodies.form_requiring("data_go_first", ReinitializePlan)
 """An answer without that field is from an earlier release, and is not taken for a plan."""
 _SWITCHOVER = Form(_read_switchover, _write_switchover)

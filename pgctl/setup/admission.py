@@ -22,6 +22,7 @@ from pgctl.dcs.store import Applied
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.settings import memory_limits, proxy_setting
 from pgctl.model.stored import join_tokens
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.join_tokens import JoinToken
 from pgctl.model.values import json_codec, json_values
 from pgctl.primitives.clock import Clock
@@ -160,23 +161,11 @@ class Admission:
         Raises as `admit` does.
         """
         _, config_text = _read_own_files(config, witness=inquiry.witness)
-        secret_hash = ca.digest(inquiry.secret)
-        request_hash = ca.digest(inquiry.certificate)
-        tokens, _ = self._store.read_tokens(budget=_DCS_TIMEOUT)
-        token = next((token for token in tokens if token.secret == secret_hash), None)
-        if refusal := join_tokens.refusal(token, request_hash, self._clock.wall()):
-            raise RequestRefused(refusal)
+        self._require_valid_token(inquiry)
         cluster = self._store.read(budget=_DCS_TIMEOUT, event_history=False)
         needs = needs_in(config_text, layout_of(config))
         proxy = cluster.settings.proxy
-        parameters = {
-            **json_values.fields(cluster.settings.postgresql.get("parameters")),
-            **json_values.fields(configuration.section(config_text, "postgresql").get("parameters")),
-        }
-        # Only the parameters that the host checks are sent, because others may hold secrets. For a host with one byte of
-        # memory, every parameter that reserves memory is too large.
-        memory_parameters = [parameter.name for parameter in memory_limits.too_large(parameters, memory=1)]
-        checked_names = {"log_directory", *memory_parameters}
+        parameters = _parameters_to_check(cluster.settings.postgresql, config_text)
         major = json_values.number((host.text_of(f"{needs.data_dir}/PG_VERSION") or "").strip())
         etcd_members = read_etcd() if needs.etcd else ()
         return {
@@ -184,13 +173,22 @@ class Admission:
             "port": needs.port,
             "bin_dir": needs.bin_dir,
             "major": major,
-            "parameters": {name: value for name, value in parameters.items() if name in checked_names},
+            "parameters": parameters,
             "identifier": cluster.known_identifier,
             "backups": bool(cluster.settings.postgresql.get("backup_repository")),
             "etcd": needs.etcd,
             "etcd_members": [{"name": member.name, "version": member.version} for member in etcd_members],
             "proxy": {"virtual_address": proxy.virtual_address, "pooler": proxy.pooler} if proxy and proxy.hosts else None,
         }
+
+    def _require_valid_token(self, inquiry: Inquiry) -> None:
+        """Raises RequestRefused if the token is unknown, has expired, or was used by another host."""
+        secret_hash = ca.digest(inquiry.secret)
+        request_hash = ca.digest(inquiry.certificate)
+        tokens, _ = self._store.read_tokens(budget=_DCS_TIMEOUT)
+        token = next((token for token in tokens if token.secret == secret_hash), None)
+        if refusal := join_tokens.refusal(token, request_hash, self._clock.wall()):
+            raise RequestRefused(refusal)
 
     def _use_token(self, request: Request) -> None:
         """Marks the token as used. If two hosts present it at the same time, only one succeeds."""
@@ -208,16 +206,7 @@ class Admission:
         # An unknown token, and one that another host has used, were refused above.
         if token is None or token.used_by:
             return  # the same host asks again, because the first answer did not reach it
-        if cluster.member(request.name) is not None:
-            raise RequestRefused(
-                f"the cluster has a member {request.name} that runs",
-                hint="Give this host another name: --name NAME. If it was this host itself, try again in half a minute.",
-            )
-        pair = cluster.settings.pair
-        if pair is not None and request.name.lower() in map(str.lower, pair.members):
-            # The paired cluster at the other site has this name. PostgreSQL ignores case in the names of synchronous
-            # standbys, and would take one member for the other.
-            raise RequestRefused(f"{pair.partner} has a member {request.name}", hint="Give this host another name: --name.")
+        _require_unused_name(cluster, request.name)
         used_token = JoinToken(token.secret, token.expires, used_by=request.name, request=request_hash)
         outcome = self._store.write_tokens(
             join_tokens.with_token(tokens, used_token, now), expect=revision, budget=_DCS_TIMEOUT
@@ -231,6 +220,35 @@ class Admission:
         if path == layout.configuration:
             with suppress(PgctlError):
                 change_file(layout, lambda text: configuration.with_store_host(text, address, layout))
+
+
+def _require_unused_name(cluster: Cluster, name: str) -> None:
+    """Raises RequestRefused if a running member has this name, or a member of the paired cluster at the other site."""
+    if cluster.member(name) is not None:
+        raise RequestRefused(
+            f"the cluster has a member {name} that runs",
+            hint="Give this host another name: --name NAME. If it was this host itself, try again in half a minute.",
+        )
+    pair = cluster.settings.pair
+    # PostgreSQL ignores case in the names of synchronous standbys, and would take one member for the other.
+    if pair is not None and name.lower() in map(str.lower, pair.members):
+        raise RequestRefused(f"{pair.partner} has a member {name}", hint="Give this host another name: --name.")
+
+
+def _parameters_to_check(cluster_section: Mapping[str, object], config_text: str) -> dict[str, object]:
+    """Returns the server parameters that a joining host checks: log_directory, and those that reserve memory.
+
+    They come from the cluster's section `postgresql` and from this member's file. Others are left out, because they may hold
+    secrets.
+    """
+    parameters = {
+        **json_values.fields(cluster_section.get("parameters")),
+        **json_values.fields(configuration.section(config_text, "postgresql").get("parameters")),
+    }
+    # With one byte of memory, every parameter that reserves memory is too large.
+    memory_names = [parameter.name for parameter in memory_limits.too_large(parameters, memory=1)]
+    checked_names = {"log_directory", *memory_names}
+    return {name: value for name, value in parameters.items() if name in checked_names}
 
 
 def _read_own_files(config: Configuration, *, witness: bool) -> tuple[str, str]:

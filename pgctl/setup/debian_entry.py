@@ -52,8 +52,8 @@ def release(data_dir: Path, config_dir: Path, debian: Path = Path(DEBIAN_CONFIG_
         if config_dir.resolve() == entry_conf.parent.resolve():
             raise ServerError(f"{entry_conf} names the data directory, and stays while postgresql.config_dir is set")
         with files.writing(entry_conf.parent):
-            # If the server was last started with the entry's files, and they have not moved yet, they move now.
-            if configured_data_dir and str(entry_conf) in _read_last_command_line(data_dir):
+            has_own_settings = bool(configured_data_dir)
+            if has_own_settings and _was_last_started_with(entry_conf, data_dir):
                 _move_configuration(entry_conf, data_dir)
                 _link_to_empty_directory(entry_conf.parent)
                 files.write(entry_conf, forwarding_text)
@@ -76,6 +76,10 @@ def _read_last_command_line(data_dir: Path) -> str:
     return files.read_text(data_dir / "postmaster.opts") or ""
 
 
+def _was_last_started_with(entry_conf: Path, data_dir: Path) -> bool:
+    return str(entry_conf) in _read_last_command_line(data_dir)
+
+
 def _move_configuration(entry_conf: Path, data_dir: Path) -> None:
     """Copies the entry's configuration, with the files that it includes, into the data directory.
 
@@ -90,23 +94,28 @@ def _move_configuration(entry_conf: Path, data_dir: Path) -> None:
         if old_file.parent == entry_conf.parent:
             dropped_parameters.add(f"{kind}_file")
             files.write(new_file, files.read_text(old_file) or "")
-            # The link is made under another name and then renamed, so that a reload never finds the file missing.
-            link = old_file.with_name(f"{old_file.name}.link")
-            link.unlink(missing_ok=True)
-            link.symlink_to(new_file)
-            link.replace(old_file)
+            _replace_with_link(old_file, target=new_file)
     # Under an agent, postgresql.conf has the agent's settings, and includes the operator's as postgresql.base.conf.
     is_written_by_agent = text.startswith(config_text.HEADER)
     if is_written_by_agent:
         files.write(
             data_dir / _BASE_CONF, _comment_out(own_file.lines(entry_conf.with_name(_BASE_CONF)), dropped_parameters)
         )
-        files.write(data_dir / _MAIN_CONF, config_text.without_settings(text, dropped_parameters)[0])
+        main_text, _ = config_text.without_settings(text, dropped_parameters)
+        files.write(data_dir / _MAIN_CONF, main_text)
     else:
         files.write(data_dir / _BASE_CONF, _comment_out(own_file.lines(entry_conf), dropped_parameters))
         # This keeps the original text, since the caller is about to replace the entry's postgresql.conf.
         files.write(entry_conf.with_name(_BASE_CONF), text)
         files.write(data_dir / _MAIN_CONF, config_text.main_file(_BASE_CONF, None, {}))
+
+
+def _replace_with_link(path: Path, target: Path) -> None:
+    """Replaces a file with a symbolic link by a rename, so that a reload never finds the file missing."""
+    link = path.with_name(f"{path.name}.link")
+    link.unlink(missing_ok=True)
+    link.symlink_to(target)
+    link.replace(path)
 
 
 def _comment_out(lines: Iterable[own_file.Line], names: set[str]) -> str:

@@ -61,7 +61,9 @@ class EtcdMembers:
         self._client = Etcd3Client(replace(client_options, learn_members=False), clock)
         self._options = options
         self._leader: EtcdMember | None = None
+        """etcd's leader as `leader` last found it."""
         self._status_client: MemberClient | None = None
+        """The client with which `poll` calls all members at once; None until the first poll."""
 
     def list(self) -> tuple[EtcdMember, ...]:
         reply = self._call("/cluster/member/list", {}, repeatable=True)
@@ -128,7 +130,7 @@ class EtcdMembers:
         calls = []
         for voter in voters:
             url = voter.client_urls[0] if voter.client_urls else ""
-            calls.append(ApiCall(voter.name, url, "POST", _STATUS_PATH, {}, is_poll=True))
+            calls.append(ApiCall(voter.name, url, "POST", _STATUS_PATH, body={}, is_poll=True))
         return tuple(map(_read_status, self._status_client.call_all(calls, budget=budget)))
 
     def close(self) -> None:

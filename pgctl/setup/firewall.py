@@ -45,29 +45,38 @@ class Firewall(NamedTuple):
 
     def opening_command(self, ports: Sequence[int], virtual_address: str = "") -> str:
         """Returns the command that permanently opens the ports, and VRRP if there is a virtual address."""
-        rules = []
         if self.name == "ufw":
-            if ports:
-                rules.append(f"{','.join(map(str, ports))}/tcp")
-            if virtual_address:
-                vrrp_group = _VRRP_IPV6_GROUP if ":" in virtual_address else _VRRP_IPV4_GROUP
-                rules.append(f"to {vrrp_group}")
-            return " && ".join(f"ufw allow {rule}" for rule in rules)
-        zone_option = f"--zone={self.zone} " if self.zone else ""
-        if ports:
-            rules.append(zone_option + " ".join(f"--add-port={port}/tcp" for port in ports))
-        if virtual_address:
-            rules.append(f"{zone_option}--add-protocol=vrrp")
-        return " && ".join(f"firewall-cmd {rule}" for rule in (*rules, "--runtime-to-permanent"))
+            return _ufw_command(ports, virtual_address)
+        return _firewalld_command(ports, virtual_address, self.zone)
+
+
+def _ufw_command(ports: Sequence[int], virtual_address: str) -> str:
+    rules = []
+    if ports:
+        rules.append(f"{','.join(map(str, ports))}/tcp")
+    if virtual_address:
+        vrrp_group = _VRRP_IPV6_GROUP if ":" in virtual_address else _VRRP_IPV4_GROUP
+        rules.append(f"to {vrrp_group}")
+    return " && ".join(f"ufw allow {rule}" for rule in rules)
+
+
+def _firewalld_command(ports: Sequence[int], virtual_address: str, zone: str) -> str:
+    zone_option = f"--zone={zone} " if zone else ""
+    rules = []
+    if ports:
+        rules.append(zone_option + " ".join(f"--add-port={port}/tcp" for port in ports))
+    if virtual_address:
+        rules.append(f"{zone_option}--add-protocol=vrrp")
+    return " && ".join(f"firewall-cmd {rule}" for rule in (*rules, "--runtime-to-permanent"))
 
 
 def read_firewalld(run: RunCommand, device: str) -> Firewall:
     """Returns what the zone of this network device admits, together with the zones that are bound to source addresses."""
     zones = _sections(run("--list-all-zones"))
-    zone_of_device = next((name for name, zone in zones.items() if device in _field(zone, "interfaces")), None)
+    zone_of_device = next((name for name, zone in zones.items() if device in _field_words(zone, "interfaces")), None)
     if zone_of_device is None:
         zone_of_device = run("--get-default-zone").strip()
-    relevant_zones = [zone for name, zone in zones.items() if name == zone_of_device or _field(zone, "sources")]
+    relevant_zones = [zone for name, zone in zones.items() if name == zone_of_device or _field_words(zone, "sources")]
     if any(map(_admits_everything, relevant_zones)):
         return Firewall("firewalld", ports=(_ALL_PORTS,), passes_vrrp=True, zone=zone_of_device)
     ports, protocols = _read_admitted_traffic(run, relevant_zones)
@@ -79,7 +88,7 @@ def read_firewalld(run: RunCommand, device: str) -> Firewall:
 def _admits_everything(zone: str) -> bool:
     """Returns whether a zone's listing accepts all traffic, by default or by a rule that names no port or protocol."""
     has_unfiltered_rule = any(not re.search(_TRAFFIC_FILTER, rule) for rule in re.findall(_ACCEPTING_RICH_RULE, zone))
-    return has_unfiltered_rule or _field(zone, "target") == ["ACCEPT"]
+    return has_unfiltered_rule or _field_words(zone, "target") == ["ACCEPT"]
 
 
 def _read_admitted_traffic(run: RunCommand, zones: Sequence[str]) -> tuple[list[str], list[str]]:
@@ -90,14 +99,14 @@ def _read_admitted_traffic(run: RunCommand, zones: Sequence[str]) -> tuple[list[
     for zone in zones:
         rich_rules = "\n".join(re.findall(_ACCEPTING_RICH_RULE, zone))
         rich_ports = re.findall(r' port port="(.*?)" protocol="(.*?)"', rich_rules)
-        ports += _field(zone, "ports") + [f"{port}/{protocol}" for port, protocol in rich_ports]
-        protocols += _field(zone, "protocols") + re.findall(r'protocol value="(.*?)"', rich_rules)
-        services += _field(zone, "services") + re.findall(r'service name="(.*?)"', rich_rules)
+        ports += _field_words(zone, "ports") + [f"{port}/{protocol}" for port, protocol in rich_ports]
+        protocols += _field_words(zone, "protocols") + re.findall(r'protocol value="(.*?)"', rich_rules)
+        services += _field_words(zone, "services") + re.findall(r'service name="(.*?)"', rich_rules)
     for name in services:  # the list grows during the loop, because a service can include others
         service = run(f"--info-service={name}")
-        ports += _field(service, "ports")
-        protocols += _field(service, "protocols")
-        services.extend(included for included in _field(service, "includes") if included not in services)
+        ports += _field_words(service, "ports")
+        protocols += _field_words(service, "protocols")
+        services.extend(included for included in _field_words(service, "includes") if included not in services)
     return ports, protocols
 
 
@@ -106,7 +115,7 @@ def _sections(listing: str) -> dict[str, str]:
     return dict(re.findall(r"(?m)^(\S+).*\n((?:[ \t].*\n?)*)", listing))
 
 
-def _field(section: str, name: str) -> list[str]:
+def _field_words(section: str, name: str) -> list[str]:
     """Returns the words after the colon in a line such as `services: ssh http`."""
     return " ".join(re.findall(rf"(?m)^\s*{name}:(.*)", section)).split()
 

@@ -123,21 +123,25 @@ class Worker:
                 Path(self._directory).mkdir(mode=0o755, parents=True, exist_ok=True)
                 self._chown_to_owner(self._directory)
             for step in steps:
-                if isinstance(step, File):
-                    self._write(step)
-                elif isinstance(step, SaveCopy):
-                    self._save_copy(step)
-                elif isinstance(step, Generate):
-                    self._generate(step)
-                elif isinstance(step, Call):
-                    step.run()
-                else:
-                    with privileges.as_root() if step.root else nullcontext():
-                        run(step.words, timeout=None if step.has_own_deadline else _COMMAND_TIMEOUT)
+                self._run_step(step)
         except OSError as error:
             raise PgctlError(f"cannot write {error.filename or self._directory}", detail=error.strerror or "") from error
 
+    def _run_step(self, step: Step) -> None:
+        if isinstance(step, File):
+            self._write(step)
+        elif isinstance(step, SaveCopy):
+            self._save_copy(step)
+        elif isinstance(step, Generate):
+            self._generate(step)
+        elif isinstance(step, Call):
+            step.run()
+        else:
+            with privileges.as_root() if step.root else nullcontext():
+                run(step.words, timeout=None if step.has_own_deadline else _COMMAND_TIMEOUT)
+
     def _write(self, file: File) -> None:
+        """Writes the file, unless it exists and is to be kept. For a file of root, missing directories are created."""
         if file.keep and os.path.exists(file.path):
             return
         with privileges.as_root() if file.root else nullcontext():
@@ -148,6 +152,7 @@ class Worker:
             self._replace(file.path, file.text.encode(errors="surrogateescape"), file.mode, root=file.root)
 
     def _save_copy(self, step: SaveCopy) -> None:
+        """Copies a file, unless an identical copy exists. If other copies exist, the new one ends in .2, .3 and so on."""
         original = Path(step.path)
         with privileges.as_root() if step.root else nullcontext():
             if not original.exists():

@@ -94,6 +94,11 @@ def read_files(prefix: Path, root: str = "") -> Installation:
     }
     if os.path.exists(root + _PACKAGED_UNIT):  # a package serves the host, whichever installation is running
         return Installation(present_files=present_files)
+    return Installation(needed_files=_build_needed_files(prefix, root), present_files=present_files)
+
+
+def _build_needed_files(prefix: Path, root: str) -> dict[str, str]:
+    """Returns the texts of the units and policy files for the installation in `prefix`, by their paths."""
     texts = {f"{_UNIT_DIR}/{unit.name}": _unit_text(prefix, unit) for unit in sorted(_SHIPPED_DIR.glob("pgctl-*"))}
     # A virtual environment has several names for its Python, and the text must not depend on which one was called.
     python = f"{prefix}/bin/python" if os.path.exists(prefix / "pyvenv.cfg") else sys.executable
@@ -102,7 +107,7 @@ def read_files(prefix: Path, root: str = "") -> Installation:
         if name != "apt.conf" or os.path.isdir(f"{root}/etc/apt"):
             texts[path] = host.required_text(f"{_SHIPPED_DIR}/policy/{name}")
     heading = f"{_HEADING_START}{pgctl.__version__}, which replaces this file. Put your own settings into another one.\n"
-    return Installation({path: heading + text for path, text in texts.items()}, present_files)
+    return {path: heading + text for path, text in texts.items()}
 
 
 def _unit_text(prefix: Path, unit: Path) -> str:

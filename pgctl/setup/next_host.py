@@ -65,7 +65,7 @@ def fetch_files(
     config_text = configuration.for_host(answer.configuration, name, address)
     config_text = configuration.with_store_host(config_text, address, layout)
     config_dir = configuration.section(config_text, "postgresql").get("config_dir")
-    if config_dir and not os.path.isdir(config_dir):  # it exists only on the host of an adopted server
+    if config_dir and not os.path.isdir(config_dir):  # only the host of an adopted server has that directory
         return yaml_edit.put(config_text, ("postgresql", "config_dir"), None)
     return config_text
 

@@ -106,14 +106,18 @@ def _find_running_servers(units: Mapping[str, Unit], owner: str) -> Iterator[Ser
             server = Server(os.readlink(process / "cwd"), int(port), bin_dir, is_running=True, socket_dir=socket_dir)
             unit_names = re.findall(_SERVICE_IN_CGROUP, (process / "cgroup").read_text("utf-8"))
             unit = units.get(unit_names[-1]) if unit_names else None
-            if unit is None:  # started by hand
-                yield server
-            elif _runs_only_postmaster(unit, pid, owner):
-                yield server._replace(unit=unit["Id"], starts_at_boot=_is_enabled(unit))
-            elif unit["Id"].startswith("ssh"):  # without PAM, a server that was started by hand stays in the unit of sshd
-                yield server
-            else:
-                yield server._replace(supervisor=unit["Id"])
+            yield _with_unit(server, unit, pid, owner)
+
+
+def _with_unit(server: Server, unit: Unit | None, pid: str, owner: str) -> Server:
+    """Returns the server with the unit that its postmaster runs in, as its own unit or as that of its supervisor."""
+    if unit is None:  # started by hand
+        return server
+    if _runs_only_postmaster(unit, pid, owner):
+        return server._replace(unit=unit["Id"], starts_at_boot=_is_enabled(unit))
+    if unit["Id"].startswith("ssh"):  # without PAM, a server that was started by hand stays in the unit of sshd
+        return server
+    return server._replace(supervisor=unit["Id"])
 
 
 def _runs_only_postmaster(unit: Unit, pid: str, owner: str) -> bool:
@@ -121,7 +125,7 @@ def _runs_only_postmaster(unit: Unit, pid: str, owner: str) -> bool:
     main_pid = unit.get("MainPID", "0")
     if main_pid == pid:  # the unit runs postgres directly
         return True
-    # Such a unit is a supervisor: another program, which has started the server as a part of its own work.
+    # pgctl's agent, or a program of another user, has started the server as only a part of its work.
     if unit.get("User") != owner or unit["Id"] == "pgctl-agent.service":
         return False
     # systemd shows the main process as 0 if it has ended, as pg_ctl does once the server has started.

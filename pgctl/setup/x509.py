@@ -42,8 +42,8 @@ def new_ca(now: Wall, days: int, name: str = "pgctl") -> tuple[str, str]:
     key = ec.generate_private_key(ec.SECP256R1())
     subject = _subject(name)
     key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest
-    builder = _builder(subject, key.public_key(), issuer=subject, now=now, days=days)
-    return _key_text(key), _sign_to_pem(_as_ca(builder, key_id, issuer_id=key_id), key)
+    builder = _new_builder(subject, key.public_key(), issuer=subject, now=now, days=days)
+    return _key_text(key), _sign_to_pem(_with_ca_extensions(builder, key_id, issuer_id=key_id), key)
 
 
 def new_request(name: str) -> tuple[str, str]:
@@ -71,7 +71,7 @@ def sign(
         if key.public_key() != issuer.public_key():
             raise ValueError("the CA's key does not match its certificate")
         certificate = (
-            _builder(csr.subject, csr.public_key(), issuer.subject, now, days)
+            _new_builder(csr.subject, csr.public_key(), issuer.subject, now, days)
             .add_extension(_alternative_names(name, addresses), critical=False)
             .add_extension(_SERVER_AND_CLIENT, critical=False)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=False)
@@ -87,8 +87,8 @@ def cross_sign(certificate: str, ca_certificate: str, ca_key: str, now: Wall) ->
         original = _load_certificate(certificate)
         issuer = _load_certificate(ca_certificate)
         days = (original.not_valid_after_utc.timestamp() - int(now)) / 86400
-        builder = _builder(original.subject, original.public_key(), issuer.subject, now, days)
-        return _sign_to_pem(_as_ca(builder, _key_id(original), _key_id(issuer)), _load_key(ca_key))
+        builder = _new_builder(original.subject, original.public_key(), issuer.subject, now, days)
+        return _sign_to_pem(_with_ca_extensions(builder, _key_id(original), _key_id(issuer)), _load_key(ca_key))
 
 
 def plain_key(key: str) -> str:
@@ -162,10 +162,11 @@ def _key_id(certificate: x509.Certificate) -> bytes:
     stated_ids = (
         extension.value for extension in certificate.extensions if isinstance(extension.value, x509.SubjectKeyIdentifier)
     )
-    return next(stated_ids, x509.SubjectKeyIdentifier.from_public_key(certificate.public_key())).digest
+    computed_id = x509.SubjectKeyIdentifier.from_public_key(certificate.public_key())
+    return next(stated_ids, computed_id).digest
 
 
-def _as_ca(builder: x509.CertificateBuilder, key_id: bytes, issuer_id: bytes) -> x509.CertificateBuilder:
+def _with_ca_extensions(builder: x509.CertificateBuilder, key_id: bytes, issuer_id: bytes) -> x509.CertificateBuilder:
     return (
         builder.add_extension(x509.SubjectKeyIdentifier(key_id), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier(issuer_id, None, None), critical=False)
@@ -202,7 +203,7 @@ def names_in(certificate: str) -> tuple[str, ...]:
     return tuple(str(name.value) for name in names if isinstance(name, x509.DNSName | x509.IPAddress))
 
 
-def _builder(
+def _new_builder(
     subject: x509.Name, key: CertificatePublicKeyTypes, issuer: x509.Name, now: Wall, days: float
 ) -> x509.CertificateBuilder:
     start = datetime.fromtimestamp(int(now), UTC)

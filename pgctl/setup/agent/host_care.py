@@ -34,7 +34,7 @@ A member that has returned or joined counts as missing until the next poll, and 
 _PROXIES_INTERVAL = 5.0
 _RENEWAL_BACKOFF = Backoff(5.0, 5.0)
 _ETCD_CHECKS = ("store", "store-alarm", "vote")
-"""The checks of the verdict whose findings already explain why a task that needs etcd fails."""
+"""The health checks that report problems of etcd. Their findings already explain why a task that needs etcd fails."""
 _ETCD_POLL_TIMEOUT = Seconds(2.0)
 _ETCD_POLL_MAX_AGE = 1.0
 """Seconds for which the last poll of etcd is recent enough to answer a request to the REST API."""
@@ -50,8 +50,9 @@ def tasks(services: SharedServices) -> Iterator[Task]:
     if not renewal.has_ca(config):
         return
     care = HostCare(services)
-    for work in (care.repair, care.renew):  # at once, because the first cycle may write the server's files
-        with suppress(PgctlError):  # its task reports that
+    # These two also run now, before the agent's first cycle, which may write the server's files.
+    for work in (care.repair, care.renew):
+        with suppress(PgctlError):  # the task runs the same work again later, and reports the error
             work()
     yield Task("host files", care.repair, _REPAIR_INTERVAL, delay=_CHECK_INTERVAL)
     yield Task("memory", memory.release_unused, _CHECK_INTERVAL, delay=_CHECK_INTERVAL)
@@ -103,7 +104,8 @@ def _member_names(view: View) -> object:
 def _clock_offset(view: View) -> object:
     """Returns a value that changes when the system clock is set: its offset from the monotonic clock, in minutes.
 
-    A certificate that was signed while the clock was far ahead is not valid yet, and would shut the host out.
+    The certificate is checked again then. One that was signed while the clock was far ahead is not valid yet, and would shut
+    the host out. The value is wrapped in a tuple, so that an offset of 0 is true too.
     """
     return ((view.wall - view.now) // 60,)
 
@@ -128,7 +130,7 @@ class HostCare:
         """Polls the members of etcd, updates `etcd3.hosts` in pgctl.yaml, and returns the seconds until the next poll."""
         etcd_members = self._poll_etcd()
         admission.update_etcd_hosts(self._read_config(), etcd_members)
-        # Two members survive the loss of neither, and usually a third is about to join.
+        # An etcd of two members loses its quorum if either fails, and usually a third member is about to join.
         is_degraded = len(etcd_members) == 2 or any(etcd_member.problem for etcd_member in etcd_members)
         return _DEGRADED_ETCD_INTERVAL if is_degraded else _CHECK_INTERVAL
 
@@ -144,7 +146,7 @@ class HostCare:
 
     def _poll_etcd(self) -> tuple[EtcdStatus, ...]:
         """Asks etcd's members for their status, and publishes the answers to the agent's other threads."""
-        etcd_members = self._etcd().poll(_ETCD_POLL_TIMEOUT)
+        etcd_members = self._etcd_client().poll(_ETCD_POLL_TIMEOUT)
         self._state.etcd_members = etcd_members
         self._state.dcs_polled_at = self._services.clock.now()
         return etcd_members
@@ -188,9 +190,11 @@ class HostCare:
         """Moves etcd's leader off the hosts whose loss stops commits. Only the agent with the leader lock does that."""
         view = self._state.last_view
         if view.cluster is not None and _is_leader(view):
-            etcd_leader.move_if_better(view.cluster, self._etcd(), self._read_config().store.options, self._services.clock)
+            etcd_leader.move_if_better(
+                view.cluster, self._etcd_client(), self._read_config().store.options, self._services.clock
+            )
 
-    def _etcd(self) -> EtcdMembers:
+    def _etcd_client(self) -> EtcdMembers:
         """Returns a client that is reused until its options change, because a TLS handshake costs more than its requests."""
         options = self._read_config().store.options
         if self._options_and_client is not None:

@@ -43,10 +43,7 @@ def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Pr
     """Carries out the step, and returns how far this member is with the rotation. Raises PgctlError."""
     config = services.own.read()
     request = command.body
-    if not renewal.has_ca(config) or config.source != admission.layout_of(config).configuration:
-        raise RequestRefused("it was not made by `pgctl setup` or `pgctl join`")
-    if not config.rest.administrator.password:  # otherwise anybody could send a secret
-        raise RequestRefused("its file has no restapi.authentication")
+    _require_rotatable(config)
     kind = request.secret
     rotation = _PasswordRotation(services) if kind is Secret.PASSWORDS else _CaRotation(services)
     if step is Step.TAKE:
@@ -55,7 +52,8 @@ def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Pr
     elif step is not Step.REPORT and request.mark != rotation.progress().mark:
         raise RequestRefused("another change is under way")
     elif step is Step.SPREAD and request.to == config.agent.name:
-        # This completes a TAKE that was interrupted here. A request to its own REST API would wait for the present one.
+        # The member sends the secret to itself, which completes a TAKE that was interrupted here. It does not call its own
+        # REST API, because that request would wait for the present one to end.
         rotation.take(rotation.read_newest_secret(), replaces=None)
     elif step is Step.SPREAD:
         _send_secret(services, request.to, Rotate(kind, new=rotation.read_newest_secret()))
@@ -65,6 +63,14 @@ def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Pr
         rotation.finish()
         log.info("dropped the old secret  secret=%s", kind)
     return rotation.progress()
+
+
+def _require_rotatable(config: Configuration) -> None:
+    """Raises RequestRefused unless pgctl has written this member's files, and its REST API needs a login."""
+    if not renewal.has_ca(config) or config.source != admission.layout_of(config).configuration:
+        raise RequestRefused("it was not made by `pgctl setup` or `pgctl join`")
+    if not config.rest.administrator.password:  # otherwise anybody could send a secret
+        raise RequestRefused("its file has no restapi.authentication")
 
 
 def _send_secret(services: SharedServices, name: str, request: Rotate) -> None:
@@ -99,14 +105,14 @@ class _Rotation:
 
     def _reload(self, is_applied: Callable[[Configuration], bool] = lambda _: True) -> None:
         """Has the agent and its server read their files again, and waits until the new configuration `is_applied`."""
-        local = self._services.own
-        old_config = local.read()
-        local.ask_reload()
+        config_source = self._services.own
+        old_config = config_source.read()
+        config_source.ask_reload()
 
         def find_problem() -> str | None:
             # Each reload makes a new object, even if the file is unchanged.
-            has_reloaded = local.read() is not old_config
-            return None if has_reloaded and is_applied(local.read()) else "the agent does not apply its file"
+            has_reloaded = config_source.read() is not old_config
+            return None if has_reloaded and is_applied(config_source.read()) else "the agent does not apply its file"
 
         self._wait(find_problem)
 
@@ -133,7 +139,7 @@ class _PasswordRotation(_Rotation):
             progress.check_take(passwords.progress(text), passwords.progress(new_text).mark, replaces)
             return new_text
 
-        self._apply(put_new_passwords)
+        self._change_file_and_reload(put_new_passwords)
 
     def use(self) -> None:
         """Gives PgBouncer the superuser's new password, which PostgreSQL has just been given.
@@ -150,9 +156,9 @@ class _PasswordRotation(_Rotation):
                     os.kill(pooler_pid, signal.SIGHUP)
 
     def finish(self) -> None:
-        self._apply(passwords.without_previous)
+        self._change_file_and_reload(passwords.without_previous)
 
-    def _apply(self, change: Callable[[str], str]) -> None:
+    def _change_file_and_reload(self, change: Callable[[str], str]) -> None:
         """Changes pgctl.yaml, and waits until the agent runs with the passwords of the changed file.
 
         That is checked, because a password from the environment would override the file's.

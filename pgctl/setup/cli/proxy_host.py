@@ -67,8 +67,10 @@ def change_setting(context: CommandContext, cluster: Cluster, transform: Callabl
     """Stores the setting `proxy` as `transform` changes it, and returns the updated cluster. Raises PgctlError."""
 
     def with_change(current: Cluster) -> Mapping[str, object]:
-        before = stored_setting(current)
-        return access.with_proxy(_require_settings(current), before, proxy_setting.read(transform(before)._asdict()))
+        old_proxy = stored_setting(current)
+        config = _require_settings(current)
+        new_proxy = proxy_setting.read(transform(old_proxy)._asdict())  # reading it again validates it
+        return access.with_proxy(config, old_proxy, new_proxy)
 
     return _write_settings(context, cluster, with_change)
 
@@ -114,7 +116,8 @@ def name_and_address(config_text: str) -> tuple[str, str]:
     """Returns this member's name and address, from the text of its configuration. Raises ConfigError."""
     host_and_port = addresses.split(str(configuration.section(config_text, "postgresql").get("connect_address")), 5432)
     try:
-        return configuration.scope_and_name(config_text)[1], proxy_setting.address(host_and_port[0] if host_and_port else "")
+        _, name = configuration.scope_and_name(config_text)
+        return name, proxy_setting.address(host_and_port[0] if host_and_port else "")
     except ValueError as error:
         raise ConfigError(f"for the proxies, postgresql.connect_address {error}") from error
 
@@ -146,7 +149,10 @@ def _superuser_section(postgresql: Mapping[str, object]) -> Mapping[str, object]
 
 
 def _read_superuser(postgresql: Mapping[str, object]) -> tuple[str, str]:
-    """Returns the superuser's name and password. During a password change, it tries which one the local server accepts."""
+    """Returns the superuser's name and password.
+
+    During a password change that is the previous password, for as long as the local server accepts a login with it.
+    """
     role = _superuser_section(postgresql)
     name = str(role.get("username") or "postgres")
     previous = role.get("previous_password")
@@ -261,7 +267,7 @@ def apply(context: CommandContext, cluster: Cluster, config_text: str) -> tuple[
     """Brings this host's proxies in line with the settings, and returns the units that were reloaded. Raises PgctlError."""
     cluster = preserve_behaviours(context, cluster, {program: host.text_of(program.path) for program in programs.ALL})
     proxy = stored_setting(cluster)
-    name = name_and_address(config_text)[0]
+    name, _ = name_and_address(config_text)
     if name not in proxy.hosts:
         context.warn(f"{name} is not in the setting proxy, so its proxies are stopped until its agent runs")
         services.stop(programs.ALL, hosts.LAYOUT)

@@ -60,17 +60,20 @@ class Rotation:
         self.cluster = context.read_cluster()
         self.members = {str(member.name): member for member in _members_of_both_sites(self.cluster)}
         _check_rotation_allowed(self.cluster, secret)
-        for status in member_operations.ask_status(context, tuple(self.members.values())):
-            if not status.answered:
-                hint = _LOST_HOST_HINT.format(status.name)
-                reason = status.problem if self.members[status.name].api_url else "its agent does not report to the DCS"
-                raise RequestRefused(f"{status.name} is unreachable", detail=reason, hint=hint)
+        self._require_all_reachable()
         self._progress_by_member = self._request_step(Step.REPORT, *self.members)
         self.unfinished_on = progress.source_of_unfinished_change(self._progress_by_member)
         """A member that has the new secret of an unfinished rotation; None if no rotation is unfinished."""
         self._partner_voters: Sequence[EtcdStatus] = ()
-        """The voters of the partner's etcd, as `_check_etcd_members` last read them."""
-        self._check_etcd_members()
+        """The voters of the partner's etcd, as `_read_healthy_voters` last read them."""
+        self._read_healthy_voters()
+
+    def _require_all_reachable(self) -> None:
+        for status in member_operations.ask_status(self._context, tuple(self.members.values())):
+            if not status.answered:
+                hint = _LOST_HOST_HINT.format(status.name)
+                reason = status.problem if self.members[status.name].api_url else "its agent does not report to the DCS"
+                raise RequestRefused(f"{status.name} is unreachable", detail=reason, hint=hint)
 
     def has_secret(self, mark: str) -> bool:
         """Returns whether the cluster has the secret with this mark, or is in the middle of changing to it."""
@@ -95,13 +98,13 @@ class Rotation:
             for name in finish_order:
                 self._context.print_status(f"{name} drops the old one")
                 self._request_step(Step.FINISH, name)
-                self._context.print_message(f"{name} no longer accepts the old {self._noun}.")
+                self._context.print_message(f"{name} no longer accepts the old {self._secret_in_words}.")
         except PgctlError as error:
             error.hint = f"{error.hint} The change is half done, which is safe. {hosts.CONTINUE}".strip()
             raise
 
     @property
-    def _noun(self) -> str:
+    def _secret_in_words(self) -> str:
         return "passwords" if self._secret is Secret.PASSWORDS else "CA"
 
     def _spread(self, source: str) -> None:
@@ -111,9 +114,9 @@ class Rotation:
         member wrote its file and before it reloaded.
         """
         for name in self.members:
-            self._context.print_status(f"{name} takes the new {self._noun}")
+            self._context.print_status(f"{name} takes the new {self._secret_in_words}")
             self._request_step(Step.SPREAD, source, to=name)
-            self._context.print_message(f"{name} accepts the old and the new {self._noun}.")
+            self._context.print_message(f"{name} accepts the old and the new {self._secret_in_words}.")
 
     def _refuse_new_members(self) -> None:
         """Raises PgctlError if a host has joined since the run began, because that host may have only the old secret."""
@@ -131,7 +134,7 @@ class Rotation:
         if passwords.progress(config_text).mark != self._mark:
             raise PgctlError(f"{hosts.LAYOUT.configuration} does not have the new passwords")
         roles = {account.username: account for account in passwords.accounts(config_text) if account.is_role}
-        superuser = self._context.configuration().superuser[0]
+        superuser, _ = self._context.configuration().superuser
         tls = session.host_certificate(self._context)
         new_login = session.Login(superuser, roles[superuser].password, "postgres", tls)
         # An interrupted run may have changed the role already, so the new password is tried if the old one fails.
@@ -139,11 +142,7 @@ class Rotation:
             superuser, roles[superuser].previous or roles[superuser].password, "postgres", tls, fallback=new_login
         )
         primary_address = _server_address(self.cluster.leader_member)
-        with session.Session.open_internal(*primary_address, old_or_new_login, "postgres") as connection:
-            hashes = {pg_syntax.quoted(name): connection.password_hash(account.password) for name, account in roles.items()}
-            statements = "; ".join(f"alter role {name} password '{hashed}'" for name, hashed in hashes.items())
-            connection.run(_DISABLE_STATEMENT_LOG)
-            connection.run(statements, _REPLAYED_WITHIN)
+        _alter_roles(primary_address, old_or_new_login, {name: account.password for name, account in roles.items()})
         self._request_step(Step.USE, *self.members)
         self._context.print_message(f"These roles have their new passwords now: {', '.join(roles)}.")
         for member in self.members.values():
@@ -172,13 +171,13 @@ class Rotation:
         self._context.print_status("the servers and proxies load their new certificates")
         self._request_step(Step.USE, *self.members)
         self._refuse_new_members()
-        voters = self._check_etcd_members()
+        voters = self._read_healthy_voters()
         for witness in (voter for voter in voters if voter.name not in self.members):
             self._check_witness(witness.name, witness.url)
         etcd_leaders = {voter.name for voter in voters if voter.leads}
         return sorted(self.members, key=lambda name: name in etcd_leaders)  # False sorts first
 
-    def _check_etcd_members(self) -> Sequence[EtcdStatus]:
+    def _read_healthy_voters(self) -> Sequence[EtcdStatus]:
         """Returns the etcd members that a change of the CA restarts, including those of a paired standby cluster.
 
         There are none for a change of the passwords, or with a DCS that `setup` has not made. The partner's members are
@@ -227,6 +226,15 @@ class Rotation:
         with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
             answers = client.call_all(calls, budget=self._context.budget(_TIMEOUTS[step]))
         return {answer.call.name: _parse_progress(step, member_operations.read_answer(answer)) for answer in answers}
+
+
+def _alter_roles(primary_address: tuple[str, int], login: session.Login, password_by_role: Mapping[str, str]) -> None:
+    """Sets the roles' passwords on the primary. Only their hashes are sent, and the server logs none of them."""
+    with session.Session.open_internal(*primary_address, login, "postgres") as connection:
+        hashes = {pg_syntax.quoted(name): connection.password_hash(password) for name, password in password_by_role.items()}
+        statements = "; ".join(f"alter role {name} password '{hashed}'" for name, hashed in hashes.items())
+        connection.run(_DISABLE_STATEMENT_LOG)
+        connection.run(statements, _REPLAYED_WITHIN)
 
 
 def _members_of_both_sites(cluster: Cluster) -> list[Member]:

@@ -18,6 +18,7 @@ from pgctl.model.settings.proxy_setting import POOLER_PORT, Proxy
 from pgctl.model.values import json_values, merge, pg_syntax
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
 POOLER_SOURCE = "192.0.0.8"
 """The dummy address of RFC 7600. No host has it, so only HAProxy can connect from there."""
@@ -68,21 +69,26 @@ def pooler_rules(lines: Sequence[str], interface: str, virtual_address: str = ""
         # An address with its netmask in the next field becomes one field, such as 10.0.0.0/8.
         if re.fullmatch(_NETMASK, fields[4]):
             fields[3:5] = [f"{fields[3]}/{_prefix_length(fields[4])}"]
-        connection_type, database_field, role_field, address_field, *method_and_options = fields
-        # An option, such as clientcert, may ask for more than a password.
-        has_bare_method = len(method_and_options) == 1
-        method = _PASSWORD_METHODS.get(method_and_options[0], "reject") if has_bare_method else "reject"
-        rejects = method == "reject"
-        databases = _translate_names(
-            database_field, ignored=("replication",), unsupported=("samerole", "samegroup"), rejects=rejects
-        )
-        roles = _translate_names(role_field, ignored=(), unsupported=(), rejects=rejects)
-        networks = _translate_address(address_field, own_interface.network, rejects=rejects)
-        if virtual_address and any(own_interface.ip in network for network in networks):
-            networks += (ipaddress.ip_network(virtual_address),)
-        if databases and roles:
-            for network in networks:
-                yield f"{_CONNECTION_TYPES[connection_type]} {databases} {roles} {network} {method}"
+        yield from _translate_rule(fields, own_interface, virtual_address)
+
+
+def _translate_rule(fields: Sequence[str], own_interface: Interface, virtual_address: str) -> Iterator[str]:
+    """Yields PgBouncer's rules for one TCP rule of pg_hba.conf: one for each network that the rule's address stands for."""
+    connection_type, database_field, role_field, address_field, *method_and_options = fields
+    # An option, such as clientcert, may ask for more than a password.
+    has_bare_method = len(method_and_options) == 1
+    method = _PASSWORD_METHODS.get(method_and_options[0], "reject") if has_bare_method else "reject"
+    rejects = method == "reject"
+    databases = _translate_names(
+        database_field, ignored=("replication",), unsupported=("samerole", "samegroup"), rejects=rejects
+    )
+    roles = _translate_names(role_field, ignored=(), unsupported=(), rejects=rejects)
+    networks = _translate_address(address_field, own_interface.network, rejects=rejects)
+    if virtual_address and any(own_interface.ip in network for network in networks):
+        networks += (ipaddress.ip_network(virtual_address),)
+    if databases and roles:
+        for network in networks:
+            yield f"{_CONNECTION_TYPES[connection_type]} {databases} {roles} {network} {method}"
 
 
 def _prefix_length(mask: str) -> str:
@@ -134,7 +140,7 @@ def with_proxy(config: Mapping[str, object], old_proxy: Proxy, new_proxy: Proxy)
         if section.get(name):
             section_patch[name] = _with_pooler_rule(_lines(section[name]), has_poolers=bool(new_poolers))
     # In a merge patch None deletes a key. So the old `proxy` goes as a whole, and none of its fields survives.
-    new_config = merge.merge_patch(config, {"proxy": None, "postgresql": section_patch})[0]
+    new_config, _ = merge.merge_patch(config, {"proxy": None, "postgresql": section_patch})
     if not new_proxy.hosts:
         return new_config
     proxy_fields = new_proxy._asdict() | {"hosts": dict(new_proxy.hosts), "names": list(new_proxy.names)}

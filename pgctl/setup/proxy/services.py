@@ -148,11 +148,7 @@ def apply(proxy: Proxy, this_host: ThisHost, layout: Layout, now: Wall) -> tuple
     loaded_units = _load_if_changed("pgctl-agent", files=(), tls_text=certificate, steps=[reload_agent], layout=layout)
     for program in needed_programs:
         _check_can_run(program, proxy, this_host)
-        steps: list[Step] = [systemctl("reload-or-restart", program.unit)]
-        is_first_start = not os.path.exists(_stamp_path(program.unit))
-        # Debian's own PgBouncer serves no database here, but has the port.
-        if is_first_start and _replaces_debian_pooler(program):
-            steps.insert(0, systemctl("disable", "--now", program.name))
+        steps = _start_or_reload_steps(program)
         # HAProxy and PgBouncer must also be reloaded when a certificate changes. keepalived reads none.
         tls_text = "" if program is KEEPALIVED else certificate + host.required_text(layout.ca_certificate)
         files = programs.files(program, proxy, this_host, layout)
@@ -160,6 +156,15 @@ def apply(proxy: Proxy, this_host: ThisHost, layout: Layout, now: Wall) -> tuple
     # These files tell the agent that this host's proxies now run with the setting.
     _run_as_root([standing.behaviours_file(behaviours.turned_on(this_host.settings)), standing.applied_file(proxy)])
     return loaded_units
+
+
+def _start_or_reload_steps(program: Program) -> list[Step]:
+    """Returns the steps that make the program load its files. Debian's unused PgBouncer must first give up the port."""
+    start_or_reload = systemctl("reload-or-restart", program.unit)
+    is_first_start = not os.path.exists(_stamp_path(program.unit))
+    if is_first_start and _replaces_debian_pooler(program):
+        return [systemctl("disable", "--now", program.name), start_or_reload]
+    return [start_or_reload]
 
 
 def _check_can_run(program: Program, proxy: Proxy, this_host: ThisHost) -> None:

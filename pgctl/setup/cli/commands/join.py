@@ -102,7 +102,7 @@ def join(
     witness it waits only for etcd.
     """
     host_placement = placement.read(site, tags, delay)
-    _check_witness(host_placement, witness=witness)
+    _refuse_tags_for_witness(host_placement, witness=witness)
     context.warn(*placement.misspelt_tags(host_placement))
     parsed_token = next_host.read_token(token)
     if not dry_run:
@@ -125,7 +125,9 @@ def join(
         cluster_needs = contact.ask_needs(sponsor, parsed_token, hosts.LAYOUT, context.clock, witness=witness)
     # If the needs are unknown, only what is certain is checked now: a witness needs etcd.
     found_obstacles, steps = _check_and_plan(this_host, cluster_needs or Needs(etcd=witness), newcomer, sponsor, ignored)
-    findings = _Findings(this_host, newcomer, found_obstacles, steps, knows_needs=cluster_needs is not None)
+    findings = _Findings(
+        this_host, newcomer, obstacles=found_obstacles, preparation_steps=steps, knows_needs=cluster_needs is not None
+    )
     if dry_run:
         _print_dry_run(context, findings, sponsor, host_placement)
         return ExitCode.DONE
@@ -134,7 +136,7 @@ def join(
         _confirm(newcomer)
 
     config_text = _prepare_host(context, findings, earlier_config, sponsor, parsed_token, ignored)
-    _start(context, config_text, this_host, newcomer, sponsor, host_placement)
+    _start_etcd_and_agent(context, config_text, this_host, newcomer, sponsor, host_placement)
     if newcomer.witness:
         return ExitCode.DONE
     return outcome.confirm(context, context.read_cluster(event_history=False), newcomer.name)
@@ -211,13 +213,15 @@ def _check_and_plan(
     return found_obstacles, tuple(plan.prepare(this_host, needs, hosts.LAYOUT))
 
 
-def _start(
+def _start_etcd_and_agent(
     context: CommandContext, config_text: str, this_host: Host, newcomer: Newcomer, sponsor: str, host_placement: Placement
 ) -> None:
     """Starts etcd and the agent of a host whose configuration is written. Raises PgctlError."""
     layout = hosts.LAYOUT
     scope, _ = configuration.scope_and_name(config_text)
-    _check_witness(host_placement, witness=newcomer.witness)  # again: an earlier run may have made this host a witness
+    _refuse_tags_for_witness(
+        host_placement, witness=newcomer.witness
+    )  # again: an earlier run may have made this host a witness
     context.print_message(f"{newcomer.name} ({newcomer.address}) joins {scope}")
     hosts.use_file_of_agent(context)
     if not newcomer.witness:
@@ -236,7 +240,7 @@ def _start(
         _record_witness_site(context, newcomer.name, host_placement.site)
 
 
-def _check_witness(host_placement: Placement, *, witness: bool) -> None:
+def _refuse_tags_for_witness(host_placement: Placement, *, witness: bool) -> None:
     """Raises UsageError if a witness is given options that only a server can have."""
     if witness and host_placement.tags:
         raise UsageError("a witness has no server, so it takes neither --tag nor --delay")

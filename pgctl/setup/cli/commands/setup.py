@@ -171,7 +171,7 @@ def setup(
 def _print_dry_run(context: CommandContext, request: _Request, earlier_config: str | None) -> None:
     """Prints the steps of the real run, without any secret, and then fails if the host has obstacles."""
     findings = _examine_host(context, request, earlier_config, ask=False)
-    if findings.has_origin_failed:  # it cannot say what its steps are
+    if findings.has_origin_failed:  # a failed origin cannot say what its steps are
         hosts.refuse_obstacles(findings.obstacles)
     if earlier_config:
         member = findings.member
@@ -228,7 +228,7 @@ def _set_up_host(
         member, base_config = _configure_new_member(request, findings.member, new_password)
     config_text, steps = _plan_host(request, findings, member, base_config, is_dry_run=False)
     context.hint_if_interrupted = hosts.CONTINUE if findings.this_host.is_member else hosts.CONTINUE_OR_LEAVE
-    _start(context, member, config_text, steps, request.origin)
+    _run_steps_and_wait(context, member, config_text, steps, request.origin)
     proxies.install(context, request.proxy_options, ask=ask)
     host.Worker(hosts.LAYOUT).run(_fast_failover_steps(context, request.fast_failover))
     return member
@@ -306,7 +306,9 @@ def _choose_member(
     return member, this_host, needs
 
 
-def _start(context: CommandContext, member: Member, config_text: str, steps: Sequence[Step], origin: Origin) -> None:
+def _run_steps_and_wait(
+    context: CommandContext, member: Member, config_text: str, steps: Sequence[Step], origin: Origin
+) -> None:
     """Runs the steps, and waits for etcd and the server. Raises PgctlError."""
     context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
     host.Worker(hosts.LAYOUT).run(steps)
