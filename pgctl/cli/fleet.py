@@ -69,9 +69,9 @@ def read(
         scopes = _select_scopes(context, sorted(snapshots), patterns)
         alarms = _read_alarms(context, store) if for_verdict else ()
         for scope in scopes:
-            is_outdated = for_verdict and context.clock.now() - read_at > _MAX_SNAPSHOT_AGE
+            are_keys_outdated = for_verdict and context.clock.now() - read_at > _MAX_SNAPSHOT_AGE
             # Shortly before --timeout runs out, the keys are not read again, and the older ones have to do.
-            if is_outdated and not is_time_up(context, _MAX_SNAPSHOT_AGE):
+            if are_keys_outdated and not is_time_up(context, _MAX_SNAPSHOT_AGE):
                 snapshots = _split_by_cluster(store.snapshot(budget=context.budget()))
                 read_at = context.clock.now()
             if scope not in snapshots:

@@ -59,7 +59,7 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
         def run(**parameters: Any) -> Any:
             context: CommandContext = click.get_current_context().obj
             if not context.is_patronictl and name not in _READ_ONLY_COMMANDS:
-                _refuse_empty(click.get_current_context())
+                _refuse_empty_values(click.get_current_context())
             # `everything` is the parameter of --all, and `patterns` that of --match.
             has_fleet_option = parameters.get("everything") or parameters.get("patterns")
             if has_fleet_option:  # patronictl has no --all or --match, so there are no questions or answers to imitate
@@ -79,7 +79,7 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
     return decorate
 
 
-def _refuse_empty(ctx: click.Context) -> None:
+def _refuse_empty_values(ctx: click.Context) -> None:
     """Raises UsageError for an empty value, as from an unset shell variable.
 
     Taking it for the default would be dangerous, because that may mean "now" or "all members".

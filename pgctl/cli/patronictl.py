@@ -27,7 +27,7 @@ _MISSING_ANSWER_HINT = "Give it as an option, or use --force."
 _LIST_COMMANDS = ("list", "topology")
 
 
-def _as_python(value: object) -> str:
+def _format_as_python(value: object) -> str:
     """Formats a value as Python does, with True, False and None."""
     return "\\x" + bytes(value).hex() if isinstance(value, (bytes, memoryview)) else str(value)
 
@@ -35,7 +35,7 @@ def _as_python(value: object) -> str:
 class PatronictlContext(CommandContext):
     """One run under the name `patronictl`."""
 
-    show_value = staticmethod(_as_python)
+    show_value = staticmethod(_format_as_python)
     is_patronictl = True
     dsn_lists_all_servers = False
     _command = ""
@@ -129,16 +129,16 @@ QUESTIONS: Mapping[str, Mapping[str, Question]] = {
 def _switchover_answer(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
     result = output.value
     verb = "failed" if result["action"] == "failover" else "switched"
-    now = f"{context.local_time():%Y-%m-%d %H:%M:%S.%f}"[:-1]  # with five decimals
+    timestamp = f"{context.local_time():%Y-%m-%d %H:%M:%S.%f}"[:-1]  # with five decimals
     match result["result"]:
         case "done":
-            yield f'{now} Successfully {verb} over to "{result["to"]}"'
+            yield f'{timestamp} Successfully {verb} over to "{result["to"]}"'
         case "elsewhere":  # another member than the candidate was promoted
-            yield f'{now} {verb.capitalize()} over to "{result["to"]}" instead of "{result["candidate"]}"'
+            yield f'{timestamp} {verb.capitalize()} over to "{result["to"]}" instead of "{result["candidate"]}"'
         case "scheduled":
-            yield f"{now} Switchover scheduled"
+            yield f"{timestamp} Switchover scheduled"
         case _:
-            yield f"{now} {result['action'].capitalize()} failed, details: {result.get('detail', '')}"
+            yield f"{timestamp} {result['action'].capitalize()} failed, details: {result.get('detail', '')}"
     with suppress(StoreUnreachable):  # the switchover has happened all the same
         picture = pictures.draw(context.read_cluster(result["cluster"]))
         yield from _list_answer(context, parameters, cluster_view.render((picture,)))

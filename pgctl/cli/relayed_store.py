@@ -63,12 +63,13 @@ class RelayedStore(Store):
                 reading = _parse_reading(answer)
                 if reading is not None:
                     self._move_to_front(url)
-                    complete_reading = None if reading.has_drains else self._read_from_newer(reading.scope, path)
-                    return complete_reading or reading
+                    if reading.has_drains:
+                        return reading
+                    return self._read_from_newer_agent(reading.scope, path) or reading
                 # The last attempt may be so short that it times out. That must not replace a more telling failure.
                 if answer.response is not None or url not in failures:
                     failures[url] = answer
-            _check_not_refused(failures.values())
+            _raise_if_file_refused(failures.values())
             if all(answer.access_problem for answer in failures.values()):
                 break  # no agent is merely unreachable, and another round would not mend a problem of access
         raise _error_from_failures(tuple(failures.values()))
@@ -76,7 +77,7 @@ class RelayedStore(Store):
     def _move_to_front(self, url: str) -> None:
         self._agent_urls = [url, *(other for other in self._agent_urls if other != url)]
 
-    def _read_from_newer(self, scope: str, path: str) -> RelayedReading | None:
+    def _read_from_newer_agent(self, scope: str, path: str) -> RelayedReading | None:
         """Returns the reading of an agent that also relays the key `drains`. A search that finds none is not repeated."""
         if self._found_no_newer_agent:
             return None
@@ -161,7 +162,7 @@ def _read_only_error() -> RequestRefused:
     return RequestRefused("an access file cannot write to the DCS", hint="Run this command on a member.")
 
 
-def _check_not_refused(answers: Iterable[CallResult]) -> None:
+def _raise_if_file_refused(answers: Iterable[CallResult]) -> None:
     """Raises ConfigError if an agent refuses the access file.
 
     This is called only after all agents were asked, because a host that refuses may belong to another cluster by now.

@@ -58,11 +58,11 @@ def _with_connection_tests(host: LocalAgent, cluster: Cluster) -> LocalAgent:
     _, port = published_address
     local_address = (addresses.local_host_name(host.postgres.listen_hosts), port)
     leader_first = sorted((name for name in running if name != host.name), key=lambda name: name != cluster.leader_name)
-    other = running[leader_first[0]] if leader_first else None
+    peer = running[leader_first[0]] if leader_first else None
     return replace(
         host,
         server_certificate=_read_server_certificate_expiry(*local_address),
-        logins=tuple(_try_server_logins(host.postgres, cluster, local_address, other)),
+        logins=tuple(_try_server_logins(host.postgres, cluster, local_address, peer)),
         pooler_logins=tuple(_try_pooler_logins(host.postgres, cluster)),
         proxy_faults=tuple(own_hosts.proxy_faults(host.postgres, cluster, host.name)),
         server_parameters=dict(_read_server_parameters(host.postgres, cluster, running)),
@@ -88,9 +88,9 @@ def _read_server_parameters(
 
 
 def _try_server_logins(
-    postgres: PostgresSection, cluster: Cluster, local_address: tuple[str, int], other: Member | None
+    postgres: PostgresSection, cluster: Cluster, local_address: tuple[str, int], peer: Member | None
 ) -> Iterator[LoginProblem]:
-    """Tries the logins to the local server and to `other`: the leader, or on the leader the first standby.
+    """Tries the logins to the local server and to `peer`: the leader, or on the leader the first standby.
 
     The local login is skipped if the agent uses a Unix socket. There it may depend on the operating system user, and this
     command may not run as the agent's user.
@@ -98,8 +98,8 @@ def _try_server_logins(
     database = {"dbname": postgres.database}
     if parse_bool(_setting(postgres, cluster, "use_unix_socket")) is not True:
         yield from _try_login("superuser", postgres.superuser, "its own server", local_address, database)
-    if other and (address := addresses.host_port(other.conn_url or "")):
-        server = f"the server of {other.name}"
+    if peer and (address := addresses.host_port(peer.conn_url or "")):
+        server = f"the server of {peer.name}"
         yield from _try_login("replication", postgres.replication, server, address, {"replication": "true"})
         yield from _try_login("rewind", postgres.rewind, server, address, database)
 
@@ -114,8 +114,9 @@ def _try_pooler_logins(postgres: PostgresSection, cluster: Cluster) -> Iterator[
     for entry in entries:
         if pooler := poolers.read(entry):
             address = (pooler.host, pooler.port)
-            # Every message contains the empty `refusal_mark`.
-            yield from _try_login(role_key, role, f"the pooler {pooler}", address, {"dbname": "pgbouncer"}, refusal_mark="")
+            yield from _try_login(
+                role_key, role, f"the pooler {pooler}", address, {"dbname": "pgbouncer"}, counts_any_failure=True
+            )
 
 
 def _setting(postgres: PostgresSection, cluster: Cluster, key: str) -> object:
@@ -129,16 +130,17 @@ def _try_login(
     server: str,
     address: tuple[str, int],
     keywords: Mapping[str, str],
-    refusal_mark: str = _SERVER_REFUSAL_MARK,
+    *,
+    counts_any_failure: bool = False,
 ) -> Iterator[LoginProblem]:
-    """Tries a login, and yields a problem if it fails with a message that contains `refusal_mark`.
+    """Tries a login, and yields a problem if the server refuses it, or with `counts_any_failure` if it fails at all.
 
     A role without a password is skipped, because the agent may authenticate in a way that this command cannot.
     """
     if not role.username or not role.password:
         return
     refusal = _login_error(role, role.password, address, keywords)
-    if refusal is not None and refusal_mark in refusal:
+    if refusal is not None and (counts_any_failure or _SERVER_REFUSAL_MARK in refusal):
         previous_works = (
             bool(role.previous_password) and _login_error(role, role.previous_password, address, keywords) is None
         )
@@ -273,7 +275,8 @@ def _units_for_data_dir(
     """Yields the units whose configuration file names this data directory. `own_path` is the file that was read."""
     for path, unit, variables in services:
         with suppress(ConfigError):
-            unit_data_dir = Reader(load.document(path, variables)[0]).text("postgresql.data_dir")
+            document, *_ = load.document(path, variables)
+            unit_data_dir = Reader(document).text("postgresql.data_dir")
             if unit_data_dir and os.path.realpath(unit_data_dir) == os.path.realpath(data_dir):
                 yield LocalUnit(unit, frozenset(variables), is_own=path == own_path)
 

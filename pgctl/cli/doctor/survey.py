@@ -30,8 +30,9 @@ _ALL_TRIALS_S = 600.0
 _TRIALS_POLL_S = 4.5
 """One request waits this long for trials. A much later answer would look like one from a host whose clock is ahead."""
 _FIRST_ANSWER_S = 2.5
-"""A member has this long to answer the request for new trials. It waits for them for `_SHARE_OF_TRIALS` of that time."""
-_SHARE_OF_TRIALS = 0.4
+"""A member has this long to answer the request for new trials."""
+_TRIALS_SHARE = 0.4
+"""The share of that time for which the member waits for its trials to end, before it answers anyway."""
 CLUSTERS_AT_ONCE = 96
 """So many clusters are asked at once. Each request takes a file descriptor, of which a process usually has 1024."""
 
@@ -89,7 +90,7 @@ def ask_members(
     now = datetime.fromtimestamp(context.clock.wall(), UTC)  # just before the members are asked, to compare their clocks
     budget = context.budget(min(within, _FIRST_ANSWER_S) if trials else within)
     members = membership.with_silent(cluster)
-    path = schema.with_trials(budget * _SHARE_OF_TRIALS, is_routine=is_routine) if trials else schema.DETAILED
+    path = schema.with_trials(budget * _TRIALS_SHARE, is_routine=is_routine) if trials else schema.DETAILED
     # `listening_servers` names the members whose agent does not answer, but whose server's port is open.
     answers, listening_servers = context.client.status_and_listening(members, budget=budget, path=path)
     have_run_trials = trials and any(answer.answered and not answer.patroni for answer in answers)
@@ -135,8 +136,8 @@ def read_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool
         reading = ask_members(context, entry.cluster, trials=trials, is_routine=True, poll_dcs=poll_dcs)
         if not trials or not _members_with_running_trials(reading):
             return entry, reading, []
-        unfinished = _await_trials(context, reading, is_routine=True)
-        return entry, ask_members(context, entry.cluster, poll_dcs=poll_dcs), unfinished
+        trial_warnings = _await_trials(context, reading, is_routine=True)
+        return entry, ask_members(context, entry.cluster, poll_dcs=poll_dcs), trial_warnings
 
     _ = context.client  # made here, so that all threads share it
     poll_dcs = dcs_poll.shared_poll(context)
@@ -147,8 +148,8 @@ def read_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool
         if isinstance(result, Unread):
             yield result
             continue
-        entry, reading, unfinished = result
-        context.warn(*entry.warnings, *(f"{reading.scope}: {warning}" for warning in unfinished))
+        entry, reading, trial_warnings = result
+        context.warn(*entry.warnings, *(f"{reading.scope}: {warning}" for warning in trial_warnings))
         yield reading
 
 

@@ -92,7 +92,7 @@ def preview(context: CommandContext, scope: str, options: DrainOptions, planned:
         return Reached(cast(DrainStep, step).reaches)
 
     results = procedure.preview(Draining(options, cluster).next_step, seen, success)
-    for receiver in conditions.foreign_receivers(options.name, reading):
+    for receiver in conditions.non_member_receivers(options.name, reading):
         context.warn(f'"{receiver}" streams from {options.name} and is no member, so the drain does not move it')
     return [result.stage for result in results]
 

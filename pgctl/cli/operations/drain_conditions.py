@@ -41,7 +41,7 @@ def has_answered(reading: Reading, name: str) -> bool:
     return name in reading.answer_by_name and reading.answer_by_name[name].answered
 
 
-def role_to_give_up(before: Cluster, name: str, reading: Reading) -> str | None:
+def why_still_needed(before: Cluster, name: str, reading: Reading) -> str | None:
     """Returns why the cluster still depends on the member, as a synchronous standby or as an upstream, or None.
 
     Raises PgctlError if waiting cannot help, because the drain has ended or the member has become the leader.
@@ -54,21 +54,33 @@ def role_to_give_up(before: Cluster, name: str, reading: Reading) -> str | None:
         raise PgctlError(f"{name} has become the leader meanwhile")
     if member is None or not member.drained:
         return f"the agent of {name} has not applied the drain"
-    leader_status = reading.answer_by_name.get(reading.last_leader)
-    senders = leader_status.report.replication if leader_status else None
-    confirms_commits = any(
-        sender.application_name == name and sender.sync_state in ("sync", "quorum") for sender in senders or ()
-    )
+    confirms_commits = _leader_counts_as_synchronous(name, reading)
     # Both must have dropped the member: the list of synchronous standbys in the DCS, and the leader's server.
     if cluster.synchronous and (cluster.sync.lists(name) or confirms_commits):
         return f"{name} is still a synchronous standby"
-    # A standby that cascaded from the member must leave it, and stream from the leader if it streamed before the drain.
+    if reason := _why_cascade_remains(before, name, reading):
+        return reason
+    return "no other standby is synchronous yet" if outcome.lacks_synchronous_standby(cluster) else None
+
+
+def _leader_counts_as_synchronous(name: str, reading: Reading) -> bool:
+    """Returns whether the leader's pg_stat_replication shows the member as a synchronous standby."""
+    leader_status = reading.answer_by_name.get(reading.last_leader)
+    senders = leader_status.report.replication if leader_status else None
+    return any(sender.application_name == name and sender.sync_state in ("sync", "quorum") for sender in senders or ())
+
+
+def _why_cascade_remains(before: Cluster, name: str, reading: Reading) -> str | None:
+    """Returns which standby that cascaded from the member has not moved to the leader yet, or None.
+
+    Each must leave the member, and must stream from the leader if it streamed before the drain.
+    """
     for standby in _cascading_standbys(name, reading):
         if standby.upstream != name and _is_receiver(standby.name, name, reading):
             return f"{standby.name} still streams from {name}"
         if standby.lacks_stream and membership.is_streaming(before.member(standby.name)):
             return f"{standby.name} does not stream from the leader yet"
-    return "no other standby is synchronous yet" if outcome.lacks_synchronous_standby(cluster) else None
+    return None
 
 
 def _cascading_standbys(name: str, reading: Reading) -> list[MemberPicture]:
@@ -88,7 +100,7 @@ def _is_receiver(standby: str, upstream: str, reading: Reading) -> bool:
     return any(sync.is_shown_as(standby, receiver) for receiver in _receivers(upstream, reading))
 
 
-def staying_standbys(name: str, reading: Reading) -> list[str]:
+def standbys_that_would_stay(name: str, reading: Reading) -> list[str]:
     """Returns the standbys that would keep streaming from the drained member, because they run Patroni."""
     cluster = reading.picture.cluster
     return [
@@ -98,7 +110,7 @@ def staying_standbys(name: str, reading: Reading) -> list[str]:
     ]
 
 
-def foreign_receivers(name: str, reading: Reading) -> list[str]:
+def non_member_receivers(name: str, reading: Reading) -> list[str]:
     """Returns the non-members that stream from this standby, such as a standby cluster or a logical consumer."""
     receivers = () if name == reading.last_leader else _receivers(name, reading)
     return [

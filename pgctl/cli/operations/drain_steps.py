@@ -102,9 +102,10 @@ class Reached(NamedTuple):
 
 @dataclass(frozen=True)
 class DrainStep(Step[Reached]):
-    """A step that `reaches` that stage if all goes well. Unless it says otherwise, it sends nothing and only waits."""
+    """The base of all steps of a drain. By default a step sends nothing, and only waits."""
 
     reaches: ClassVar[Stage]
+    """The stage that the drain is in once this step has succeeded."""
     options: DrainOptions
 
     @property
@@ -129,11 +130,13 @@ class Reserve(DrainStep):
             raise seen.store_error
         if reasons := self.options.blockers(seen.reading):
             raise RequestRefused(
-                self._refusal(seen), detail="; ".join(reasons), hint=f"`{seen.reading.command('status')}` says more."
+                self._refusal_message(seen), detail="; ".join(reasons), hint=f"`{seen.reading.command('status')}` says more."
             )
-        if staying_standbys := conditions.staying_standbys(self.name, seen.reading):
+        if staying_standbys := conditions.standbys_that_would_stay(self.name, seen.reading):
             detail = f"Patroni would keep {show_list(staying_standbys)} streaming from it, by the tag replicatefrom"
-            raise RequestRefused(self._refusal(seen), detail=detail, hint="Remove that tag for now, and reload Patroni.")
+            raise RequestRefused(
+                self._refusal_message(seen), detail=detail, hint="Remove that tag for now, and reload Patroni."
+            )
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         context.hint_if_interrupted = (
@@ -144,9 +147,9 @@ class Reserve(DrainStep):
         return (drain_marks.send(context, seen.keys, self.name, operations.BEGIN_DRAIN, request),)
 
     def end(self, seen: Observation, request: SentRequest) -> Again | Reached:
-        return drain_marks.again_if_contended(seen, request.answers[0], self._refusal(seen)) or Reached(self.reaches)
+        return drain_marks.again_if_contended(seen, request.answers[0], self._refusal_message(seen)) or Reached(self.reaches)
 
-    def _refusal(self, seen: Observation) -> str:
+    def _refusal_message(self, seen: Observation) -> str:
         return f"{self.name} of {seen.keys.scope} cannot be drained"
 
 
@@ -209,7 +212,7 @@ class AwaitRoles(DrainStep):
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Reached:
         note = "it gets no new readers, and is not promoted or synchronous"
-        wait = conditions.wait_for(partial(conditions.role_to_give_up, self.before), self.name, seen)
+        wait = conditions.wait_for(partial(conditions.why_still_needed, self.before), self.name, seen)
         return wait or Reached(self.reaches, note)
 
 
@@ -275,17 +278,17 @@ class SendClientsAway(DrainStep):
             yield f"the agent of {self.name} is too old to observe load balancers: they may still send readers"
         if departure.cut_pids:
             yield (
-                f"{self._transactions(len(departure.cut_pids))} outlasted the connection, "
+                f"{self._describe_transactions(len(departure.cut_pids))} outlasted the connection, "
                 "which a load balancer or the client closed. "
                 "HAProxy does that with `on-marked-down shutdown-sessions`, whatever --grace says"
             )
         # `short` counts the interrupted transactions that had run for less than the grace period.
         if long_transactions := clients.interrupted - clients.short:
-            yield f"{self._transactions(long_transactions)} outlasted --grace, and had to be ended"
+            yield f"{self._describe_transactions(long_transactions)} outlasted --grace, and had to be ended"
         if clients.short:
-            yield f"{self._transactions(clients.short)} began during --grace, and had to be ended with it"
+            yield f"{self._describe_transactions(clients.short)} began during --grace, and had to be ended with it"
 
-    def _transactions(self, count: int) -> str:
+    def _describe_transactions(self, count: int) -> str:
         return f"{show_count(count, 'transaction')} on {self.name}"
 
 

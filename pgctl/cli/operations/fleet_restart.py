@@ -82,10 +82,10 @@ class FleetRestart:
                 self._skipped_results.append(_skipped(*entry))
                 continue
             cluster = refreshed_clusters.get(entry.cluster.scope, entry.cluster)
-            self._note_failures(cluster)
+            self._update_failed_clusters(cluster)
             if entry.malformed:  # a sentence for each key in the DCS that could not be parsed
                 self._skipped_results.append(_skipped(cluster.scope, entry.malformed[0]))
-            elif self._pending_members(cluster) or self._is_busy(cluster):
+            elif self._pending_members(cluster) or self._has_restart_or_switchover(cluster):
                 self._due_clusters.append(cluster)
             # Nothing is due here, but a server that failed to start, or a missing leader, is still reported.
             elif why := restarts.blocker(cluster) or fleet_restart_checks.outage(cluster):
@@ -218,33 +218,22 @@ class FleetRestart:
             detail = f"the command stopped waiting for its result: {why_not_serving}"
             why_stop = f"{scope} is not known to serve as before"
             return ClusterResult(scope, RequestOutcome.UNKNOWN, detail, members=results, why_stop=why_stop)
-        if failures := [result for result in results if result.outcome not in SUCCESSFUL]:
-            # The cluster as a whole was tried, so a skipped member makes it a failure.
-            cluster_outcome = RequestOutcome.FAILED if failures[0].outcome is RequestOutcome.SKIPPED else failures[0].outcome
-            detail = " ".join(map(member_operations.describe, failures))
-            return ClusterResult(scope, cluster_outcome, detail, members=results, why_stop=why_stop)
-        if why_stop is not None:
-            return ClusterResult(scope, RequestOutcome.FAILED, detail=why_stop, members=results, why_stop=why_stop)
-        has_restarted = any(result.outcome is RequestOutcome.DONE for result in results)
-        return ClusterResult(scope, RequestOutcome.DONE if has_restarted else RequestOutcome.ALREADY, members=results)
+        return _summarize_members(scope, results, why_stop)
 
     # --- whether a cluster may be restarted ---
 
     def _plan_restart(self, seen: Observation, *, is_dry_run: bool) -> RollingRestart:
         """Returns the rolling restart of the cluster's pending members. Raises RequestRefused if it must be skipped."""
         cluster = current_cluster(seen)
-        self._note_failures(cluster)
+        self._update_failed_clusters(cluster)
         if why := restarts.blocker(cluster) or fleet_restart_checks.outage(cluster):
             raise RequestRefused(why)
         restart = RollingRestart.of(seen, self._pending_members(cluster), self._options)
         members = restart.members
         if not members:
             return restart
-        if (
-            why := fleet_restart_checks.obstacle(cluster)
-            or self._why_held_back(cluster)
-            or self._describe_down_members(seen)
-        ):
+        why = fleet_restart_checks.obstacle(cluster) or self._why_held_back(cluster) or self._describe_down_members(seen)
+        if why:
             raise RequestRefused(why)
         permission.check(self._context, members, schema.RESTART)
         # In a real run the switchover is checked at its turn, once the restarted standbys have caught up.
@@ -270,13 +259,12 @@ class FleetRestart:
             if scope != cluster.scope and fleet_restart_checks.why_held_back(cluster, failed_cluster):
                 keys = self._context.store(scope).read(budget=self._context.budget(), event_history=False)
                 reread_cluster = member_operations.read_picture(self._context, keys).cluster
-                self._note_failures(reread_cluster)
+                self._update_failed_clusters(reread_cluster)
                 if why := fleet_restart_checks.why_held_back(cluster, reread_cluster):
                     return why
         return None
 
-    def _note_failures(self, cluster: Cluster) -> None:
-        """Records the cluster in `_failed_clusters` if a server of it fails to start, and otherwise removes it there."""
+    def _update_failed_clusters(self, cluster: Cluster) -> None:
         if fleet_restart_checks.failed_members(cluster):
             self._failed_clusters[cluster.scope] = cluster
         else:
@@ -289,7 +277,7 @@ class FleetRestart:
             if restarts.is_due(cluster, member) and target.has_role(cluster, member, self._role)
         ]
 
-    def _is_busy(self, cluster: Cluster) -> bool:
+    def _has_restart_or_switchover(self, cluster: Cluster) -> bool:
         """Returns whether a restart or a switchover is under way, which another run may have begun."""
         is_leader_busy = cluster.leader_member in _members_in_transition(cluster)
         return is_leader_busy or bool(restarts.restarting_members(cluster)) or self._has_switchover_under_way(cluster)
@@ -329,13 +317,26 @@ def _require_dcs(seen: Observation) -> Observation:
     return seen
 
 
-def _why_stop(now: Cluster, results: Sequence[MemberResult]) -> str | None:
+def _summarize_members(scope: str, results: Sequence[MemberResult], why_stop: str | None) -> ClusterResult:
+    """Returns the result for a cluster from those for its members. The first member that has not succeeded decides."""
+    if failures := [result for result in results if result.outcome not in SUCCESSFUL]:
+        # The cluster as a whole was tried, so a skipped member makes it a failure.
+        cluster_outcome = RequestOutcome.FAILED if failures[0].outcome is RequestOutcome.SKIPPED else failures[0].outcome
+        detail = " ".join(map(member_operations.describe, failures))
+        return ClusterResult(scope, cluster_outcome, detail, members=results, why_stop=why_stop)
+    if why_stop is not None:
+        return ClusterResult(scope, RequestOutcome.FAILED, detail=why_stop, members=results, why_stop=why_stop)
+    has_restarted = any(result.outcome is RequestOutcome.DONE for result in results)
+    return ClusterResult(scope, RequestOutcome.DONE if has_restarted else RequestOutcome.ALREADY, members=results)
+
+
+def _why_stop(cluster: Cluster, results: Sequence[MemberResult]) -> str | None:
     """Returns why these results forbid the next cluster. The restart that failed may have been another run's."""
     if any(result.answer is ApiAnswer.WITHDRAWN for result in results):
-        return f"a restart in {now.scope} was withdrawn"
+        return f"a restart in {cluster.scope} was withdrawn"
     names = [result.member for result in results if restart_turn.may_have_left_server_down(result)]
-    names += [member.name for member in now.members if restarts.has_failed_start(member)]
-    return f"the server of {names[0]} in {now.scope} was not seen to start with its new settings" if names else None
+    names += [member.name for member in cluster.members if restarts.has_failed_start(member)]
+    return f"the server of {names[0]} in {cluster.scope} was not seen to start with its new settings" if names else None
 
 
 def _render(results: Sequence[ClusterResult]) -> CommandOutput:

@@ -211,16 +211,23 @@ def read_answer(answer: CallResult) -> MemberResult:
     result = MemberResult(name, RequestOutcome.DONE, text, status=status, body=body, answer=api_answers.recognize(text))
     error = failure_in(answer.response) if text else None
     if status in (401, 403):
-        default_setting = "ctl.authentication" if status == 401 else ""
-        setting = _SETTING_TO_CHECK.get(result.answer, default_setting)
-        hint = f" (check {setting} in the configuration)" if setting else ""
-        return result._replace(outcome=RequestOutcome.REFUSED, text=f"{text or status}{hint}", error=None if hint else error)
+        return _as_access_refusal(result, error)
     if status == 202:
         return result._replace(outcome=RequestOutcome.SCHEDULED)
     if status < 300:
         return result
     outcome = RequestOutcome.FAILED if status >= 500 else RequestOutcome.REFUSED
     return result._replace(outcome=outcome, text=text or f"answered {status}", error=error)
+
+
+def _as_access_refusal(result: MemberResult, error: Failure | None) -> MemberResult:
+    """Returns the result for the status 401 or 403. If a setting may be the cause, its name replaces the member's error."""
+    default_setting = "ctl.authentication" if result.status == 401 else ""
+    setting = _SETTING_TO_CHECK.get(result.answer, default_setting)
+    hint = f" (check {setting} in the configuration)" if setting else ""
+    return result._replace(
+        outcome=RequestOutcome.REFUSED, text=f"{result.text or result.status}{hint}", error=None if hint else error
+    )
 
 
 def exit_code(results: Sequence[MemberResult]) -> ExitCode:

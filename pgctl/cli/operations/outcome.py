@@ -100,38 +100,39 @@ def _await_possible_delays(before: Cluster, started: Collection[str], seen: Obse
     return seen.wait_at_most("replay", f"{names[0]} has WAL to replay", _REPORT_TIMEOUT, distances=lags)
 
 
-def _why_not_serving(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> str | None:
+def _why_not_serving(before: Cluster, latest: Cluster, reading: Reading, started: Collection[str]) -> str | None:
     """Returns why the cluster does not serve as it should after the command, or None if it does."""
-    if not membership.is_leading(now.leader_member):
-        return f"the server of {now.leader_name} does not serve" if now.leader else "there is no leader"
+    if not membership.is_leading(latest.leader_member):
+        return f"the server of {latest.leader_name} does not serve" if latest.leader else "there is no leader"
     writes = judge.writes(reading)
     # A standby cluster never accepts writes.
-    if not writes.work and now.settings.standby_cluster is None:
+    if not writes.work and latest.settings.standby_cluster is None:
         return writes.why
     in_service = _members_in_service(before)
-    reasons = [f"{name} is unreachable" for name in started if now.member(name) is None]
-    for member in now.members:
+    reasons = [f"{name} is unreachable" for name in started if latest.member(name) is None]
+    for member in latest.members:
         is_awaited = member.name in started or (member.name in in_service and _has_answered(reading, member.name))
         member_picture = reading.picture.members[member.name]
-        should_stream = is_awaited and member.name != now.leader_name and member_picture.expected.is_to_stream
+        should_stream = is_awaited and member.name != latest.leader_name and member_picture.expected.is_to_stream
         if should_stream and not member_picture.streams:
             errors = reading.answer_by_name[member.name].report.errors_about(error_messages.Subject.SERVER)
             reasons.append(f"{member.name} does not stream" + (f" ({errors[-1].message})" if errors else ""))
     return "; ".join(reasons) or None
 
 
-def _new_problems(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> list[str]:
+def _new_problems(before: Cluster, latest: Cluster, reading: Reading, started: Collection[str]) -> list[str]:
     """Returns the problems that the command has caused, and that should pass by themselves."""
     earlier_problems = _earlier_problems(before, reading, started)
     answering = {answer.name for answer in reading.answers if answer.answered}
     # The subscriber of an upgrade has another major version on purpose.
-    judged_members = {name for name in answering if not now.upgrade.is_upgrade_subscriber(name)}
+    judged_members = {name for name in answering if not latest.upgrade.is_upgrade_subscriber(name)}
 
     problems = []
     for finding in judge.judge(reading).needs_person:  # the verdict's problems and risks
         if finding.check in _TRANSIENT_CHECKS and (not finding.member or finding.member in judged_members):
             problems.append(finding.problem)
-    for name, listed_problems in availability.problems_by_member(pictures.draw(now)).items():  # as `pgctl list` shows them
+    problems_in_list = availability.problems_by_member(pictures.draw(latest))  # as `pgctl list` shows them
+    for name, listed_problems in problems_in_list.items():
         if name in judged_members:
             problems += listed_problems
 

@@ -74,10 +74,10 @@ def warnings(restart: RollingRestart, down: Mapping[str, str]) -> tuple[str, ...
     cluster = restart.before
     switches_over = restart.options.switchover and cluster.leader_member in restart.members
     switchover_cautions = cautions(cluster, FailoverRequest(cluster.leader_name)) if switches_over else ()
-    return (*_warn_of_down_members(cluster, restart.members, down), *switchover_cautions)
+    return (*_down_member_warnings(cluster, restart.members, down), *switchover_cautions)
 
 
-def _warn_of_down_members(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> tuple[str, ...]:
+def _down_member_warnings(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> tuple[str, ...]:
     """Returns the warning about restarting these members while those in `down` are down. It is empty if none is."""
     restarted_names = {member.name for member in restarted} - down.keys()
     if not down or not restarted_names:
@@ -165,13 +165,13 @@ def _build_forecast(
     cluster = restart.before
     options = restart.options
 
-    def success(step: Step[Turn]) -> Turn:
+    def assumed_turn(step: Step[Turn]) -> Turn:
         assert isinstance(step, RestartServer)
         outcome = RequestOutcome.REFUSED if step.member.name in unready else RequestOutcome.DONE
         return Turn.of(MemberResult(step.member.name, outcome), cluster)
 
     # Only the planned turns are previewed. Whether a standby needs a further one is known only after the leader's restart.
-    turns = procedure.preview(restart.next_step, seen, success)[: len(restart.members)]
+    turns = procedure.preview(restart.next_step, seen, assumed_turn)[: len(restart.members)]
     unsuccessful_results = (turn.result for turn in turns if turn.result.outcome not in SUCCESSFUL)
     skipped = {result.member: f"will be skipped: {result.text}" for result in unsuccessful_results} | dict(unready)
     expected = of_restart(  # the steps and the write downtime
@@ -181,6 +181,12 @@ def _build_forecast(
     expected = expected._replace(
         steps=(*expected.steps, *(f"{name} {second_restart}." for name in restart.may_restart_twice))
     )
+    return _with_commits_warning(expected, restart, down)
+
+
+def _with_commits_warning(expected: Forecast, restart: RollingRestart, down: Mapping[str, str]) -> Forecast:
+    """Adds to the forecast that commits will wait, if the only possible synchronous standby restarts."""
+    cluster = restart.before
     standby = _only_synchronous_candidate(cluster, restart.members, down)
     if standby is None:
         return expected

@@ -186,7 +186,7 @@ class RestartServer(Step[Turn]):
     earlier: Sequence[Turn] = ()
     later: Sequence[str] = ()
     broken: Collection[str] = field(default=(), kw_only=True)
-    """These standbys did not stream before the first turn, so no later turn waits for that."""
+    """These standbys did not stream before the first turn, so no turn waits for them to stream."""
 
     def titles(self) -> tuple[str, str]:
         not_begun = f"restart of {', '.join(self.later)}" if self.later else ""
@@ -205,7 +205,7 @@ class RestartServer(Step[Turn]):
         """
         name = self.member.name
         why_stop = next((turn.why_stop for turn in self.earlier if turn.why_stop), None)
-        obstacle = why_stop or _await_dcs(seen) or await_others(seen, self.options) or self._await_service(seen)
+        obstacle = why_stop or _await_dcs(seen) or await_others(seen, self.options) or self._await_restarted_standbys(seen)
         if obstacle is not None:
             return obstacle if isinstance(obstacle, Wait) else Turn.skipped(name, obstacle, stops=True)
         cluster = current_cluster(seen)
@@ -219,7 +219,7 @@ class RestartServer(Step[Turn]):
             return Turn.not_needed(name)
         return self._skip_primary_if_untried(seen, member) or self._await_lowered_limits(seen, member)
 
-    def _await_service(self, seen: Observation) -> Wait | str | None:
+    def _await_restarted_standbys(self, seen: Observation) -> Wait | str | None:
         """Waits until the members that have restarted stream again, so that no two are out of service at once."""
         had_turn = {turn.result.member for turn in self.earlier if turn.result.outcome in SUCCESSFUL}
         awaited = (had_turn | seen.restarted) - {self.member.name, *self.broken}
@@ -241,27 +241,30 @@ class RestartServer(Step[Turn]):
         is_exempt = self.options.insist or self.options.leader_only or self.options.switchover or not standbys
         if member.name != cluster.leader_name or not changes or is_exempt:
             return None
-        # One standby is enough that serves, and on which none of these parameters is still waiting to be tried.
+        # The primary may restart if at least one standby serves, and has no untried change of the primary's parameters.
         for standby in standbys:
-            tried: set[tuple[str, str]] = set()
-            for turn in self.earlier:
-                if turn.result.member == standby.name:
-                    tried |= turn.tried
-            lacks_changes = restarts.share_a_parameter(restarts.testable_changes(standby) - tried, changes)
-            if restarts.is_serving(seen.answer(standby.name)) and not lacks_changes:
+            tried = self._changes_tried_by(standby.name)
+            has_untried_changes = restarts.share_a_parameter(restarts.testable_changes(standby) - tried, changes)
+            if restarts.is_serving(seen.answer(standby.name)) and not has_untried_changes:
                 return None
         return Turn.skipped(member.name, "no standby was seen to run with the pending settings")
+
+    def _changes_tried_by(self, name: str) -> set[tuple[str, str]]:
+        """Returns the pending changes with which that member has restarted in this run."""
+        tried: set[tuple[str, str]] = set()
+        for turn in self.earlier:
+            if turn.result.member == name:
+                tried |= turn.tried
+        return tried
 
     def _await_lowered_limits(self, seen: Observation, member: Member) -> Wait | Turn | None:
         """Waits until a standby has replayed the leader's lowered limits. A start before that would keep the former ones."""
         cluster = current_cluster(seen)
-        # Such a restart would apply nothing: its limits stay blocked, by a held replay or by the leader's own limits.
+        # A restart that is pending but not due would apply nothing. Its limits stay blocked, because the standby's replay is
+        # held back, or because the leader still has the higher limits.
         if member.pending_restart and not restarts.is_due(cluster, member):
             return Turn.deferred(member.name) if self.options.pending else None
-        # There are three signs that the standby has yet to replay them: this run has restarted the leader, the leader has
-        # no limit left to lower, or a standby of Patroni is behind the leader.
-        awaits_leaders_change = bool(restarts.blocked_limits(member)) and any(turn.was_leader for turn in self.earlier)
-        if awaits_leaders_change or restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
+        if self._has_yet_to_replay_limits(seen, cluster, member):
             notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
             if may_be_delayed(seen, member.name):
                 longest = _DELAYED_STANDBY_TIMEOUT
@@ -274,6 +277,13 @@ class RestartServer(Step[Turn]):
         if self.options.pending and is_last_turn and restarts.are_all_blocked(member.pending_restart_reason):
             return Turn.skipped(member.name, _why_limits_are_blocked(cluster, member))
         return None
+
+    def _has_yet_to_replay_limits(self, seen: Observation, cluster: Cluster, standby: Member) -> bool:
+        """Returns whether the leader has lowered a limit, and the standby may not have replayed that change yet."""
+        was_leader_restarted = any(turn.was_leader for turn in self.earlier)
+        if restarts.blocked_limits(standby) and was_leader_restarted:
+            return True
+        return restarts.has_to_replay(cluster, standby.name) or _is_patroni_standby_behind(seen, standby)
 
     # --- the request, and the end condition ---
 
@@ -331,7 +341,7 @@ class RestartServer(Step[Turn]):
         name = self.member.name
         status = seen.answer(name)
         if restarts.is_serving(status):
-            return self._ask_again(seen) or Turn.not_needed(name, answer.status)
+            return self._repeat_if_limit_pending(seen) or Turn.not_needed(name, answer.status)
         text = state_phrase(status.state) if status.answered else status.why_unreachable
         longest = restarts.longest_start(seen.keys)
         # A member that has not answered has no state. One that says "running" has yet to answer a query.
@@ -340,7 +350,7 @@ class RestartServer(Step[Turn]):
             return wait
         return Turn.of(MemberResult(name, RequestOutcome.FAILED, f"it {text}", answer=ApiAnswer.RESTART_FAILED))
 
-    def _ask_again(self, seen: Observation) -> Again | Turn | None:
+    def _repeat_if_limit_pending(self, seen: Observation) -> Again | Turn | None:
         """Repeats the request while a lowered limit is still pending, or returns None if none is.
 
         An agent of an earlier release answers that nothing is pending when it has yet to replay the limit.
@@ -369,7 +379,7 @@ def may_be_delayed(seen: Observation, name: str) -> bool:
     return answer.patroni and member_picture.member.tags.nofailover and has_unreplayed_wal
 
 
-def _may_have_to_replay(seen: Observation, standby: Member) -> bool:
+def _is_patroni_standby_behind(seen: Observation, standby: Member) -> bool:
     """Returns whether a Patroni standby may have yet to replay a lowered limit, which Patroni does not report.
 
     That is assumed while its replay is behind the position that the restarted leader had when this wait began.

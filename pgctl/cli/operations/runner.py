@@ -53,15 +53,15 @@ class Runner:
         """
         results: list[R] = []
 
-        def choose(seen: Observation) -> Wait | Step[R] | R | None:
+        def choose_step(seen: Observation) -> Wait | Step[R] | R | None:
             """Returns the next step if it may be sent, else what its precondition gives. None means that all are done."""
             step = procedure(seen, results)
             obstacle = None if step is None else step.precondition(seen)
             return step if obstacle is None else obstacle
 
-        # `chosen` is a step that may be sent now, or the result of one whose precondition has ruled it out.
-        while (chosen := self._poll(self._noting_restarts(choose), lambda: Sources(detail))) is not None:
-            result = self._carry_out(chosen) if isinstance(chosen, Step) else chosen
+        # A precondition that rules a step out gives the result of that step, and then nothing is sent.
+        while (step_or_result := self._poll(self._with_restart_tracking(choose_step), lambda: Sources(detail))) is not None:
+            result = self._carry_out(step_or_result) if isinstance(step_or_result, Step) else step_or_result
             if isinstance(result, Again):  # the request had no effect, so the step is chosen again after a pause
                 self._show_wait(result.wait)
                 self._context.clock.sleep(_FAST_POLL_INTERVAL)
@@ -80,7 +80,7 @@ class Runner:
         explained: Sequence[Member] = (),
     ) -> R:
         """Reads the cluster until the condition gives a result, and returns that."""
-        result = self._poll(self._noting_restarts(condition), lambda: Sources(detail, explained))
+        result = self._poll(self._with_restart_tracking(condition), lambda: Sources(detail, explained))
         self.seen = replace(self.seen, waits={})
         return result
 
@@ -93,12 +93,8 @@ class Runner:
     def _carry_out(self, step: Step[R]) -> R | Again:
         """Sends the step's request, and polls until its end condition gives a result. Each phase is printed once."""
         context = self._context
-        self._set_withdrawal_hint(step, None)
-        requested, not_begun = step.titles()
-        if requested:  # after Ctrl-C, the context says what was requested, and what has not begun
-            context.sent_requests[:] = [requested]
-            context.not_begun = not_begun
-            context.print_status(f"waiting for the {requested}" + (f", then for the {not_begun}" if not_begun else ""))
+        self._set_withdrawal_hint(step, request=None)
+        self._announce(step)
         sent_at = context.clock.now()
         answers_or_call = step.send(context, self.seen)
         answers = () if isinstance(answers_or_call, PendingCall) else answers_or_call
@@ -123,7 +119,16 @@ class Runner:
 
         return self._poll(print_phases_and_check_end, collect_answer_and_choose_sources)
 
-    def _noting_restarts(self, condition: Callable[[Observation], R]) -> Callable[[Observation], R]:
+    def _announce(self, step: Step[R]) -> None:
+        """Shows what the step requests, and records that for the message after Ctrl-C."""
+        context = self._context
+        requested, not_begun = step.titles()
+        if requested:
+            context.sent_requests[:] = [requested]
+            context.not_begun = not_begun
+            context.print_status(f"waiting for the {requested}" + (f", then for the {not_begun}" if not_begun else ""))
+
+    def _with_restart_tracking(self, condition: Callable[[Observation], R]) -> Callable[[Observation], R]:
         """Wraps a condition so that each observation first records which members are restarting.
 
         It is used only while no request of this run is under way, so somebody else has requested these restarts.

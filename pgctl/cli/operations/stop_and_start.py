@@ -34,7 +34,7 @@ def next_stop(seen: Observation, done: Sequence[Results]) -> Step[Results] | Non
             return StopServers(_primaries(seen.keys))
         case [_paused, primaries] if member_operations.exit_code(primaries) is ExitCode.DONE:
             return StopServers(_remaining_members(seen.keys, primaries))
-        case [_paused, primaries, standbys] if running := _running_again(seen, (*primaries, *standbys)):
+        case [_paused, primaries, standbys] if running := _members_running_again(seen, (*primaries, *standbys)):
             return StopServers(running)
     return None
 
@@ -44,9 +44,9 @@ def next_start(seen: Observation, done: Sequence[Results]) -> Step[Results] | No
     cluster = seen.picture.cluster
     match done:
         case []:
-            return StartServers(_not_running(_primaries(cluster)))
+            return StartServers(_members_not_running(_primaries(cluster)))
         case [primaries]:
-            return StartServers(_not_running(_remaining_members(cluster, primaries)))
+            return StartServers(_members_not_running(_remaining_members(cluster, primaries)))
         case [primaries, standbys]:
             return ResumeWithPrimary(turns_on=False, started=(*primaries, *standbys))
     return None
@@ -63,7 +63,7 @@ def _remaining_members(cluster: Cluster, earlier_results: Results) -> list[Membe
     return [member for member in cluster.members if all(member.name != result.member for result in earlier_results)]
 
 
-def _running_again(seen: Observation, results: Results) -> list[Member]:
+def _members_running_again(seen: Observation, results: Results) -> list[Member]:
     """Returns the members whose servers were stopped and have been started since, as by somebody's switchover."""
     stopped = {result.member for result in results if result.outcome in SUCCESSFUL}
     running_states = (State.RUNNING, State.STARTING)
@@ -72,7 +72,7 @@ def _running_again(seen: Observation, results: Results) -> list[Member]:
     ]
 
 
-def _not_running(members: Sequence[Member]) -> list[Member]:
+def _members_not_running(members: Sequence[Member]) -> list[Member]:
     return [member for member in members if member.state != State.RUNNING]
 
 
@@ -93,10 +93,10 @@ class ChangeMaintenanceMode(Step[Results]):
         return Sources(Detail.KEYS)
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Results:
-        late = ", ".join(member.name for member in seen.keys.members if member.pause is not self.turns_on)
-        if not late:
+        late_members = ", ".join(member.name for member in seen.keys.members if member.pause is not self.turns_on)
+        if not late_members:
             return ()
-        problem = f"{late} has not followed the change of maintenance mode"
+        problem = f"{late_members} has not followed the change of maintenance mode"
         # An agent reads the setting in one cycle, and shows it in its key by the next.
         if wait := seen.wait("agents", problem, 2 * seen.keys.settings.loop_wait + 10):
             return wait
@@ -137,8 +137,14 @@ class StopServers(Step[Results]):
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Results:
         stopped = {answer.member for answer in request.answers if answer.outcome in SUCCESSFUL}
-        late = [member.name for member in seen.keys.members if member.name in stopped and member.state != State.STOPPED]
-        wait = seen.wait_at_most("keys", f"{late[0]} has not reported its stop", DEFAULT_TIMEOUT) if late else None
+        late_members = [
+            member.name for member in seen.keys.members if member.name in stopped and member.state != State.STOPPED
+        ]
+        wait = (
+            seen.wait_at_most("keys", f"{late_members[0]} has not reported its stop", DEFAULT_TIMEOUT)
+            if late_members
+            else None
+        )
         return wait or request.answers
 
 

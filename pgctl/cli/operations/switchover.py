@@ -24,7 +24,7 @@ from pgctl.cli.operations.switchover_course import SwitchoverResult
 from pgctl.cli.output import times
 from pgctl.dcs.store import Rejected
 from pgctl.model.failover import election, failover_checks
-from pgctl.model.members.member import Role, State
+from pgctl.model.members.member import Member, Role, State
 from pgctl.model.reports import api_answers
 from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
 from pgctl.model.stored import membership
@@ -42,13 +42,15 @@ _ARRIVAL_POLL_INTERVAL = Seconds(0.1)
 
 
 def read_cluster(context: CommandContext, scope: str | None) -> Cluster:
-    """Reads the cluster. In failsafe mode a leader may continue after its lock and its key have expired; this adds it."""
+    """Reads the cluster. It adds a leader that continues in failsafe mode after its lock and key have expired."""
     cluster = context.read_cluster(scope)
     possible_leaders = membership.possible_failsafe_leaders(cluster)
-    return _with_leader(cluster, member_operations.ask_status(context, possible_leaders) if possible_leaders else ())
+    return _with_failsafe_leader(
+        cluster, member_operations.ask_status(context, possible_leaders) if possible_leaders else ()
+    )
 
 
-def _with_leader(cluster: Cluster, answers: Iterable[PeerStatus]) -> Cluster:
+def _with_failsafe_leader(cluster: Cluster, answers: Iterable[PeerStatus]) -> Cluster:
     """Returns the cluster with the leader that the answers show in failsafe mode. One without a key is added as a member."""
     possible_leaders = {member.name: member for member in membership.possible_failsafe_leaders(cluster)}
     cluster = election.with_failsafe_leader(cluster, (answer for answer in answers if answer.name in possible_leaders))
@@ -108,7 +110,7 @@ def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest
         statuses = seen.reading.answer_by_name
         try:
             check_request(
-                _with_leader(seen.keys, statuses.values()), request, statuses, seen.reading.now, action, final=True
+                _with_failsafe_leader(seen.keys, statuses.values()), request, statuses, seen.reading.now, action, final=True
             )
         except RequestRefused as refusal:
             if wait := seen.wait("candidate", refusal.detail, election.CATCH_UP_WITHIN):
@@ -224,17 +226,7 @@ def _send(
     operation: Operation[FailoverRequest, str],
 ) -> MemberResult | PendingCall:
     """Sends the request to the first agent that can be reached, or else writes it to the DCS."""
-    answered = {name for name, status in statuses.items() if status.answered}
-    answered -= {course.leader_without_dcs(cluster, statuses)}  # it could not store the request
-    if request.restored_to:
-        answered = {cluster.leader_name or ""}  # only the leader's agent accepts a point-in-time recovery
-
-    # The leader is asked first, then the candidate, then the others by name.
-    members = sorted(
-        (member for member in cluster.members if member.name in answered),
-        key=lambda member: (member.name != cluster.leader_name, member.name != request.candidate, member.name),
-    )
-    for member in members:
+    for member in _members_to_ask(cluster, request, statuses):
         sent = _post(context, cluster, request, ApiCall.for_operation(member, operation, request))
         knows_only_failover = isinstance(sent, MemberResult) and sent.status == 501  # Not Implemented
         if operation is operations.SWITCHOVER and knows_only_failover:
@@ -244,6 +236,19 @@ def _send(
     if request.restored_to:
         raise PgctlError(f"the agent of the leader, {cluster.leader_name}, does not answer", hint="Nothing was requested.")
     return _write_to_dcs(context, cluster, request)
+
+
+def _members_to_ask(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> list[Member]:
+    """Returns the members whose agents can take the request: the leader, then the candidate, then the others by name."""
+    recipients = {name for name, status in statuses.items() if status.answered}
+    recipients -= {course.leader_without_dcs(cluster, statuses)}  # it could not store the request
+    if request.restored_to:
+        recipients = {cluster.leader_name or ""}  # only the leader's agent accepts a point-in-time recovery
+
+    return sorted(
+        (member for member in cluster.members if member.name in recipients),
+        key=lambda member: (member.name != cluster.leader_name, member.name != request.candidate, member.name),
+    )
 
 
 def _post(context: CommandContext, cluster: Cluster, request: FailoverRequest, call: ApiCall) -> MemberResult | PendingCall:
@@ -262,12 +267,12 @@ def _post(context: CommandContext, cluster: Cluster, request: FailoverRequest, c
     return pending if answer is None else member_operations.read_answer(answer)
 
 
-def _has_arrived(request: FailoverRequest, before: Cluster, now: Cluster) -> bool:
+def _has_arrived(request: FailoverRequest, before: Cluster, latest: Cluster) -> bool:
     """Whether the DCS shows this request or its result. It may show somebody else's, for which this one is refused."""
-    stored_request = now.failover_request
+    stored_request = latest.failover_request
     # No new request is stored. This one has arrived all the same if it was carried out and removed already.
-    if stored_request is None or now.revision("failover") == before.revision("failover"):
-        return phases.has_new_leader(before, now) and request.candidate in (None, now.leader_name)
+    if stored_request is None or latest.revision("failover") == before.revision("failover"):
+        return phases.has_new_leader(before, latest) and request.candidate in (None, latest.leader_name)
     is_same_kind = (stored_request.leader, stored_request.scheduled_at) == (request.leader, request.scheduled_at)
     return is_same_kind and request.candidate in (None, stored_request.candidate)
 

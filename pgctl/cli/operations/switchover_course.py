@@ -121,19 +121,21 @@ def _after_promotion(candidate: str | None, seen: Observation, sent: SentRequest
     Two kinds of members are not waited for: one that did not answer before the request and has no key in the DCS any more,
     and a former leader that cannot reach the DCS, where it would learn of the new leader.
     """
-    now = seen.keys
+    latest = seen.keys
     seconds = seen.since(_REJOIN).at - sent.at  # from the request to the first reading that showed the promotion
-    _streaming, late = monitor.split_standbys(sent.keys, now)
+    _streaming, late = monitor.split_standbys(sent.keys, latest)
     if not late:
-        return _promotion_result(candidate, now, seconds)
-    lost = {answer.name for answer in sent.before.answers if not answer.answered and now.member(answer.name) is None}
-    may_return = set(late) - lost - {leader_without_dcs(sent.keys, sent.before.answer_by_name)}
+        return _promotion_result(candidate, latest, seconds)
+    lost_members = {
+        answer.name for answer in sent.before.answers if not answer.answered and latest.member(answer.name) is None
+    }
+    may_return = set(late) - lost_members - {leader_without_dcs(sent.keys, sent.before.answer_by_name)}
     reason = "; ".join(f"{name} does not stream" for name in late)
     if may_return and (wait := seen.wait(_REJOIN, reason, _REJOIN_TIMEOUT)):
         return wait
     causes = "".join(_describe_last_error(seen.answer(name)) for name in late)
     remark = f", but these members do not stream from it yet: {', '.join(late)}{causes}"
-    return replace(_promotion_result(candidate, now, seconds, remark), late=tuple(late))
+    return replace(_promotion_result(candidate, latest, seconds, remark), late=tuple(late))
 
 
 def _describe_last_error(status: PeerStatus) -> str:
@@ -142,9 +144,9 @@ def _describe_last_error(status: PeerStatus) -> str:
     return f"; {status.name} says: {errors[-1].message}" if errors else ""
 
 
-def _promotion_result(candidate: str | None, now: Cluster, seconds: float | None, remark: str = "") -> SwitchoverResult:
+def _promotion_result(candidate: str | None, latest: Cluster, seconds: float | None, remark: str = "") -> SwitchoverResult:
     """Returns the result of a promotion. It is a failure if a member other than the candidate was promoted."""
-    leader = now.leader_name
+    leader = latest.leader_name
     if candidate not in (None, leader):
         detail = f"{leader} was promoted instead of {candidate}{remark}"
         return SwitchoverResult(ExitCode.FAILED, "elsewhere", detail, leader, seconds)
@@ -168,16 +170,16 @@ def describe_refusal(answer: MemberResult) -> str:
     return answer.text if hint in answer.text else f"{answer.text}. {answer.member} says: {hint}"
 
 
-def _is_given_up(now: Cluster, sent: SentRequest) -> bool:
+def _is_given_up(latest: Cluster, sent: SentRequest) -> bool:
     """Returns whether the request has left the DCS, and the leader is still the same.
 
     An answer alone does not show that. The agent answers when its own time is up, and a checkpoint can take longer.
     """
     # A missing request means that it has ended only if the key `/failover` was written since, or an agent has refused it.
-    was_stored = now.revision("failover") != sent.keys.revision("failover")
-    is_closed = now.failover_request is None and (was_stored or find_refusal(sent) is not None)
-    has_leader = now.leader is not None or leader_without_dcs(sent.keys, sent.before.answer_by_name) is not None
-    return is_closed and has_leader and not phases.has_new_leader(sent.keys, now)
+    was_stored = latest.revision("failover") != sent.keys.revision("failover")
+    has_request_ended = latest.failover_request is None and (was_stored or find_refusal(sent) is not None)
+    has_leader = latest.leader is not None or leader_without_dcs(sent.keys, sent.before.answer_by_name) is not None
+    return has_request_ended and has_leader and not phases.has_new_leader(sent.keys, latest)
 
 
 def _await_failure_reason(seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
@@ -207,9 +209,9 @@ def _await_failure_reason(seen: Observation, sent: SentRequest) -> Wait | Switch
     return SwitchoverResult(ExitCode.FAILED, "failed", detail, seen.keys.leader_name)
 
 
-def _recorded_failure_reason(before: Cluster, now: Cluster) -> str | None:
+def _recorded_failure_reason(before: Cluster, latest: Cluster) -> str | None:
     """Returns why the request has ended, if a new event says that."""
-    for event in _new_events(before, now):
+    for event in _new_events(before, latest):
         if event.what == EventKind.UNFULFILLED:
             return event.why
         if event.what == EventKind.CANCELLED and event.request in LEADER_CHANGES:
@@ -217,13 +219,13 @@ def _recorded_failure_reason(before: Cluster, now: Cluster) -> str | None:
     return None
 
 
-def _describe_failed_promotions(before: Cluster, now: Cluster) -> str:
+def _describe_failed_promotions(before: Cluster, latest: Cluster) -> str:
     """Returns why members could not be promoted meanwhile, to end a sentence."""
-    failed_promotions = (event for event in _new_events(before, now) if event.what in LEADER_CHANGES and event.failed)
+    failed_promotions = (event for event in _new_events(before, latest) if event.what in LEADER_CHANGES and event.failed)
     failures = {event.member: Failure.parse(event.failed) for event in failed_promotions}
     return "".join(f"; {name} says: {failure}" for name, failure in failures.items())
 
 
-def _new_events(before: Cluster, now: Cluster) -> list[Event]:
+def _new_events(before: Cluster, latest: Cluster) -> list[Event]:
     earlier_events = phases.known_events(before)
-    return [event for event in phases.known_events(now) if event not in earlier_events]
+    return [event for event in phases.known_events(latest) if event not in earlier_events]

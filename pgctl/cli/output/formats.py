@@ -79,7 +79,7 @@ def _draw_without_title(table: Table) -> str:
     return f"{drawn}\n"
 
 
-_FORMULA = r'[ "]*[=+@-]'
+_FORMULA_START = r'[ "]*[=+@-]'
 """A spreadsheet computes a cell that begins like this, after it has taken quotes away."""
 _SIGNED_VALUE = r"[+-]([\d.:]+(e[+-]?\d+)?( [\w :.+-]+)?|[Ii]nfinity)?"
 """This matches a signed number, offset or interval. It is not escaped: programs read it, and it can call no function."""
@@ -96,7 +96,7 @@ def to_tsv(table: Table, delimiter: str = "\t") -> str:
 
 def _tsv_cell(cell: str, delimiter: str) -> str:
     text = escape(str(cell).replace("\\", "\\\\"), keep="" if delimiter == "\t" else "\t")
-    is_formula = re.match(_FORMULA, text) and not re.fullmatch(_SIGNED_VALUE, text)
+    is_formula = re.match(_FORMULA_START, text) and not re.fullmatch(_SIGNED_VALUE, text)
     return f"\\{text}" if is_formula else text
 
 
@@ -169,7 +169,7 @@ def _wrap_column(table: Table, column: int, width: int) -> Table:
 def _drop_columns(table: Table, left_out: Collection[int]) -> Table:
     kept_indices = [index for index in range(len(table.columns)) if index not in left_out]
     columns, *rows = (tuple(row[index] for index in kept_indices) for row in (table.columns, *table.rows))
-    right = frozenset(new for new, old in enumerate(kept_indices) if old in table.right)
+    right = frozenset(new_index for new_index, old_index in enumerate(kept_indices) if old_index in table.right)
     footnotes = tuple(line for index, line in table.narrow.footnotes if index in left_out)
     return Table(columns, tuple(rows), right, table.title, footnotes=footnotes)
 

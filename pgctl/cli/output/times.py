@@ -159,7 +159,7 @@ def _examples_hint(*, past: bool) -> str:
 def _split_into_parts(text: str) -> _Parts:
     """Splits a time into its parts: word by word if possible, and otherwise as ISO 8601. Raises ValueError."""
     try:
-        parts = _parts_of_words(text)
+        parts = _recognize_words(text)
         is_rare_iso_form = parts.day is not None and re.fullmatch(_RARE_ISO_FORM, parts.day)
         if not is_rare_iso_form:
             return parts
@@ -170,7 +170,7 @@ def _split_into_parts(text: str) -> _Parts:
     return _Parts(parsed.time(), parsed.date().isoformat(), zone=parsed.tzname())
 
 
-def _parts_of_words(text: str) -> _Parts:
+def _recognize_words(text: str) -> _Parts:
     """Recognizes each word by its form, so that they may come in any order. Raises ValueError."""
     for pattern, replacement in _SUBSTITUTIONS:
         text = re.sub(pattern, replacement, text, flags=re.IGNORECASE)
@@ -221,21 +221,25 @@ def _resolve_moment(text: str, parts: _Parts, now: datetime, *, past: bool) -> d
         candidates.update(filter(zone.matches_abbreviation, zone.moments(wall_clock)))
     moments = sorted(candidates)
     if parts.day is None:  # of an hour that occurs twice, one may be over already
-        moments = [moment for moment in moments if _is_on_expected_side(moment, now, past=past)]
+        moments = [moment for moment in moments if _lies_in_meant_direction(moment, now, past=past)]
     if len(moments) == 1:
         return moments[0]
     if moments:
         repeated = "the clocks show this time twice, because summer time ends"
         cause = repeated if len(zones) == 1 else f"{parts.zone} stands for more than one offset from UTC"
         raise UsageError(f'"{text}" is ambiguous', detail=cause, hint=_offset_hint(moments))
-    # There is no such moment. Either the zone has another abbreviation on that date, or its clocks skip that time.
     zone, wall_clock = wall_clocks[0]
+    raise _no_such_moment_error(text, parts, zone, wall_clock)
+
+
+def _no_such_moment_error(text: str, parts: _Parts, zone: Zone, wall_clock: datetime) -> UsageError:
+    """Says why a time does not exist: its zone has another abbreviation on that date, or the clocks skip that time."""
     nearest = zone.nearest_moments(wall_clock)
     if zone.moments(wall_clock):
         cause = f"on {wall_clock.date()} that zone has {nearest[0].tzname()}, and not {parts.zone}"
     else:
         cause = f"on {wall_clock.date()} the clocks skip {wall_clock:%H:%M}, because summer time begins"
-    raise UsageError(f'"{text}" does not exist', detail=cause, hint=_offset_hint(nearest))
+    return UsageError(f'"{text}" does not exist', detail=cause, hint=_offset_hint(nearest))
 
 
 def _resolve_zones(text: str, word: str | None, year: int, *, past: bool) -> list[Zone]:
@@ -259,7 +263,7 @@ def _offset_hint(moments: Sequence[datetime]) -> str:
     return f"Write it with its offset: {' or '.join(map(to_exact_text, moments))}."
 
 
-def _is_on_expected_side(moment: datetime, now: datetime, *, past: bool) -> bool:
+def _lies_in_meant_direction(moment: datetime, now: datetime, *, past: bool) -> bool:
     """Whether the moment lies in the past if `past` is set, and in the future otherwise."""
     return moment <= now if past else moment > now
 
@@ -278,7 +282,7 @@ def _resolve_day(parts: _Parts, zone: Zone, now: datetime, *, past: bool) -> dat
 
     def has_suitable_moment(day: date) -> bool:
         moments = zone.nearest_moments(datetime.combine(day, parts.clock))
-        return any(_is_on_expected_side(moment, now, past=past) for moment in moments)
+        return any(_lies_in_meant_direction(moment, now, past=past) for moment in moments)
 
     # The days from today on, forward or backward. Today's time may be over, so its weekday must come up a second time.
     days = (today + timedelta(days=-count if past else count) for count in range(9))
@@ -295,7 +299,7 @@ def _parse_date(text: str, today: date, *, past: bool) -> date:
     if text.lower() in _DAYS_FROM_TODAY:
         return today + timedelta(days=_DAYS_FROM_TODAY[text.lower()])
     if re.fullmatch(_DATE_WITHOUT_YEAR, text):
-        return _in_nearest_year(text, today, past=past)
+        return _complete_with_year(text, today, past=past)
     days = sorted({reading.date() for reading in _parse_in_each_format(text, _DATE_FORMATS)})
     if not days:
         raise ValueError(text)
@@ -305,7 +309,7 @@ def _parse_date(text: str, today: date, *, past: bool) -> date:
     return days[0]
 
 
-def _in_nearest_year(text: str, today: date, *, past: bool) -> date:
+def _complete_with_year(text: str, today: date, *, past: bool) -> date:
     """Completes a date such as `Dec 12`, as `status` prints it. Raises ValueError if it is invalid.
 
     For a schedule it is the nearest such date and not the next one, so that a date just past is refused instead of being

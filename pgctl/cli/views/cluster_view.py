@@ -16,6 +16,7 @@ from pgctl.model.overview import pictures, restarts, upgrade_status
 from pgctl.model.overview.pictures import MemberPicture, Picture
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.drains import Drain
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.membership import SILENT
 from pgctl.model.values import addresses
 from pgctl.model.wal import lsns
@@ -133,20 +134,20 @@ class Column(NamedTuple):
     """The value in JSON and YAML, which is left out if it is ""."""
     heading: str = ""
     """The heading in the drawn table, if it differs from `title`."""
-    text: Callable[[MemberRow], object] | None = None
+    drawn: Callable[[MemberRow], object] | None = None
     """The cell in the drawn table, if it differs from `value`."""
     tsv: Callable[[MemberRow], object] | None = None
     """The cell in TSV, if it differs from `value`."""
     align_right: bool = False
-    optional: Callable[[MemberRow], object] | None = None
+    shown_if: Callable[[MemberRow], object] | None = None
     """The column is shown only if this is true for some member, or with --extended."""
-    extended: bool = True
-    """--extended shows this optional column even if it is empty."""
+    is_shown_by_extended: bool = True
+    """Whether --extended shows this column even if `shown_if` holds for no member."""
 
 
 COLUMNS = (
-    Column("Site", _site, optional=_site, extended=False),
-    Column("Member", lambda row: row.name, text=_tree_name),
+    Column("Site", _site, shown_if=_site, is_shown_by_extended=False),
+    Column("Member", lambda row: row.name, drawn=_tree_name),
     Column("Host", lambda row: row.host),
     Column("Role", lambda row: row.role),
     Column("State", lambda row: row.state),
@@ -156,7 +157,7 @@ COLUMNS = (
         "Receive Lag",
         lambda row: _lag_in_megabytes(row.receive),
         heading="Lag",
-        text=lambda row: _lag_text(row.receive),
+        drawn=lambda row: _lag_text(row.receive),
         align_right=True,
     ),
     Column("Replay LSN", lambda row: _lsn_text(row.replay, row), align_right=True),
@@ -164,29 +165,29 @@ COLUMNS = (
         "Replay Lag",
         lambda row: _lag_in_megabytes(row.replay),
         heading="Lag",
-        text=lambda row: _lag_text(row.replay),
+        drawn=lambda row: _lag_text(row.replay),
         align_right=True,
     ),
-    Column("Pending restart", _pending_restart, optional=_pending_restart),
+    Column("Pending restart", _pending_restart, shown_if=_pending_restart),
     Column(
         "Pending restart reason",
         lambda row: "\n".join(_pending_reasons(row)),
-        text=_short_reasons,
+        drawn=_short_reasons,
         tsv=lambda row: ", ".join(_pending_reasons(row)),
-        optional=_pending_restart,
+        shown_if=_pending_restart,
     ),
-    Column("Scheduled restart", _scheduled_restart, optional=_scheduled_restart),
+    Column("Scheduled restart", _scheduled_restart, shown_if=_scheduled_restart),
     Column(
         "Tags",
         lambda row: dict(row.member.tags.published) or "",
-        text=lambda row: _tags(row) if row.depth is None else _tags_in_line(row),
+        drawn=lambda row: _tags(row) if row.depth is None else _tags_in_line(row),
         tsv=_tags_in_line,
-        optional=_tags,
+        shown_if=_tags,
     ),
 )
 """The columns are patronictl's, and scripts read them by title. Add a value here, or to `FIELDS` for JSON and YAML only."""
 _SHORT_HEADINGS = {"Pending restart": "Restart", "Pending restart reason": "Reason", "Scheduled restart": "Scheduled"}
-_OPTIONAL_COLUMNS = (
+_DROPPED_IF_NARROW = (
     ("Receive LSN", "Receive Lag"),  # the other lag is never less
     ("Replay LSN",),
     ("Pending restart reason",),
@@ -230,7 +231,7 @@ def _with_host_labels(rows: Sequence[MemberRow]) -> list[MemberRow]:
 
 def _shown_columns(rows: Sequence[MemberRow], extended: bool) -> list[Column]:
     def is_shown(column: Column) -> bool:
-        return not column.optional or (extended and column.extended) or any(map(column.optional, rows))
+        return not column.shown_if or (extended and column.is_shown_by_extended) or any(map(column.shown_if, rows))
 
     return [column for column in COLUMNS if is_shown(column)]
 
@@ -239,14 +240,14 @@ def table(title: str, rows: Sequence[MemberRow], *, extended: bool = False) -> T
     """Returns the drawn table. It shows each lag with its unit, and an optional column only if a member has a value."""
     columns = _shown_columns(rows, extended)
     cells = tuple(tuple(_drawn_cell(column, row) for column in columns) for row in _with_host_labels(rows))
-    right = frozenset(index for index, column in enumerate(columns) if column.align_right)
+    right_aligned = frozenset(index for index, column in enumerate(columns) if column.align_right)
     headings = tuple(column.heading or column.title for column in columns)
-    return Table(headings, cells, right, title, NarrowLayout() if extended else _narrow_layout(columns, rows))
+    return Table(headings, cells, right_aligned, title, NarrowLayout() if extended else _narrow_layout(columns, rows))
 
 
 def _drawn_cell(column: Column, row: MemberRow) -> str:
     """Returns the escaped text of a cell. A list becomes several lines."""
-    value = column.text(row) if column.text else column.value(row)
+    value = column.drawn(row) if column.drawn else column.value(row)
     return "\n".join(map(escape, value)) if isinstance(value, list) else escape(str(value))
 
 
@@ -257,7 +258,7 @@ def _tsv_cell(column: Column, row: MemberRow) -> str:
 def _narrow_layout(columns: Sequence[Column], rows: Sequence[MemberRow]) -> NarrowLayout:
     """Returns how these columns adapt to a narrow terminal."""
     titles = [column.title for column in columns]
-    optional_columns = (tuple(titles.index(title) for title in group if title in titles) for group in _OPTIONAL_COLUMNS)
+    optional_columns = (tuple(titles.index(title) for title in group if title in titles) for group in _DROPPED_IF_NARROW)
     headings = tuple(_SHORT_HEADINGS.get(column.title, column.heading or column.title) for column in columns)
     footnotes = tuple((titles.index("Pending restart reason"), line) for line in _pending_restart_lines(rows))
     footnotes += tuple((titles.index("Scheduled restart"), line) for line in _scheduled_restart_lines(rows))
@@ -292,9 +293,11 @@ def tsv_table(rows: Sequence[tuple[str, MemberRow]], *, extended: bool = False) 
     return Table(("Cluster", *(column.title for column in columns)), cells)
 
 
-def member_documents(cluster: str, rows: Sequence[MemberRow], facts: Mapping[str, object]) -> list[dict[str, object]]:
-    """Returns an object for each member, for JSON and YAML. Each repeats the `facts` about the whole cluster."""
-    return [_member_document(cluster, row) | dict(facts) for row in _with_host_labels(rows)]
+def member_documents(
+    cluster: str, rows: Sequence[MemberRow], cluster_fields: Mapping[str, object]
+) -> list[dict[str, object]]:
+    """Returns an object for each member, for JSON and YAML. Each repeats the `cluster_fields`."""
+    return [_member_document(cluster, row) | dict(cluster_fields) for row in _with_host_labels(rows)]
 
 
 def _member_document(cluster: str, row: MemberRow) -> dict[str, object]:
@@ -415,10 +418,9 @@ def render(
 
     With `now`, the absence of a drained member is no problem until the time of its drain has run out.
     """
-    # The three collections are the output for people, for JSON and YAML, and for TSV.
     pretty: list[Table | str] = [timestamp] if timestamp else []
-    value: list[dict[str, object]] = []
-    all_rows: list[tuple[str, MemberRow]] = []
+    json_members: list[dict[str, object]] = []
+    tsv_rows: list[tuple[str, MemberRow]] = []
     for picture in clusters:
         cluster = picture.cluster
         member_rows = rows(picture, for_people=for_people)
@@ -429,12 +431,12 @@ def render(
         pretty.append(table(title(cluster), drawn_rows, extended=extended))
         pretty.extend(f" {name}: {delay}" for name, delay in availability.delays(picture).items())
         pretty.extend(footer(cluster))
-        value.extend(member_documents(cluster.scope, member_rows, facts(picture, now)))
-        all_rows.extend((cluster.scope, row) for row in member_rows)
-    return CommandOutput(tuple(pretty), tsv_table(all_rows, extended=extended), value)
+        json_members.extend(member_documents(cluster.scope, member_rows, _cluster_fields(picture, now)))
+        tsv_rows.extend((cluster.scope, row) for row in member_rows)
+    return CommandOutput(tuple(pretty), tsv_table(tsv_rows, extended=extended), json_members)
 
 
-def facts(picture: Picture, now: float | None) -> dict[str, object]:
+def _cluster_fields(picture: Picture, now: float | None) -> dict[str, object]:
     """Returns the fields about the whole cluster, for JSON and YAML."""
     cluster = picture.cluster
     fields: dict[str, object] = {"system_identifier": cluster.known_identifier, "paused": cluster.settings.pause}
@@ -459,13 +461,18 @@ def footer(cluster: Cluster) -> tuple[str, ...]:
     request = cluster.failover_request
     if request is None:
         return tuple(lines)
+    return (*lines, *_failover_request_lines(request))
+
+
+def _failover_request_lines(request: FailoverRequest) -> tuple[str, ...]:
+    """Says when a requested switchover or failover happens, and between which members."""
     if request.scheduled_at is not None or request.schedule_error:
         at = request.scheduled_at.isoformat() if request.scheduled_at else request.schedule_error
-        lines.append(f" Switchover scheduled at: {at}")
+        headline = f" Switchover scheduled at: {at}"
     else:
-        lines.append(f" {'Switchover' if request.switchover else 'Failover'} under way")
+        headline = f" {'Switchover' if request.switchover else 'Failover'} under way"
     names = (("from", request.leader), ("to", request.destination))
-    return (*lines, *(f"{label:>24}: {name}" for label, name in names if name))
+    return (headline, *(f"{label:>24}: {name}" for label, name in names if name))
 
 
 def rollback_state(cluster: Cluster) -> str | None:
@@ -473,15 +480,15 @@ def rollback_state(cluster: Cluster) -> str | None:
 
     The *keeper* is the member that stays on the former major version, and follows the new primary for a rollback.
     """
-    plan = cluster.upgrade
-    why = f": {plan.fault}" if plan.fault else ""
-    keeps = f"{plan.keeper} keeps PostgreSQL {plan.former}"
-    if not plan.keeper:
-        ended = plan.rollback_step == Step.GIVEN_UP and plan.fault
-        return f"There is no rollback to PostgreSQL {plan.former} any more{why}" if ended else None
-    if plan.rollback_step != Step.FOLLOWING:
-        return f"{keeps}, and does not follow{why}"
+    upgrade = cluster.upgrade
+    fault_suffix = f": {upgrade.fault}" if upgrade.fault else ""
+    keeper_clause = f"{upgrade.keeper} keeps PostgreSQL {upgrade.former}"
+    if not upgrade.keeper:
+        was_ended_by_fault = upgrade.rollback_step == Step.GIVEN_UP and upgrade.fault
+        return f"There is no rollback to PostgreSQL {upgrade.former} any more{fault_suffix}" if was_ended_by_fault else None
+    if upgrade.rollback_step != Step.FOLLOWING:
+        return f"{keeper_clause}, and does not follow{fault_suffix}"
     return (
-        f"{keeps}, and {upgrade_status.keeper_state(cluster)}: "
+        f"{keeper_clause}, and {upgrade_status.keeper_state(cluster)}: "
         "`pgctl upgrade --back` rolls back to it, `pgctl upgrade --finish` makes it a standby"
     )

@@ -31,7 +31,7 @@ class ClusterRow(NamedTuple):
     pending_restart: tuple[str, ...] | None = None
     """The members that `restart --pending` would restart."""
     drained: tuple[str, ...] | None = None
-    leads: bool | None = None
+    has_working_leader: bool | None = None
     """Whether the leader's server runs in its role. Only the sort order and the last line use this."""
 
 
@@ -54,7 +54,7 @@ def cluster_row(picture: Picture, problems: Sequence[str]) -> ClusterRow:
         problems=tuple(problems),
         pending_restart=tuple(member.name for member in cluster.members if restarts.is_due(cluster, member)),
         drained=tuple(cluster.drains),
-        leads=membership.is_leading(leader) and cluster.leader_name in present,
+        has_working_leader=membership.is_leading(leader) and cluster.leader_name in present,
     )
 
 
@@ -64,7 +64,9 @@ def unread_row(scope: str, why: str) -> ClusterRow:
 
 def in_order(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
     """Sorts the clusters: first those without a working leader, then those with other problems or pending restarts."""
-    return tuple(sorted(rows, key=lambda row: (bool(row.leads), not row.problems, not row.pending_restart, row.cluster)))
+    return tuple(
+        sorted(rows, key=lambda row: (bool(row.has_working_leader), not row.problems, not row.pending_restart, row.cluster))
+    )
 
 
 def _problem_cell(row: ClusterRow) -> str:
@@ -92,6 +94,15 @@ _NARROW = NarrowLayout(optional_columns=((3,), (4,), (5,)))
 
 def render(rows: Sequence[ClusterRow], timestamp: str = "") -> CommandOutput:
     """Returns the output. `timestamp` is its first line."""
+    published_fields = tuple(name for name in ClusterRow._fields if name != "has_working_leader")
+    documents = [{name: getattr(row, name) for name in published_fields} for row in rows]
+    tsv_rows = tuple(tuple(map(_cell, document.values())) for document in documents)
+    heading = (timestamp,) if timestamp else ()
+    return CommandOutput((*heading, _drawn_table(rows), _total(rows)), Table(published_fields, tsv_rows), documents)
+
+
+def _drawn_table(rows: Sequence[ClusterRow]) -> Table:
+    """Returns the table for people. It has columns for pending restarts and drains only if some cluster has any."""
     columns = dict(_COLUMNS)
     narrow = _NARROW
     problem_column = len(_COLUMNS) - 1  # it is wrapped to make space for the columns that are added here
@@ -102,12 +113,7 @@ def render(rows: Sequence[ClusterRow], timestamp: str = "") -> CommandOutput:
         columns["Drained"] = lambda row: ", ".join(row.drained or ())
         narrow = narrow._replace(headings=(*(narrow.headings or _COLUMNS), "Drained"), wrapped_column=problem_column)
     cells = tuple(tuple(str(show(row)) for show in columns.values()) for row in rows)
-    table = Table(tuple(columns), cells, _RIGHT_ALIGNED, " All clusters ", narrow)
-    published_fields = tuple(name for name in ClusterRow._fields if name != "leads")
-    documents = [{name: getattr(row, name) for name in published_fields} for row in rows]
-    tsv_rows = tuple(tuple(map(_cell, document.values())) for document in documents)
-    heading = (timestamp,) if timestamp else ()
-    return CommandOutput((*heading, table, _total(rows)), Table(published_fields, tsv_rows), documents)
+    return Table(tuple(columns), cells, _RIGHT_ALIGNED, " All clusters ", narrow)
 
 
 def _cell(value: object) -> str:
@@ -121,7 +127,7 @@ def _cell(value: object) -> str:
 def _total(rows: Sequence[ClusterRow]) -> str:
     """Returns the totals, because the first rows of a long table scroll out of sight."""
     with_problems = sum(bool(row.problems) for row in rows)
-    without_leader = sum(row.leads is False for row in rows)
+    without_leader = sum(row.has_working_leader is False for row in rows)
     pending = sum(bool(row.pending_restart) for row in rows)
     total = f" Clusters: {len(rows)}, with problems: {with_problems}, without a working leader: {without_leader}"
     return f"{total}, with pending restarts: {pending}" if pending else total

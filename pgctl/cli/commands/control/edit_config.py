@@ -5,7 +5,6 @@ import shlex
 import sys
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
 
 import click
 from click.shell_completion import CompletionItem
@@ -101,7 +100,7 @@ def diff(before: Mapping[str, object], after: Mapping[str, object]) -> str:
 
 
 def _offer_settings(_ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """Offers `name=` for each cluster-wide setting, with its meaning. Keys with the scope L belong in the local file."""
+    """Offers `name=` for each cluster-wide setting, with its meaning. Keys of the local file (scope "L") are left out."""
     meanings = {row.name: row.meaning for row in settings_table.TABLE if row.name != "postgresql"}
     meanings |= {f"postgresql.{key.name}": key.meaning for key in postgresql_section.TABLE if key.scope != "L"}
     return [CompletionItem(f"{name}=", help=meaning) for name, meaning in meanings.items() if name.startswith(incomplete)]
@@ -141,7 +140,16 @@ def _offer_parameters(_ctx: click.Context, _: click.Parameter, incomplete: str) 
     help="Do not ask, and store values even if they are unknown, out of range, or rejected by a server.",
 )
 @options.yes
-def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force: bool, **edits: Any) -> ExitCode:
+def edit_config(
+    context: CommandContext,
+    cluster: str | None,
+    quiet: bool,
+    assignments: tuple[str, ...],
+    parameters: tuple[str, ...],
+    apply: str | None,
+    replace: str | None,
+    force: bool,
+) -> ExitCode:
     """Change the cluster-wide settings.
 
     Without --set, --pg, --apply or --replace the command opens the settings in $EDITOR. For example: `pgctl edit-config
@@ -151,24 +159,25 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
     pending. A warning names the members that have not done so in time. The command restarts nothing, and does not wait
     until the other changes are in effect.
     """
-    for option in ("replace", "apply"):  # each names a file, whose settings take the place of its name
-        edits[option] = _read_document(context, edits[option]) if edits[option] else None
+    replacement = _read_document(context, replace) if replace else None
+    patch = _read_document(context, apply) if apply else None
     context.require_dcs()
     current = context.read_cluster(cluster)
-    if current.config is None and edits["replace"] is None:
+    if current.config is None and replacement is None:
         raise PgctlError(f"{current.scope} has no settings in the DCS", hint="Write them all with --replace FILE.")
     stored = current.config or {}
-    # A file option that was not given is None, and a repeatable option is an empty tuple.
-    has_edit_options = any(edit not in (None, ()) for edit in edits.values())
+    has_edit_options = bool(assignments or parameters) or patch is not None or replacement is not None
     editor_text = None if has_edit_options else _open_editor(stored)
     try:
         if editor_text is None:
-            changed = apply_edits(stored, **edits)
+            new_config = apply_edits(stored, assignments, parameters, apply=patch, replace=replacement)
         else:
-            changed = parse_settings(context, editor_text, "the edited text")
-        change_kind = Change.EDIT if edits["replace"] is None else Change.REPLACEMENT
+            new_config = parse_settings(context, editor_text, "the edited text")
+        change_kind = Change.EDIT if replacement is None else Change.REPLACEMENT
         # Some keys belong to the agents, such as those of a pair of clusters. This refuses a change to them.
-        permitted = config_owners.permitted_document(current.config, settings_document.plain_numbers(changed), change_kind)
+        permitted = config_owners.permitted_document(
+            current.config, settings_document.plain_numbers(new_config), change_kind
+        )
         return _check_and_store(context, current, permitted, quiet, force)
     except PgctlError as error:
         if editor_text is not None:
@@ -218,17 +227,17 @@ def _read_document(context: CommandContext, path: str) -> dict[str, object]:
 
 
 def _check_and_store(
-    context: CommandContext, cluster: Cluster, changed: Mapping[str, object], quiet: bool, force: bool
+    context: CommandContext, cluster: Cluster, new_config: Mapping[str, object], quiet: bool, force: bool
 ) -> ExitCode:
     """Checks the changed settings, shows the difference, asks for confirmation, stores them, and prints the result."""
     stored = cluster.config or {}
-    if merge.equal_as_text(stored, changed):
-        return context.print_output(render(cluster, changed, ParameterCheck((), {}), changed=False))
-    context.store(cluster.scope).config_text(changed)  # refuses oversized settings before the diff
-    parameter_check = settings_operations.check_parameters(context, cluster, stored, changed)
-    errors = (*new_errors(stored, changed), *_errors_that_block_writes(cluster, changed), *parameter_check.rejected)
+    if merge.equal_as_text(stored, new_config):
+        return context.print_output(render(cluster, new_config, ParameterCheck((), {}), changed=False))
+    context.store(cluster.scope).config_text(new_config)  # refuses oversized settings before the diff
+    parameter_check = settings_operations.check_parameters(context, cluster, stored, new_config)
+    errors = (*new_errors(stored, new_config), *_errors_that_block_writes(cluster, new_config), *parameter_check.rejected)
     if not quiet and context.output_format is Format.PRETTY:
-        context.print_message(diff(stored, changed).rstrip("\n"))
+        context.print_message(diff(stored, new_config).rstrip("\n"))
     if errors and not force:
         raise PgctlError(
             "nothing was stored", detail="; ".join(errors), hint="Correct it, or use --force to store it anyway."
@@ -238,8 +247,16 @@ def _check_and_store(
         context.warn(f"{override.name} is overridden on {show_list(members)}: {override.reason}")
     if not force:
         prompt.confirm("Store these settings?", "Use --yes to go ahead without confirmation.")
+    _store_and_await_restarts(context, cluster, new_config, parameter_check)
+    return context.print_output(render(cluster, new_config, parameter_check, changed=True))
+
+
+def _store_and_await_restarts(
+    context: CommandContext, cluster: Cluster, new_config: Mapping[str, object], parameter_check: ParameterCheck
+) -> None:
+    """Writes the settings to the DCS, and waits until the members that need a restart report it as pending."""
     store = context.store(cluster.scope)
-    written = store.change_config(cluster, changed, Change.EDIT, budget=context.budget())
+    written = store.change_config(cluster, new_config, Change.EDIT, budget=context.budget())
     if isinstance(written, Rejected):
         raise PgctlError(
             "nothing was stored: another user changed the settings meanwhile",
@@ -250,7 +267,6 @@ def _check_and_store(
         settings_operations.await_pending_restarts(context, cluster, parameter_check.restarts)
     elif any(parameter_check.restarts.values()):
         context.warn("pending restarts were not awaited, because a value is rejected: check `pgctl list` before you restart")
-    return context.print_output(render(cluster, changed, parameter_check, changed=True))
 
 
 def render(

@@ -44,12 +44,18 @@ def flush(context: CommandContext, words: tuple[str, ...], role: str, force: boo
     elif request_kind == "restart":
         results = _cancel_restarts(context, target.select_members(cluster, names, role), force)
     else:
-        request_kind = "reinitialization"
-        context.sent_requests.append("withdrawal of the reinitialization")
-        members = target.select_members(cluster, names, role)
-        answers = member_operations.send(context, members, operations.CANCEL_REINITIALIZE, None)
-        results = [_interpret_answer(answer) for answer in answers]
-    return context.print_output(member_operations.render([_with_sentence(result, request_kind) for result in results]))
+        results = _cancel_reinitializations(context, cluster, names, role)
+    noun = "reinitialization" if request_kind == "reinit" else request_kind
+    return context.print_output(member_operations.render([_with_sentence(result, noun) for result in results]))
+
+
+def _cancel_reinitializations(
+    context: CommandContext, cluster: Cluster, names: Sequence[str], role: str
+) -> list[MemberResult]:
+    context.sent_requests.append("withdrawal of the reinitialization")
+    members = target.select_members(cluster, names, role)
+    answers = member_operations.send(context, members, operations.CANCEL_REINITIALIZE, None)
+    return [_interpret_answer(answer) for answer in answers]
 
 
 def _with_sentence(result: MemberResult, request_kind: str) -> MemberResult:
@@ -91,7 +97,8 @@ def _cancel_restarts(context: CommandContext, members: Sequence[Member], force: 
     if scheduled and not force:
         prompt.confirm(f"Cancel the scheduled restart of {', '.join(member.name for member in scheduled)}?")
     context.sent_requests.append("cancelling of restarts")
-    sent = member_operations.send(context, scheduled if context.is_patronictl else members, operations.CANCEL_RESTART, None)
+    members_to_ask = scheduled if context.is_patronictl else members
+    sent = member_operations.send(context, members_to_ask, operations.CANCEL_RESTART, None)
     answers = {result.member: _interpret_answer(result) for result in sent}
     unscheduled = [member for member in members if member not in scheduled]
     results = [_result_without_schedule(context, member, answers.get(member.name)) for member in unscheduled]
@@ -114,7 +121,7 @@ def _result_without_schedule(context: CommandContext, member: Member, answer: Me
 
 
 def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResult:
-    """Cancels the switchover through an agent, or in the DCS itself if no agent can.
+    """Withdraws the switchover, unless there is none, or it is too late for that.
 
     In a pair of clusters, the switchover may also be one to the *partner*, which is the cluster at the other site.
     Such a switchover is recorded in the setting `pair`, not in the key `failover`, and only an agent can withdraw it.
@@ -130,6 +137,12 @@ def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResul
         return MemberResult(scope, RequestOutcome.ALREADY, "no switchover is scheduled")
     if (refusal := request_conflicts.against_withdrawal(cluster, context.local_time())) is not None:
         return MemberResult(scope, RequestOutcome.REFUSED, refusal)
+    return _withdraw_switchover(context, cluster, is_to_partner=is_to_partner)
+
+
+def _withdraw_switchover(context: CommandContext, cluster: Cluster, *, is_to_partner: bool) -> MemberResult:
+    """Asks an agent to withdraw the switchover. If none does, it deletes the request from the DCS, if it can."""
+    scope = cluster.scope
     is_under_way = is_to_partner or request_conflicts.under_way(cluster, context.local_time()) is not None
     context.sent_requests.append(f"cancelling of the switchover of {scope}")
     answer = member_operations.send_to_any(context, cluster, operations.CANCEL_SWITCHOVER, None)

@@ -49,7 +49,13 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     is_only_in_etcd = is_etcd_member and named_etcd_members.isdisjoint(known_names(cluster, words))
     if etcd_options and is_only_in_etcd:
         return _remove_from_etcd(context, etcd_options, names[0], force)
-    names = tuple(dict.fromkeys(names))
+    return _forget_members(context, cluster, tuple(dict.fromkeys(names)), etcd_options, force)
+
+
+def _forget_members(
+    context: CommandContext, cluster: Cluster, names: Sequence[str], etcd_options: Mapping[str, object] | None, force: bool
+) -> ExitCode:
+    """Checks the request, asks for confirmation, and removes the members from the leader, the proxies and etcd."""
     check_names(cluster, names)
     _refuse_running_members(context, cluster, names)
     listed = ", ".join(names)
@@ -60,7 +66,7 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     forgotten = [result.member for result in results if result.outcome is RequestOutcome.DONE]
     own_hosts.forget_proxies(context, cluster, forgotten)
     for name in forgotten:
-        if etcd_options and (line := etcd_hosts.remove(context, etcd_options, name)):
+        if etcd_options and (line := own_hosts.etcd_hosts().remove(context, etcd_options, name)):
             context.print_message(line)
     for name in followers(cluster, names):
         context.warn(f"{name} is configured to replicate from a member that is forgotten: correct its tag replicatefrom")
@@ -89,7 +95,7 @@ def run(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> list
     for name in names:
         timeout = cluster.settings.ttl + _ANSWER_TIMEOUT
         answer = member_operations.call(context, leader, operations.FORGET, Forget(name), timeout)
-        results.append(explain_result(name, answer))
+        results.append(_result_for_member(name, answer))
     return results
 
 
@@ -176,7 +182,7 @@ def _await_expiry_of_keys(context: CommandContext, cluster: Cluster, names: Sequ
         )
 
 
-def explain_result(name: str, result: MemberResult) -> MemberResult:
+def _result_for_member(name: str, result: MemberResult) -> MemberResult:
     """Turns the leader's answer into the result for the forgotten member."""
     if result.status == 501:  # Not Implemented
         text = f"{result.member} runs Patroni, or an older pgctl, and keeps the slot for `member_slots_ttl`"

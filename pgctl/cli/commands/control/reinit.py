@@ -44,15 +44,15 @@ class ClonePlans(NamedTuple):
     """These members cannot be cloned."""
     data_go_first: dict[str, str]
     """These members must delete their data before the clone begins."""
-    unknown: dict[str, str]
+    without_plan: dict[str, str]
     """These members have not sent a plan."""
     set_aside: set[str]
     """These members keep their former data after the clone, because it may hold commits that no other member has."""
 
     @property
-    def at_risk(self) -> dict[str, str]:
+    def may_delete_first(self) -> dict[str, str]:
         """The members that may delete their data first. One without a plan may run Patroni, which always does."""
-        return self.unknown | self.data_go_first
+        return self.without_plan | self.data_go_first
 
 
 class StateBefore(NamedTuple):
@@ -94,7 +94,7 @@ class Reinitialization(Step[list[MemberResult]]):
         return Sources(Detail.KEYS)
 
     def end(self, seen: Observation, request: SentRequest) -> list[MemberResult]:
-        return [explain_result(answer) for answer in request.answers]
+        return [_busy_as_refusal(answer) for answer in request.answers]
 
 
 @options.command("reinit")
@@ -130,7 +130,7 @@ def reinit(
     if dry_run:
         permission.check(context, members, schema.REINITIALIZE)
         unready = forecast.find_unready_members(context, members, busy=not force)
-        predicted = of_reinit(cluster, members, refusals | unready, plans.at_risk, plans.set_aside)
+        predicted = of_reinit(cluster, members, refusals | unready, plans.may_delete_first, plans.set_aside)
         return context.print_output(forecast.render(cluster.scope, predicted))
     if refusals:
         detail = "; ".join(f"{name} {refusal}" for name, refusal in refusals.items())
@@ -138,7 +138,7 @@ def reinit(
             "the reinitialization is not possible, and nothing was changed", detail=detail, hint=clone_plan.HINT
         )
     _announce_or_confirm(context, cluster, members, body, plans)
-    before = _read_before(context, members) if wait else {}
+    before = _read_states_before(context, members) if wait else {}
     results = Runner(context, cluster).take(Reinitialization(members, body, plans))
     if wait:
         return context.print_output(member_operations.render(_await_clones(context, cluster, members, results, before)))
@@ -151,7 +151,9 @@ def _announce_or_confirm(
     """Says what happens to each member's data, and asks. With --force it only prints what the user may not expect."""
     risks = [_describe_possible_loss(cluster, member) for member in members] if body.accept_data_loss else []
     steps = {
-        str(member.name): reinit_step(member.name, plans.at_risk.get(member.name), sets_aside=member.name in plans.set_aside)
+        str(member.name): reinit_step(
+            member.name, plans.may_delete_first.get(member.name), sets_aside=member.name in plans.set_aside
+        )
         for member in members
     }
     if body.force:
@@ -174,10 +176,10 @@ def _await_clones(
         member for member, result in zip(members, results, strict=True) if result.outcome in member_operations.SUCCESSFUL
     ]
 
-    def progress(status: PeerStatus, explanation: Explanation) -> JobState:
+    def judge_member(status: PeerStatus, explanation: Explanation) -> JobState:
         return judge_progress(before[status.name], status, explanation)
 
-    job_results = jobs.follow(context, cluster, started, progress)
+    job_results = jobs.follow(context, cluster, started, judge_member)
     final_results = _await_streams(context, cluster, [job_results.get(result.member, result) for result in results])
     return [result.with_sentence_if(RequestOutcome.DONE, f"{result.member} {result.text}.") for result in final_results]
 
@@ -195,7 +197,9 @@ def _await_streams(context: CommandContext, before: Cluster, results: Sequence[M
         if what_is_missing is not None:
             text = f"has a new clone, but {what_is_missing}"
             return MemberResult(result.member, RequestOutcome.UNKNOWN, text, sentence=f"{result.member} {text}.")
-        return result._replace(text=f"{result.text} and streams") if is_streaming(latest.member(result.member)) else result
+        if is_streaming(latest.member(result.member)):
+            return result._replace(text=f"{result.text} and streams")
+        return result
 
     return [with_stream_state(result) if result.member in cloned else result for result in results]
 
@@ -204,10 +208,12 @@ def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Rei
     """Asks what the request would do with each member's data. Measuring may take long, so only live agents are asked."""
     statuses = member_operations.ask_status(context, members)
     alive = [member for member, status in zip(members, statuses, strict=True) if status.answered]
-    plans = ClonePlans(refusals={}, data_go_first={}, unknown={member.name: _NO_PLAN for member in members}, set_aside=set())
+    plans = ClonePlans(
+        refusals={}, data_go_first={}, without_plan={member.name: _NO_PLAN for member in members}, set_aside=set()
+    )
     for result in member_operations.send(context, alive, operations.PLAN_CLONE, body):
         if plan := result.read(operations.PLAN_CLONE):
-            del plans.unknown[result.member]
+            del plans.without_plan[result.member]
             if plan.refusal:
                 plans.refusals[result.member] = plan.refusal
             elif plan.data_go_first:
@@ -227,7 +233,7 @@ def _describe_possible_loss(cluster: Cluster, member: Member) -> str:
     return f"Whatever only {member.name} has is lost, even if no other member can be read."
 
 
-def _read_before(context: CommandContext, members: Sequence[Member]) -> dict[str, StateBefore]:
+def _read_states_before(context: CommandContext, members: Sequence[Member]) -> dict[str, StateBefore]:
     statuses = member_operations.ask_status(context, members)
     explanations = member_operations.explain(context, *members)
     return {
@@ -258,7 +264,7 @@ def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]
     return members
 
 
-def explain_result(result: MemberResult) -> MemberResult:
+def _busy_as_refusal(result: MemberResult) -> MemberResult:
     """Reports a busy member as a refusal, with the option that overrides it."""
     if result.outcome is RequestOutcome.FAILED and result.answer is ApiAnswer.BUSY:
         return MemberResult(result.member, RequestOutcome.REFUSED, f"{result.text}; --force cancels it", result.status)
@@ -291,6 +297,11 @@ def judge_progress(before: StateBefore, status: PeerStatus, explanation: Explana
             return RequestOutcome.FAILED, failure or attempt.failed
     if explanation.withheld:  # the agent holds back a step that cannot be undone
         return RequestOutcome.STARTED, f"waits, because {explanation.withheld}"
+    return _judge_by_server_state(before, status, failure)
+
+
+def _judge_by_server_state(before: StateBefore, status: PeerStatus, failure: str | None) -> JobState:
+    """Returns how far a reinitialization has got, if no job or event shows that. `failure` is the agent's last failure."""
     # Patroni reports neither jobs nor events, so only its state shows a failure.
     if status.patroni and is_failed_start(status.state):
         return RequestOutcome.FAILED, f"its server {state_phrase(status.state)}"

@@ -74,20 +74,36 @@ def restart(
     context.quiet = is_for_cron and context.output_format is Format.PRETTY and not sys.stdout.isatty()
     if options.is_for_fleet(everything, patterns, words):
         return _restart_fleet(context, patterns, role, restart_options, dry_run=dry_run)
+    is_unattended = is_for_cron and not sys.stdout.isatty()
+    return _restart_cluster(context, words, role, restart_options, is_unattended=is_unattended, dry_run=dry_run)
+
+
+def _restart_cluster(
+    context: CommandContext,
+    words: tuple[str, ...],
+    role: str,
+    restart_options: RestartOptions,
+    *,
+    is_unattended: bool,
+    dry_run: bool,
+) -> ExitCode:
+    """Plans and carries out the restart in one cluster. `words` are the command's arguments: the cluster and its members."""
     cluster, names = target.read_target(context, words)
     chosen_names = {member.name for member in target.select_members(cluster, names, role)}
     restart_options = replace(restart_options, leader_only=chosen_names <= {cluster.leader_name})
     runner = Runner(context, cluster)
-    is_unattended = is_for_cron and not sys.stdout.isatty()
     # A scheduled restart is planned from the DCS alone. For an immediate one the members are asked for their status too.
-    detail = Detail.KEYS if scheduled_at else Detail.STATUSES
-    plan = runner.wait(partial(_plan, chosen_names, restart_options, is_unattended), detail)
+    detail = Detail.KEYS if restart_options.scheduled_at else Detail.STATUSES
+    plan = runner.wait(partial(_plan_restart, chosen_names, restart_options, is_unattended), detail)
     if not plan.members:
         _report_nothing_to_restart(context, cluster, role, pending=restart_options.pending)
-        if restart_options.pending and runner.seen.restarted and not dry_run:  # somebody else has restarted servers
-            return outcome.confirm(context, plan.before, runner.seen.restarted)
         # With --pending it is normal that nothing is to be done. Otherwise the user has chosen a role that no member has.
-        return ExitCode.DONE if restart_options.pending else ExitCode.FAILED
+        if not restart_options.pending:
+            return ExitCode.FAILED
+        restarted_by_others = runner.seen.restarted
+        if restarted_by_others and not dry_run:
+            return outcome.confirm(context, plan.before, restarted_by_others)
+        return ExitCode.DONE
     return _forecast_and_restart(context, plan, runner, dry_run=dry_run)
 
 
@@ -119,7 +135,7 @@ def _report_nothing_to_restart(context: CommandContext, cluster: Cluster, role: 
     context.print_output(member_operations.render((), already_printed=True))
 
 
-def _plan(
+def _plan_restart(
     chosen_names: Collection[str], restart_options: RestartOptions, is_unattended: bool, seen: Observation
 ) -> Wait | RollingRestart:
     """Returns which of the chosen members restart and in what order, or a `Wait` if it is too early to decide that.

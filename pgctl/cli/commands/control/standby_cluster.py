@@ -115,22 +115,28 @@ def run(
             other_site.remote().finish(context, cluster)
         return context.print_output(render(cluster, change, "already so", ""))
     check_possible(cluster, change)
-    checks_remote_primary = change.is_promotion and not context.is_patronictl and not force
-    # The check refuses an unsafe promotion. It returns a sentence if the remote primary has stopped and all its WAL is here.
-    # That sentence replaces the usual warning that the remote primary is not stopped.
-    no_loss_sentence = None
-    if checks_remote_primary:
-        no_loss_sentence = other_site.remote().check(context, cluster, allow_hazard=allow_hazard)
-    if no_loss_sentence is None:
+    steps = None
+    if change.is_promotion and not context.is_patronictl and not force:
+        steps = _check_remote_primary(context, cluster, allow_hazard=allow_hazard)
+    if steps is None:
         steps = describe_steps(cluster, change)
-    else:
-        steps = (no_loss_sentence, f"{cluster.leader_name} will be promoted.")
     if dry_run:
         context.print_message(*steps)
         return context.print_output(render(cluster, change, "would be done", "nothing was changed"))
     if not force:
         forecast.confirm(context, cluster, f"{change.action.capitalize()} of {cluster.scope}?", *steps)
     return _carry_out(context, cluster, change)
+
+
+def _check_remote_primary(context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> tuple[str, ...] | None:
+    """Refuses an unsafe promotion, and returns the steps to show if the promotion is known to lose nothing, else None.
+
+    It loses nothing if the remote primary has stopped and all its WAL is here. The usual warning would then be wrong.
+    """
+    no_loss_sentence = other_site.remote().check(context, cluster, allow_hazard=allow_hazard)
+    if no_loss_sentence is None:
+        return None
+    return no_loss_sentence, f"{cluster.leader_name} will be promoted."
 
 
 def _carry_out(context: CommandContext, cluster: Cluster, change: RoleChange) -> ExitCode:

@@ -138,8 +138,7 @@ def _request(
     """
     if dry_run:
         permission.check_leader(context, cluster, schema.FAILOVER if action == "failover" else schema.SWITCHOVER)
-    refuses_hazards = request.switchover and not request.allow_hazard
-    if refuses_hazards:
+    if _refuses_hazards(request):
         statuses = member_operations.ask_cluster_after_trials(context, cluster)
     else:
         statuses = member_operations.ask_cluster(context, cluster)
@@ -151,12 +150,7 @@ def _request(
     switchover_operations.check_request(
         cluster, request, statuses, context.local_time(), action, in_patronis_words=context.is_patronictl
     )
-    hazards = failover_checks.hazard_warnings(cluster, request_if_due_now, statuses)
-    # Under the name `patronictl` a hazard is only a warning, because scripts for that tool do not expect the refusal.
-    if hazards and not context.is_patronictl and refuses_hazards:
-        hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
-        raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(hazards), hint=hint)
-    context.warn(*cautions(cluster, request), *hazards)
+    _refuse_or_warn_of_risks(context, cluster, request, request_if_due_now, statuses, action)
     if request.site is not None:
         site_note = f"The leader chooses a standby in site {request.site} when the switchover is due"
         context.print_message(f"{site_note}. At present that would be {request_if_due_now.candidate}.")
@@ -165,19 +159,55 @@ def _request(
         expected = of_switchover(cluster, request_if_due_now, statuses, action)
         return context.print_output(forecast.render(cluster.scope, expected))
 
-    time_suffix = f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
     if not force:
-        expected = of_switchover(cluster, request_if_due_now, statuses, action)
-        explanation = (*switchover_steps(cluster, request_if_due_now, statuses), *forecast.costs(expected))
-        new_leader = "the best standby" if request.scheduled_at else describe_new_leader(cluster, request, statuses)
-        question = f"{action.capitalize()} {cluster.scope} to {request.destination or new_leader}{time_suffix}?"
-        forecast.confirm(context, cluster, question, *explanation)
-    context.sent_requests.append(f"{action} of {cluster.scope}{time_suffix}")
+        _confirm(context, cluster, request, request_if_due_now, statuses, action)
+    context.sent_requests.append(f"{action} of {cluster.scope}{_time_suffix(request)}")
     result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
     output = render(cluster.scope, action, request, result)
     if result.result == "done":
         output = output._replace(code=_await_service(context, cluster, request, statuses, result))
     return context.print_output(output)
+
+
+def _refuses_hazards(request: FailoverRequest) -> bool:
+    return request.switchover and not request.allow_hazard
+
+
+def _refuse_or_warn_of_risks(
+    context: CommandContext,
+    cluster: Cluster,
+    request: FailoverRequest,
+    request_if_due_now: FailoverRequest,
+    statuses: Mapping[str, PeerStatus],
+    action: str,
+) -> None:
+    """Raises PgctlError if the candidate has a hazard that stops the request. Otherwise it warns of each risk."""
+    hazards = failover_checks.hazard_warnings(cluster, request_if_due_now, statuses)
+    # Under the name `patronictl` a hazard is only a warning, because scripts for that tool do not expect the refusal.
+    if hazards and not context.is_patronictl and _refuses_hazards(request):
+        hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
+        raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(hazards), hint=hint)
+    context.warn(*cautions(cluster, request), *hazards)
+
+
+def _confirm(
+    context: CommandContext,
+    cluster: Cluster,
+    request: FailoverRequest,
+    request_if_due_now: FailoverRequest,
+    statuses: Mapping[str, PeerStatus],
+    action: str,
+) -> None:
+    """Shows the steps and the forecast, and asks the user whether to go ahead."""
+    expected = of_switchover(cluster, request_if_due_now, statuses, action)
+    explanation = (*switchover_steps(cluster, request_if_due_now, statuses), *forecast.costs(expected))
+    new_leader = "the best standby" if request.scheduled_at else describe_new_leader(cluster, request, statuses)
+    question = f"{action.capitalize()} {cluster.scope} to {request.destination or new_leader}{_time_suffix(request)}?"
+    forecast.confirm(context, cluster, question, *explanation)
+
+
+def _time_suffix(request: FailoverRequest) -> str:
+    return f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
 
 
 def _await_service(
@@ -193,14 +223,14 @@ def _await_service(
     failover the former primary may need a rewind or a clone, which is not part of the result.
     """
     # `result.late` names the members that did not stream from the new leader in time. A former leader that ran in failsafe
-    # mode, without the DCS, is not expected to.
+    # mode, without the DCS, is not expected to stream yet.
     expected_back = statuses.keys() - {leader_without_dcs(cluster, statuses)}
     expected_but_late = [name for name in result.late if name in expected_back]
     if request.switchover and any(statuses[name].answered for name in expected_but_late):
         return ExitCode.UNKNOWN
-    followers = tuple(member for member in cluster.members if member.name not in result.late)
+    members_not_late = tuple(member for member in cluster.members if member.name not in result.late)
     # The late members are left out, so that they are not awaited a second time.
-    return outcome.confirm(context, cluster._replace(members=followers))
+    return outcome.confirm(context, cluster._replace(members=members_not_late))
 
 
 def render(scope: str, action: str, request: FailoverRequest, result: SwitchoverResult) -> CommandOutput:

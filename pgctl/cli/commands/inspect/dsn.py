@@ -123,37 +123,58 @@ def _print_for_driver(
     context: CommandContext, cluster: Cluster, driver: str, is_read_only: bool, driver_options: _DriverOptions
 ) -> None:
     """Prints the string for a driver. The remarks on it go to stderr, so that stdout has only the string."""
+    _check_pooler_options(driver_options, is_read_only)
+    service = _kubernetes_service(context, cluster, "replica" if is_read_only else "primary")
+    destination = _destination_with_options(cluster, service, is_read_only, driver_options)
+    context.print_text(connection_strings.DRIVERS[driver](destination) + "\n")
+    for remark in _remarks(cluster, driver, destination, driver_options, names_service=bool(service)):
+        messages.write_lines(sys.stderr, remark)
+
+
+def _check_pooler_options(driver_options: _DriverOptions, is_read_only: bool) -> None:
     if driver_options.pooler and driver_options.no_pooler:
         raise UsageError("--no-pooler contradicts --pooler", hint="Leave out one of them.")
     if driver_options.pooler and is_read_only:
         raise UsageError("the pooler leads only to the primary", hint="Leave out --pooler or --role.")
-    if service := _kubernetes_service(context, cluster, "replica" if is_read_only else "primary"):
+
+
+def _destination_with_options(
+    cluster: Cluster, service: tuple[str, int] | None, is_read_only: bool, driver_options: _DriverOptions
+) -> Destination:
+    """Returns where and how the driver connects. `service` is the address of a Kubernetes Service, if any."""
+    if service:
         service_host, port = service
         destination = Destination(((driver_options.host or service_host, port),), tls=_has_tls(cluster))
     else:
         destination = find_destination(cluster, is_read_only, driver_options.host, pooler=driver_options.pooler)
     if driver_options.pooler and not destination.pooled:
-        lacking = "a site of this pair" if cluster.settings.pair else cluster.scope
-        raise UsageError(f"{lacking} has no pooler", hint="Leave out --pooler, or install one by `pgctl setup --pooler`.")
-    destination = destination._replace(
+        without_pooler = "a site of this pair" if cluster.settings.pair else cluster.scope
+        raise UsageError(
+            f"{without_pooler} has no pooler", hint="Leave out --pooler, or install one by `pgctl setup --pooler`."
+        )
+    return destination._replace(
         database=driver_options.database or "",
         username=driver_options.username or "",
         ca_file=driver_options.sslrootcert or "",
         short_timeouts=driver_options.short_timeouts,
     )
-    context.print_text(connection_strings.DRIVERS[driver](destination) + "\n")
+
+
+def _remarks(
+    cluster: Cluster, driver: str, destination: Destination, driver_options: _DriverOptions, *, names_service: bool
+) -> list[str]:
+    """Returns the advice that goes with a driver's string: on the pooler, on the timeouts, and on when it gets outdated."""
     remarks: list[str] = []
     if destination.pooled:
         remarks += pooler_advice.remarks(driver, resets=cluster.settings.pooler_reset is Consent.ON)
     remarks += connection_strings.remarks(driver, destination)
-    connects_to_servers_directly = not service and not destination.proxied
+    connects_to_servers_directly = not names_service and not destination.proxied
     if connects_to_servers_directly and not destination.short_timeouts:
         remarks.append(_SHORT_TIMEOUTS_ADVICE)
-    has_stable_name = service or driver_options.host
+    has_stable_name = names_service or driver_options.host
     if not has_stable_name and (expiry := expiry_remark(cluster, destination)):
         remarks.append(expiry)
-    for remark in remarks:
-        messages.write_lines(sys.stderr, remark)
+    return remarks
 
 
 def find_destination(
@@ -172,9 +193,7 @@ def find_destination(
     if proxy is None or not proxy.hosts or partner_lacks_proxies:
         if host:
             raise UsageError(f"{cluster.scope} has no proxies for --host", hint="`pgctl setup --proxy` installs them.")
-        partner_servers = (addresses.host_port(member.conn_url or "") for member in cluster.partner_members)
-        servers = _primary_site_first(cluster, select_hosts(cluster, "any", None), list(filter(None, partner_servers)))
-        return Destination(servers, role="standby" if is_read_only else "primary", tls=tls)
+        return _servers_as_destination(cluster, is_read_only, tls=tls)
 
     partner_proxy = pair.proxy if pair is not None and pair.proxy.hosts and not host else None
     is_pooler_everywhere = proxy.pooler and (partner_proxy is None or partner_proxy.pooler)
@@ -187,6 +206,13 @@ def find_destination(
     partner_endpoints = [] if partner_proxy is None else [(entry, port) for entry in partner_proxy.entries]
     endpoints = _primary_site_first(cluster, local_endpoints, partner_endpoints)
     return Destination(endpoints, proxied=True, pooled=pooled, tls=tls)
+
+
+def _servers_as_destination(cluster: Cluster, is_read_only: bool, *, tls: bool) -> Destination:
+    """Returns all servers, including the partner's in a pair, and the role by which the driver picks one."""
+    partner_servers = (addresses.host_port(member.conn_url or "") for member in cluster.partner_members)
+    servers = _primary_site_first(cluster, select_hosts(cluster, "any", None), list(filter(None, partner_servers)))
+    return Destination(servers, role="standby" if is_read_only else "primary", tls=tls)
 
 
 def _primary_site_first(

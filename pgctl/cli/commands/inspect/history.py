@@ -22,6 +22,8 @@ from pgctl.rest import schema
 
 _COLUMNS = ("TL", "LSN", "Reason", "Timestamp", "New Leader")
 _LOST_WAL_COLUMN = "Lost WAL"
+_RIGHT_ALIGNED = frozenset({_COLUMNS.index("TL"), _COLUMNS.index("LSN")})
+_NARROW = NarrowLayout(optional_columns=((_COLUMNS.index("LSN"),),), wrapped_column=_COLUMNS.index("Reason"))
 _UNKNOWN_TIME = datetime.min.replace(tzinfo=UTC)
 """This stands for the time of a row that has none. It is earlier than any --since."""
 
@@ -54,11 +56,11 @@ def history(
     if events and summary:
         raise UsageError("--events and --summary exclude each other")
     now = context.local_time()
-    start = None
+    since_time = None
     if since:
-        start = times.parse_past(since, now) or now
+        since_time = times.parse_past(since, now) or now
     if options.is_for_fleet(everything, patterns, cluster):
-        return context.print_output(_render_fleet(context, patterns, start, limit, events=events))
+        return context.print_output(_render_fleet(context, patterns, since_time, limit, events=events))
     scope = context.scope(cluster)
     try:
         current = context.read_keys(scope)
@@ -68,14 +70,14 @@ def history(
         if text is None:
             raise
         context.print_output(
-            _render_leader_changes(cluster_documents.read_history(text), EventHistory(), start, limit, summary=summary)
+            _render_leader_changes(cluster_documents.read_history(text), EventHistory(), since_time, limit, summary=summary)
         )
         return without_store.report_error(context, error)
     if events:
-        return context.print_output(events_view.render(current.event_history, start, limit))
+        return context.print_output(events_view.render(current.event_history, since_time, limit))
     shows_summary = summary or watch.is_for_people(context)
     return context.print_output(
-        _render_leader_changes(current.history, current.event_history, start, limit, summary=shows_summary)
+        _render_leader_changes(current.history, current.event_history, since_time, limit, summary=shows_summary)
     )
 
 
@@ -116,8 +118,8 @@ def _render_leader_changes(
         times_of_rows = [start_by_timeline.get(timeline, _UNKNOWN_TIME) for _, timeline in history.promotions]
         first_row = _first_row_to_show(times_of_rows, since, limit)
         output = render(history.promotions[first_row:], event_history)
-    # The output stands if it has rows, or if it is not `since` that has made it empty.
-    if output.value or since is None or not times_of_rows:
+    is_emptied_by_since = not output.value and bool(times_of_rows)
+    if since is None or not is_emptied_by_since:
         return output
     earlier = show_count(len(times_of_rows), "earlier change")
     return output._replace(pretty=(f"The history has no change of leader since {show_moment(since)}, but {earlier}.",))
@@ -137,7 +139,6 @@ def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHi
 
     LSNs are X/Y for people, and else in bytes. The column for lost WAL is there only if some was lost.
     """
-    right_aligned = frozenset({0, 1})  # the columns TL and LSN
     loss_by_timeline = {
         event.timeline: event.lost for event in event_history.events if event.what in LEADER_CHANGES and event.lost
     }
@@ -145,7 +146,7 @@ def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHi
     columns = (*_COLUMNS, _LOST_WAL_COLUMN) if has_loss_column else _COLUMNS
     pretty_rows = []
     tsv_rows = []
-    value = []
+    documents = []
     for line, timeline in promotions:
         loss = loss_by_timeline.get(timeline)
         text_cells = (line.reason, line.timestamp, line.leader)
@@ -159,9 +160,7 @@ def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHi
             fields[_LOST_WAL_COLUMN] = loss.size
         pretty_rows.append(tuple(pretty_row))
         tsv_rows.append(tuple(tsv_row))
-        value.append(fields)
-    # A narrow terminal may leave out the column LSN, and wraps the column Reason.
-    narrow = NarrowLayout(optional_columns=((1,),), wrapped_column=2)
-    table = Table(columns, tuple(pretty_rows), right_aligned, narrow=narrow)
-    tsv_table = Table(columns, tuple(tsv_rows), right_aligned)
-    return CommandOutput((table if promotions else events_view.NO_CHANGE,), tsv_table, value)
+        documents.append(fields)
+    table = Table(columns, tuple(pretty_rows), _RIGHT_ALIGNED, narrow=_NARROW)
+    tsv_table = Table(columns, tuple(tsv_rows), _RIGHT_ALIGNED)
+    return CommandOutput((table if promotions else events_view.NO_CHANGE,), tsv_table, documents)

@@ -45,7 +45,9 @@ def list_(
     JSON and YAML are one list of members, also for several clusters. Each member repeats the fields of its cluster.
     """
     if options.is_for_fleet(everything, patterns, clusters):
-        return watch.repeat(context, lambda: _show_all(context, patterns, flags["timestamp"], flags["check"]), interval)
+        return watch.repeat(
+            context, lambda: _show_all(context, patterns, timestamp=flags["timestamp"], check=flags["check"]), interval
+        )
     return watch.repeat(context, lambda: show(context, clusters, interval, **flags), interval)
 
 
@@ -95,17 +97,26 @@ def show(
 
         context.print_text(own_hosts.etcd_hosts().line(context, etcd_options))
     # Only now are the members asked: the table needs the DCS alone, and so does a script that reads it.
-    verdicts = _ask_and_judge(context, clusters, quick=interval is not None) if for_people or check else []
+    return _print_health(context, clusters, for_people=for_people, check=check, is_watching=interval is not None), clusters[
+        0
+    ]
+
+
+def _print_health(
+    context: CommandContext, clusters: Sequence[Cluster], *, for_people: bool, check: bool, is_watching: bool
+) -> ExitCode:
+    """Prints what follows the table: the verdicts for people, the last events in a watch, and the problems for --check."""
+    verdicts = _ask_and_judge(context, clusters, quick=is_watching) if for_people or check else []
     if for_people:
         for verdict in verdicts:
             messages.write_lines(sys.stdout, verdict.headline)
-    if interval is not None and watch.is_on_terminal(context):
+    if is_watching and watch.is_on_terminal(context):
         _print_last_events(context, clusters)
     # Warnings are printed only on a terminal, because cron would mail them. Programs find them in JSON and YAML.
     if check and sys.stderr and sys.stderr.isatty():
         _print_member_warnings(context, clusters)
     problems = [f"{verdict.scope}: {error}" for verdict in verdicts for error in verdict.check_errors]
-    return _report_problems(problems if check else ()), clusters[0]
+    return _report_problems(problems if check else ())
 
 
 def _ask_and_judge(context: CommandContext, clusters: Sequence[Cluster], *, quick: bool = False) -> "list[Verdict]":
