@@ -32,7 +32,7 @@ class HostReport:
     restart_changes: bool = False
     """Whether a restart would run other binaries than those that are running."""
     extensions: Mapping[str, str] = field(default_factory=dict)
-    """Name → the version that CREATE EXTENSION makes."""
+    """Name of each available extension → its default version."""
     rejected: tuple[RejectedParameter, ...] = ()
     """The parameters in effect now that this version does not accept."""
     pg_upgrade: str | None = None
@@ -66,7 +66,7 @@ class HostReport:
         return is_known_replaceable and self.free >= size
 
 
-PLUGINS = "output_plugin_libraries"
+PLUGINS_PARAMETER = "output_plugin_libraries"
 """The parameter that names the plugins which logical slots may use; from the minor versions of August 2026 on."""
 TRUSTED_PLUGINS = ("pgoutput", "test_decoding")
 """The default value of that parameter."""
@@ -85,11 +85,13 @@ def read_host_report(body: Mapping[str, object]) -> HostReport | None:
     # Every report has this key.
     if "looked_in" not in body:
         return None
-    # These four fields are converted here, and `read_stored` reads the others by their types.
+    # These four fields are converted here, and `read_stored` reads the others by their types. A missing `format` must
+    # become 0, and not the field's default.
     extensions = {name: str(version) for name, version in json_values.fields(body.get("extensions")).items()}
     rejected = tuple(json_codec.read_stored(RejectedParameter, row) for row in json_values.rows(body.get("rejected")))
     plan_format = json_values.number(body.get("format"))
-    not_run = Failure.parse(line) if (line := json_values.text(body.get("not_run"))) else None
+    failure_line = json_values.text(body.get("not_run"))
+    not_run = Failure.parse(failure_line) if failure_line else None
     return json_codec.read_stored(
         HostReport, body, extensions=extensions, rejected=rejected, format=plan_format, not_run=not_run
     )

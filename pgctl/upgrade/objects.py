@@ -25,12 +25,12 @@ _SAFE_PATH_SINCE = 17
 """The first version that runs REFRESH, REINDEX and ANALYZE with an empty search_path."""
 PRIMARY_KEY_DETAIL = "has a primary key"
 """The detail that a query gives for a table whose replica identity can be its primary key."""
-_IDLE = "not in use"
+_IDLE_DETAIL = "not in use"
 """The detail that a query gives for a slot without a consumer."""
 _MAX_NAMES_SHOWN = 10
 """The most names that a finding lists."""
-_NEVER = 99
-"""This stands for a major version that no upgrade reaches."""
+_NO_VERSION = 99
+"""No upgrade reaches this major version, so in a field such as `broken_since` it means never."""
 _PART_OF_TABLE = re.compile(r'("(?:[^"]|"")*"|\S+) (?:of|on) (.*)', re.DOTALL)
 """Splits a name such as `price of public.items` or `audit on public.items` into the column or trigger, and the table."""
 _SCHEMA_OF_NAME = re.compile(r'("(?:[^"]|"")*"|[^\s.,"]+)\.(?:"(?:[^"]|"")*"|[^\s.,"]+)')
@@ -56,7 +56,7 @@ def _is_misread_column(running_major: int, target_major: int, detail: str) -> bo
 
 def _is_idle_slot(running_major: int, _target_major: int, detail: str) -> bool:
     """Returns whether pg_upgrade would try to carry over this logical slot, although it has no consumer."""
-    return running_major >= KEEPS_REPLICATION_SINCE and _IDLE in detail
+    return running_major >= KEEPS_REPLICATION_SINCE and _IDLE_DETAIL in detail
 
 
 class Fix(NamedTuple):
@@ -101,13 +101,13 @@ class ObjectKind(NamedTuple):
     """The SQL that reverts `statement` after the upgrade. `pgctl upgrade --sql` lists only the fixes that have an undo."""
     is_error: bool = True
     """Whether such an object blocks the upgrade. Otherwise it causes only a warning."""
-    carried_over_since: int = _NEVER
+    carried_over_since: int = _NO_VERSION
     """pg_upgrade carries such objects over from a server of this major version or a later one."""
-    broken_since: int = _NEVER
+    broken_since: int = _NO_VERSION
     """From this major version on such objects no longer work, whichever method upgrades to it."""
     check_id: str = ""
     """The id of the finding, if that is not `id`."""
-    is_obstacle: Callable[[int, int, str], bool] = lambda _running, _to, _detail: True
+    is_obstacle: Callable[[int, int, str], bool] = lambda _running_major, _target_major, _detail: True
     """Given the running and the target major version and an object's detail, returns whether that object is in the way."""
     may_appear_meanwhile: bool = False
     """Whether the handover of a live upgrade looks for them again, because clients may have created one meanwhile.
@@ -128,10 +128,10 @@ class ObjectKind(NamedTuple):
         return self.method
 
     def fix(self, name: str, detail: str = "") -> Fix:
-        """Returns the fix for one object."""
+        """Returns the fix for one object, by filling in the placeholders of `statement` and `undo`."""
         match = _PART_OF_TABLE.fullmatch(name)
         part, whole = match.groups() if match else (name, "")
-        # Only the fix that sets the search_path of a function uses these: the schemas of what it names, and public.
+        # {schemas} becomes a function's new search_path. The detail then lists the objects that the function uses.
         schemas = ", ".join(dict.fromkeys([*_SCHEMA_OF_NAME.findall(detail), "public"]))
         placeholders = {
             "name": name,
@@ -146,7 +146,9 @@ class ObjectKind(NamedTuple):
 
 def _sql_literal(text: str) -> str:
     """Returns the text as an SQL literal, in dollar quotes if possible, because a shell would consume single quotes."""
-    return f"$${text}$$" if "$" not in text else "'" + text.replace("'", "''") + "'"
+    if "$" not in text:
+        return f"$${text}$$"
+    return "'" + text.replace("'", "''") + "'"
 
 
 def show_names(names: Sequence[str]) -> str:
@@ -179,14 +181,14 @@ HAS_KEY = f"""CASE c.relreplident WHEN 'd' THEN {HAS_INDEX.format("indisprimary"
 
 # This query finds the functions that fail with an empty search_path, because their text names an object without its schema.
 # It returns each such function with the qualified names of those objects. {} is a query for the objects to start from.
-#   pathless  the SQL and PL/pgSQL functions without a search_path of their own. One that has it passes it on to its callees.
-#   used      all that the starting objects reach, by dependencies and by calls in the text of pathless functions
-#   named     the users' functions, relations and types, each with the patterns that come before and after a use of it
-#   called    the pathless functions that are used
-# A name in double quotes does not count as a use, because it is mostly part of a string.
-# In `used`, a step goes from an object to what it depends on, from a view to its query (the rule with ev_type 1), and
-# from a function to those whose name, followed by "(", is in its text. The last SELECT searches each called function
-# for each name without a dot before it. Its CASE tries the cheap strpos before the regular expression.
+# 1. `pathless` are the SQL and PL/pgSQL functions without a search_path of their own. A function that has one passes it on
+#    to the functions that it calls, so the search does not follow its calls.
+# 2. `used` is all that the starting objects reach. A step goes from an object to what it depends on, from a view to its
+#    query (the rule with ev_type 1), or from a pathless function to each function whose name and "(" are in its text.
+# 3. `named` are the users' functions, relations and types, each with the patterns that come before and after a use of it.
+# 4. `called` are the pathless functions that are used.
+# 5. The last SELECT searches the text of each called function for each name without a dot before it. A name in double
+#    quotes does not count, because it is mostly part of a string. The CASE tries the cheap strpos before the pattern.
 _FUNCTIONS_WITH_UNQUALIFIED_NAMES = r"""
 WITH RECURSIVE pathless AS (
   SELECT p.oid, p.prosrc FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
@@ -219,13 +221,13 @@ _EVALUATED_BY_WRITES = """SELECT tableoid, oid FROM pg_constraint WHERE contype 
 _EVALUATED_BY_MAINTENANCE = "SELECT tableoid, oid FROM pg_class WHERE relkind IN ('m', 'i', 'I')"
 """Selects the materialized views and indexes."""
 _SET_PATH_REMEDY = "name the schemas in each, or set those that it uses: {}"
-_SET_PATH = Fix(
+_SET_PATH_FIX = Fix(
     statement="ALTER FUNCTION {name} SET search_path = {schemas}",
     consequence="the function no longer finds what is in other schemas of its caller's search_path, and is not inlined",
     undo="ALTER FUNCTION {name} RESET search_path",
 )
 
-_SLOTS = f"""SELECT slot_name, concat_ws(', ', plugin, CASE WHEN active THEN 'in use' ELSE '{_IDLE}' END,
+_SLOTS = f"""SELECT slot_name, concat_ws(', ', plugin, CASE WHEN active THEN 'in use' ELSE '{_IDLE_DETAIL}' END,
   CASE WHEN to_jsonb(s) ->> 'failover' = 'true' THEN 'failover' END)
 FROM pg_replication_slots s
 WHERE slot_type = 'logical' AND NOT temporary AND database = current_database() \
@@ -308,9 +310,9 @@ ORDER BY 1""",
         risk="Replication stops: it has an empty search_path.",
         sql=_FUNCTIONS_WITH_UNQUALIFIED_NAMES.format(_EVALUATED_BY_WRITES),
         remedy=_SET_PATH_REMEDY,
-        statement=_SET_PATH.statement,
-        consequence=_SET_PATH.consequence,
-        undo=_SET_PATH.undo,
+        statement=_SET_PATH_FIX.statement,
+        consequence=_SET_PATH_FIX.consequence,
+        undo=_SET_PATH_FIX.undo,
     ),
     ObjectKind(
         id="unqualified-in-maintenance",
@@ -319,9 +321,9 @@ ORDER BY 1""",
         risk=f"Replication has an empty search_path, and from {_SAFE_PATH_SINCE} on so have REFRESH, REINDEX and ANALYZE.",
         sql=_FUNCTIONS_WITH_UNQUALIFIED_NAMES.format(_EVALUATED_BY_MAINTENANCE),
         remedy=_SET_PATH_REMEDY,
-        statement=_SET_PATH.statement,
-        consequence=_SET_PATH.consequence,
-        undo=_SET_PATH.undo,
+        statement=_SET_PATH_FIX.statement,
+        consequence=_SET_PATH_FIX.consequence,
+        undo=_SET_PATH_FIX.undo,
         broken_since=_SAFE_PATH_SINCE,
         check_id="unqualified-name",
     ),

@@ -60,7 +60,7 @@ PHASES: dict[str, Callable[[UpgradePlan], bool]] = {
     "ordered": lambda plan: True,
     "published": lambda plan: plan.step != Step.ORDERED,
     "cloning": lambda plan: plan.step not in (Step.ORDERED, Step.PUBLISHED),
-    "comparing": lambda plan: plan.handed_over or (plan.step == Step.FOLLOWING and not plan.copying),
+    "comparing": lambda plan: plan.handed_over or (plan.step == Step.FOLLOWING and not plan.unfinished_copies),
     "switching": lambda plan: plan.handed_over,
 }
 EVENTS = ("nothing", "cancel", "cancel", "switchover", "migration", "kill agent", "kill server", "lose host")

@@ -1,11 +1,16 @@
 """The plan of a major upgrade, as it is stored in the DCS. Every agent respects it; `pgctl.upgrade` carries it out.
 
-An upgrade *in place* stops the leader and runs pg_upgrade. In a *live* upgrade a standby, the `new_primary`, gets the new
-version and follows by logical replication, until the leader stops for it: that is the *handover*. Afterwards one member,
-the `keeper`, may follow with the former version, so that the cluster can roll back.
+An upgrade *in place* stops the leader and runs pg_upgrade. In a *live* upgrade a standby gets the new version and follows by
+logical replication, until the leader stops for it: that is the *handover*. Afterwards the former leader may follow with the
+former version, so that the cluster can roll back. It is then called the *keeper*.
 
-A *rollback* is a live upgrade in reverse: its plan has the two versions and the two leaders exchanged, so the keeper is its
-`new_primary`. A *fallback* reverses the plan in the same way, if the new primary is lost after the handover.
+A plan always describes one move, from the member `leader` to the member `new_primary`. The two fields do not change at the
+handover. To go back, the plan is *reversed* into the opposite move. A *rollback* does that as a second live upgrade. A
+*fallback* does it at once, because the new primary was lost after the handover. For example:
+
+    plan                    leader  new_primary  former  to
+    live upgrade            db1     db2          16      17
+    rollback, or fallback   db2     db1          17      16
 """
 
 from enum import StrEnum
@@ -22,14 +27,15 @@ SLOT_PREFIX = "pgctl_upgrade_"
 """The prefix of the names of a live upgrade's slots."""
 
 FORMAT = 2
-"""The version of a live upgrade's plan.
+"""The version of the protocol of live upgrades, as the plan records it.
 
 From version 2 on, `new_primary` sets `claimed` before it acquires the leader lock. So a plan without `claimed` proves that
-it has accepted no write. Also, a server that follows another major version admits clients read-only.
+`new_primary` has accepted no write. Also, a server that follows another major version admits clients read-only.
 """
 AUTOMATIC = "automatic"
+"""The kind of fallback that the agents begin, because the lost primary never accepted a write."""
 FORCED = "forced"
-"""Kinds of fallback. AUTOMATIC: the lost primary never accepted a write. FORCED: an operator gives up its writes."""
+"""The kind of fallback that an operator requests, who thereby gives up the lost primary's writes."""
 
 _MAX_FAULT_LENGTH = 600
 """The plan's `fault` is cut to so many characters, because every cycle reads it. The log has the whole text."""
@@ -78,43 +84,43 @@ class UpgradeProgress(NamedTuple):
 
 
 class UpgradePlan(NamedTuple):
-    """The key `upgrade`. It stays after the upgrade, so that members that were down can recognize their old data.
-
-    `old` and `new` are the system identifiers before and after; `new` is empty until it is known. `leader` runs the upgrade.
-    """
+    """The key `upgrade`. It stays after the upgrade, so that members that were down can recognize their old data."""
 
     to: int = 0
     """The major version that the cluster moves to; 0 if no upgrade was ever requested."""
     method: str = IN_PLACE
     step: str = Step.ORDERED
     leader: str = ""
+    """The member that was the leader when this move was requested. It runs the upgrade."""
     old: str = ""
+    """The cluster's system identifier before this move."""
     new: str = ""
+    """The cluster's system identifier after this move; empty until it is known."""
     by: str = ""
     """Who requested the upgrade."""
     fault: str = ""
-    """Why the upgrade was given up, or why a live one is about to be."""
+    """Why the upgrade was given up, or a live one is about to be. Later it says what went wrong with the rollback."""
     new_primary: str = ""
-    """Live: the standby that gets the new version, and is the leader afterwards."""
+    """Live: the member whose server has the version `to` first, and that is the leader after the handover."""
     copies: tuple[str, ...] = ()
     """Live: the standbys that clone the new version's server before the handover, while their own server keeps running."""
     copied: tuple[str, ...] = ()
     """The members in `copies` that have finished."""
     former: int = 0
-    """The previous major version; 0 if it was not recorded."""
+    """The major version that the cluster moves from; 0 if it was not recorded."""
     rollback_member: str = ""
-    """Live: the member whose server of the former version is to follow the new one, so that the cluster can roll back."""
+    """Live: the member that is chosen to become the keeper after the handover; empty if no rollback is wanted.
+
+    Reversing the plan leaves this field as it is. The property `keeper` says whether the member has that role now.
+    """
     rollback_step: str = ""
-    """The state of `rollback_member`: empty at first, FOLLOWING, or GIVEN_UP (by an operator, or because of `fault`)."""
+    """Live: empty until the keeper has subscribed, then FOLLOWING; GIVEN_UP once no rollback is possible."""
     format: int = 0
     """Live: `FORMAT`. An agent of an earlier release drops the field, so that all follow the earlier protocol."""
     claimed: bool = False
-    """Live: `new_primary` may have accepted writes."""
+    """Live: `new_primary` has announced that it will acquire the leader lock, so it may have accepted writes."""
     fallback: str = ""
-    """Live: AUTOMATIC or FORCED in the plan of a fallback.
-
-    That plan is reversed: `leader` is the lost primary, and `new_primary` is the former leader, which takes over again.
-    """
+    """Live: AUTOMATIC or FORCED in the plan of a fallback, whose `leader` is the lost primary; otherwise empty."""
     timeline: int = 0
     """The old version's last timeline, from UPGRADED on; 0 if it was not recorded."""
 
@@ -129,22 +135,24 @@ class UpgradePlan(NamedTuple):
         return self.open and self.step != Step.UPGRADED
 
     @property
-    def copying(self) -> tuple[str, ...]:
+    def unfinished_copies(self) -> tuple[str, ...]:
         """The standbys that must finish their clone before the handover."""
         return tuple(name for name in self.copies if name not in self.copied)
 
     @property
     def is_rollback(self) -> bool:
-        """Whether this plan rolls back to the previous version, which `new_primary` has kept."""
+        """Whether this plan is reversed, which shows in that it moves to the member that has kept the previous version."""
         return self.rollback_member != "" and self.rollback_member == self.new_primary
 
     @property
     def keeper(self) -> str:
-        """The member that keeps the former version, so that the cluster can roll back; empty if it cannot."""
-        can_roll_back = (
-            not self.is_rollback and self.step in (Step.UPGRADED, Step.DONE) and self.rollback_step != Step.GIVEN_UP
-        )
-        return self.rollback_member if can_roll_back else ""
+        """The member that keeps the former version now, so that the cluster can roll back; empty if there is none.
+
+        That is `rollback_member`, from the handover until the rollback begins or is given up.
+        """
+        is_upgraded = self.step in (Step.UPGRADED, Step.DONE)
+        is_rollback_possible = is_upgraded and not self.is_rollback and self.rollback_step != Step.GIVEN_UP
+        return self.rollback_member if is_rollback_possible else ""
 
     @property
     def handed_over(self) -> bool:
@@ -158,7 +166,10 @@ class UpgradePlan(NamedTuple):
 
     @property
     def can_fall_back(self) -> bool:
-        """Whether `leader` may still have the data that it handed over, and nobody has given that up."""
+        """Whether the plan allows a fallback: the handover has happened, and the rollback was not given up.
+
+        The caller must still check that the new primary is lost, and that `leader` still has its old data.
+        """
         return self.handed_over and self.rollback_step != Step.GIVEN_UP
 
     def is_upgrade_subscriber(self, member: str) -> bool:
@@ -183,18 +194,23 @@ class UpgradePlan(NamedTuple):
         return self.old != "" and upgraded_from == self.old
 
     def is_closed_to_clients(self, member: str, identifier: str | None, upgraded_from: str, leader: str | None) -> bool:
-        """Returns whether that member's server is closed to clients although it is out of recovery.
+        """Returns whether a live upgrade keeps clients from writing on that member, although its server is out of recovery.
 
         That is so for the `keeper`, and for `new_primary` until it is the leader. `identifier` is the system identifier of
-        the member's data, and `upgraded_from` that of the data from which a live upgrade has made them.
+        the member's data, and `upgraded_from` that of the data from which a live upgrade has made them. `leader` is the
+        member that holds the leader lock now.
         """
-        if self.keeper == member and identifier == self.old:
+        keeps_former_version = self.keeper == member and identifier == self.old
+        if keeps_former_version:
             return True
-        if not self.open or self.method != LIVE or self.new_primary != member:
+        is_new_primary = self.open and self.method == LIVE and self.new_primary == member
+        if not is_new_primary:
             return False
-        if self.revocable:  # before the handover it is closed once its data has been converted
+        if not self.handed_over:
+            # Its server is a subscriber as soon as its data have been converted to the new version.
             return not self.fault and self._was_converted_from_old(upgraded_from)
-        return identifier == self.new and leader == self.leader  # the old leader is about to release the lock
+        former_leader_holds_lock = leader == self.leader
+        return identifier == self.new and former_leader_holds_lock
 
     def stops_for_pg_upgrade(self, member: str) -> bool:
         """Returns whether that member stops its server to upgrade it in place."""
@@ -205,11 +221,11 @@ class UpgradePlan(NamedTuple):
         return self.open and self.method == IN_PLACE and self.step == Step.UPGRADING and self.new == identifier
 
     def keeps_slot(self, slot: str) -> bool:
-        """Returns whether a server of another version gets its changes through this slot."""
+        """Returns whether this slot must stay, because a server of another version gets its changes through it."""
         return self.method == LIVE and (self.open or self.keeper != "") and slot.startswith(SLOT_PREFIX)
 
     def reversed(self, step: Step) -> "UpgradePlan":
-        """Returns the plan with the two versions and the two leaders exchanged, at that step."""
+        """Returns the plan with the versions, the system identifiers and the two members exchanged, at that step."""
         return self._replace(
             to=self.former,
             former=self.to,
@@ -226,7 +242,10 @@ class UpgradePlan(NamedTuple):
         )
 
     def fallen_back(self, kind: str, why: str) -> "UpgradePlan":
-        """Returns the plan that makes the former leader's data authoritative again, as a rollback's handover does."""
+        """Returns the plan of a fallback of this `kind`, AUTOMATIC or FORCED.
+
+        It is the plan of a rollback whose handover has happened, so the former leader's data are authoritative again.
+        """
         return self.reversed(Step.UPGRADED)._replace(
             rollback_member=self.leader, rollback_step="", format=FORMAT, fallback=kind, fault=why
         )
@@ -234,15 +253,16 @@ class UpgradePlan(NamedTuple):
     def abandoned(self, why: str) -> "UpgradePlan | None":
         """Returns the plan with the upgrade given up; None if it is too late for that, or has been done already.
 
-        A live upgrade only gets its `fault` set, because its leader must first remove what it keeps for the new version.
+        An upgrade in place goes straight to GIVEN_UP. A live upgrade only gets its fault (see `with_fault`), because its
+        leader must first remove the publications and slots.
         """
         if not self.revocable:
             return None
         if self.method == LIVE:
-            return None if self.fault else self.failed(why)
+            return None if self.fault else self.with_fault(why)
         return self._replace(step=Step.GIVEN_UP, fault=why[:_MAX_FAULT_LENGTH])
 
-    def failed(self, why: str) -> "UpgradePlan":
-        """Returns the plan with `why` as its error. A failed rollback restores the plan of the finished upgrade."""
+    def with_fault(self, why: str) -> "UpgradePlan":
+        """Returns the plan with `why` as its `fault`. A rollback thereby ends: the finished upgrade's plan is restored."""
         plan = self.reversed(Step.DONE) if self.is_rollback else self
         return plan._replace(fault=why[:_MAX_FAULT_LENGTH])

@@ -22,12 +22,12 @@ def _add_upgrade_marks(state: ServerState, data_dir: Path) -> ServerState:
     2. `prepared_upgrade` is that of an empty data directory which waits for pg_upgrade.
     3. `upgraded_copy` is that of a standby's clone of the new version.
     """
-    former_identifier = directories.former_identifier(data_dir)
+    former_identifier = directories.publisher_identifier(data_dir)
     prepared_identifier = ""
     copy_identifier = ""
     if directories.work_dir(data_dir).exists():
         prepared_identifier = directories.prepared_identifier(data_dir)
-        copy_identifier = directories.copy_identifier(data_dir)
+        copy_identifier = directories.read_clone_mark(data_dir)
     if not (former_identifier or prepared_identifier or copy_identifier):
         return state
     return replace(
@@ -69,5 +69,5 @@ EXTENSION = Extension(
     ),
     probes=(_add_upgrade_marks,),
     # This completes or undoes an interrupted upgrade of the data directory. A live upgrade may still need its clone.
-    cleanups=(partial(directories.clean_up, keep_copy=True),),
+    cleanups=(partial(directories.clean_up, keep_clone=True),),
 )

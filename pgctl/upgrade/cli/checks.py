@@ -1,4 +1,4 @@
-"""The table of checks before a major upgrade. Pure.
+"""This module has the table of checks before a major upgrade, and runs them on a `Reading`. It does no I/O.
 
 In a live upgrade one member is upgraded while the others serve, and catches up by logical replication. In an upgrade in
 place all servers are down while pg_upgrade runs.
@@ -33,8 +33,8 @@ class Obstacle(NamedTuple):
 class Check(NamedTuple):
     """This is a row of the table: the id and severity of its findings, and the upgrade method that they concern.
 
-    `risk` says what happens if a finding is ignored. It is printed below the finding, to whose subject its "it" or "them"
-    refers. `find` yields the findings.
+    `find` yields the findings. `risk` says what happens if one is ignored. The risk is printed below the finding, so an "it"
+    or "them" in the table means whatever the finding names. Rows share an id if they check one thing for different cases.
     """
 
     id: str
@@ -45,6 +45,7 @@ class Check(NamedTuple):
 
 
 def _standby_cluster(reading: Reading) -> Iterable[Finding]:
+    """Reports a paired standby cluster, because physical replication cannot cross major versions."""
     if reading.partner:
         remedy = (
             "run `pgctl unpair` here and `pgctl leave` on each of its hosts. After the upgrade "
@@ -152,7 +153,7 @@ CHECKS = (
 
 
 def obstacles(reading: Reading) -> tuple[Obstacle, ...]:
-    """Runs all checks. Errors come first, and otherwise the order is that of the table."""
+    """Runs the table's checks and one for each of `OBJECT_KINDS`. Returns the errors first, each group in that order."""
     object_checks = [_check_of_kind(kind, reading) for kind in OBJECT_KINDS]
     all_obstacles = []
     for check in (*CHECKS, *object_checks):
@@ -166,7 +167,7 @@ def _check_of_kind(kind: ObjectKind, reading: Reading) -> Check:
     return Check(
         id=kind.check_id or kind.id,
         severity=_ERROR if kind.is_error else _WARNING,
-        method=kind.blocked_method(reading.running // 10000, reading.to),
+        method=kind.blocked_method(running_major=reading.running // 10000, target_major=reading.to),
         risk=kind.risk,
         find=partial(databases.objects_of_kind, kind),
     )

@@ -19,14 +19,17 @@ Hosts = Mapping[str, EtcdHost]
 
 
 def read(context: CommandContext, cluster: Cluster) -> Hosts:
-    """Asks each member about the etcd on its host. The result is empty with an external DCS, and with older agents."""
+    """Asks each member about the etcd on its host, by a dry run of the restart.
+
+    The result is empty with an external DCS, and with older agents.
+    """
     results = member_operations.send(context, cluster.members, RESTART_ETCD, DryRun(True), _PROBE_TIMEOUT)
     hosts = {result.member: _parse_host(result) for result in results}
     return {name: host for name, host in sorted(hosts.items()) if host.installed or host.problem}
 
 
 def hosts_to_restart(hosts: Hosts) -> tuple[str, ...]:
-    """Returns the hosts whose etcd needs a restart, in the order of the restarts.
+    """Returns the hosts whose etcd needs a restart, by name, but with etcd's leader last.
 
     A host whose installed version is unknown is included, so that its problem blocks the upgrade.
     """
@@ -36,7 +39,8 @@ def hosts_to_restart(hosts: Hosts) -> tuple[str, ...]:
 
 def blockers(hosts: Hosts) -> tuple[str, ...]:
     """Returns the distinct problems of the hosts whose etcd needs a restart."""
-    return tuple(dict.fromkeys(filter(None, (hosts[name].problem for name in hosts_to_restart(hosts)))))
+    problems = [hosts[name].problem for name in hosts_to_restart(hosts) if hosts[name].problem]
+    return tuple(dict.fromkeys(problems))
 
 
 def describe(hosts: Hosts) -> tuple[str, ...]:
@@ -55,6 +59,7 @@ def describe(hosts: Hosts) -> tuple[str, ...]:
 
 
 def describe_steps(hosts: Hosts) -> tuple[str, ...]:
+    """Returns a sentence for each restart, for the forecast that the operator confirms."""
     names = (name for name in hosts_to_restart(hosts) if hosts[name].installed)
     return tuple(f"etcd on {name} will restart with version {hosts[name].installed}." for name in names)
 
@@ -65,7 +70,7 @@ def restart_all(context: CommandContext, cluster: Cluster) -> list[MemberResult]
     while names := hosts_to_restart(read(context, cluster)):
         member = cluster.member(names[0])
         assert member is not None, "only members were asked"
-        # If the command is interrupted, it reports this request as sent.
+        # After Ctrl-C the command lists `sent_requests`. Earlier restarts have ended, so this one replaces them there.
         context.sent_requests[:] = [f"restart of etcd on {member.name}"]
         context.print_status(f"restarting etcd on {', then '.join(names)}")
         answer = member_operations.call(context, member, RESTART_ETCD, DryRun(False))
@@ -77,8 +82,12 @@ def restart_all(context: CommandContext, cluster: Cluster) -> list[MemberResult]
 
 
 def _parse_host(result: MemberResult) -> EtcdHost:
-    """Parses an agent's answer. The result is empty if the agent does not know the request."""
-    return result.read(RESTART_ETCD) or EtcdHost(problem="" if result.is_unsupported else f"{result.member}: {result.text}")
+    """Parses an agent's answer. A failure becomes the host's `problem`, unless the agent just does not know the request."""
+    if host := result.read(RESTART_ETCD):
+        return host
+    if result.is_unsupported:
+        return EtcdHost()
+    return EtcdHost(problem=f"{result.member}: {result.text}")
 
 
 def _restart_result(result: MemberResult) -> MemberResult:

@@ -14,14 +14,17 @@ from pgctl.model.values import json_values
 from pgctl.model.values.pg_syntax import quoted
 from pgctl.primitives.units import show_bytes, show_count, show_version
 from pgctl.upgrade.cli.reading import Reading
-from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
+from pgctl.upgrade.host_report import PLUGINS_PARAMETER, TRUSTED_PLUGINS, HostReport
 from pgctl.upgrade.objects import show_names
 from pgctl.verdict.finding import Finding
 
-IN_PLACE_SPACE = 512 * 1024**2
-"""Bytes for the new catalogs. The data itself is not copied."""
+_CATALOG_BYTES = 512 * 1024**2
+"""The disk space that pg_upgrade needs for the new catalogs. It links the data files, and does not copy them."""
 _LOCKS_HALVED_IN = 19
+"""The major version from which the same max_locks_per_transaction holds half as many locks."""
 _CATALOGS_TAKE = "the new version's catalogs take up to"
+_COPY_TAKES = "a copy of the databases takes"
+"""This and the phrase before it begin the evidence of a finding about disk space, and are followed by a size."""
 _REMEDY_ON_HOSTS = "install them on its host; if they are elsewhere, a link in one of these places will do"
 _REMEDY_IN_PODS = "Pods have no major upgrade: move the data to a new cluster, as docs/reference/kubernetes.md says"
 
@@ -42,6 +45,7 @@ def earlier_agents(reading: Reading) -> Iterator[Finding]:
 
 
 def missing_binaries(reading: Reading) -> Iterator[Finding]:
+    """Reports the members that lack the new version's binaries."""
     for name, host in reading.hosts.items():
         if not isinstance(host, str) and not host.bin_dir:
             yield Finding(
@@ -53,17 +57,19 @@ def missing_binaries(reading: Reading) -> Iterator[Finding]:
 
 
 def outdated_pgbackrest(reading: Reading) -> Iterator[Finding]:
+    """Reports the members that archive WAL with a pgBackRest which is too old for the new version."""
     for name, host in reading.hosts_with_binaries.items():
-        if host.pgbackrest and (needed := backups.pgbackrest_needed(host.pgbackrest, reading.to)):
+        if host.pgbackrest and (needed_version := backups.pgbackrest_needed(host.pgbackrest, reading.to)):
             yield Finding(
                 f"the pgBackRest of {name} does not know PostgreSQL {reading.to}",
                 f"it has version {host.pgbackrest}, and archive_command calls it",
-                f"install pgBackRest {needed} or later on every member, as from postgresql.org",
+                f"install pgBackRest {needed_version} or later on every member, as from postgresql.org",
                 name,
             )
 
 
 def differing_minor_versions(reading: Reading) -> Iterator[Finding]:
+    """Reports that the members have different minor releases of the new version."""
     members_by_version: dict[int, list[str]] = {}
     for name, host in reading.hosts_with_binaries.items():
         members_by_version.setdefault(host.version, []).append(name)
@@ -86,10 +92,11 @@ def _used_extensions(reading: Reading) -> dict[str, dict[str, list[str]]]:
 
 
 def missing_extensions(reading: Reading) -> Iterator[Finding]:
-    for extension, by_version in _used_extensions(reading).items():
+    """Reports each extension in use that some member lacks for the new version."""
+    for extension, databases_by_version in _used_extensions(reading).items():
         members_without_it = [name for name, host in reading.hosts_with_binaries.items() if extension not in host.extensions]
         if members_without_it:
-            database_names = sorted({database for names in by_version.values() for database in names})
+            database_names = sorted({database for names in databases_by_version.values() for database in names})
             yield Finding(
                 f"the extension {extension} is not there for PostgreSQL {reading.to}",
                 f"it is missing on {', '.join(members_without_it)}, and used in {show_names(database_names)}",
@@ -99,14 +106,15 @@ def missing_extensions(reading: Reading) -> Iterator[Finding]:
 
 
 def changing_extension_versions(reading: Reading) -> Iterator[Finding]:
+    """Reports the extensions in use whose version differs from the default one of the new binaries."""
     changes = []
-    for extension, by_version in _used_extensions(reading).items():
+    for extension, databases_by_version in _used_extensions(reading).items():
         new_versions = sorted(
             {host.extensions[extension] for host in reading.hosts_with_binaries.values() if extension in host.extensions}
         )
         changes += [
             f"{extension} {old_version} -> {', '.join(new_versions)}"
-            for old_version in by_version
+            for old_version in databases_by_version
             if new_versions and new_versions != [old_version]
         ]
     if changes:
@@ -118,10 +126,11 @@ def changing_extension_versions(reading: Reading) -> Iterator[Finding]:
 
 
 def rejected_parameters(reading: Reading) -> Iterator[Finding]:
+    """Reports the parameters in effect that the new version does not accept, once for each parameter and reason."""
     members_by_rejection: dict[tuple[str, str], list[str]] = {}
     for name, host in reading.hosts_with_binaries.items():
         for rejection in host.rejected:
-            if rejection.name == PLUGINS:
+            if rejection.name == PLUGINS_PARAMETER:
                 continue  # `rejected_plugins` reports this one
             members_by_rejection.setdefault((rejection.name, rejection.reason), []).append(name)
     for (parameter, reason), names in members_by_rejection.items():
@@ -150,38 +159,46 @@ def halved_locks(reading: Reading) -> Iterator[Finding]:
 
 def rejected_plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Iterator[Finding]:
     """Reports output plugins of logical slots that the new binaries load only if a parameter names them."""
-    plugins_by_member = {}  # each value is a list with commas, such as "wal2json, decoderbufs"
+    # A host reports such plugins as a rejection of that parameter, with a reason like "wal2json, decoderbufs".
+    plugins_by_member = {}
     for name, host in hosts.items():
         if isinstance(host, HostReport):
             for rejection in host.rejected:
-                if rejection.name == PLUGINS:
+                if rejection.name == PLUGINS_PARAMETER:
                     plugins_by_member[name] = rejection.reason
     if plugins_by_member:
         missing_plugins = ", ".join(plugins_by_member.values()).split(", ")
         new_value = ",".join(dict.fromkeys([*TRUSTED_PLUGINS, *missing_plugins]))
         yield Finding(
             f"the installed binaries do not load the plugin {', '.join(sorted(set(plugins_by_member.values())))}",
-            f"logical slots on {', '.join(plugins_by_member)} use it, and {PLUGINS} does not name it",
-            shlex.join(("pgctl", "edit-config", scope, "-p", f"{PLUGINS}={new_value}")),
+            f"logical slots on {', '.join(plugins_by_member)} use it, and {PLUGINS_PARAMETER} does not name it",
+            shlex.join(("pgctl", "edit-config", scope, "-p", f"{PLUGINS_PARAMETER}={new_value}")),
         )
 
 
 def space_for_live_upgrade(reading: Reading) -> Iterator[Finding]:
-    """Checks free space for a live upgrade. The leader needs space for a copy, while a standby can link its own data."""
-    yield from _report_lack_of_space(reading, [reading.leader], reading.size, "a copy of the databases takes")
+    """Reports the members without enough disk space for a live upgrade.
+
+    The leader needs space for a copy of the databases. A standby needs only new catalogs, as pg_upgrade can link its data.
+    """
+    yield from _report_lack_of_space(reading, [reading.leader], reading.size, _COPY_TAKES)
     standbys = [name for name in reading.hosts if name != reading.leader]
-    yield from _report_lack_of_space(reading, standbys, min(reading.size, IN_PLACE_SPACE), _CATALOGS_TAKE)
+    yield from _report_lack_of_space(reading, standbys, min(reading.size, _CATALOG_BYTES), _CATALOGS_TAKE)
 
 
 def space_for_copies(reading: Reading) -> Iterator[Finding]:
-    """Reports standbys without disk space for a copy. One such standby is fine, because it gets the new version first."""
+    """Reports the standbys without disk space for a copy of the databases, if there are several.
+
+    A single one is no obstacle, because pg_upgrade converts the data of one standby, which so needs no copy.
+    """
     standbys = [name for name in reading.hosts if name != reading.leader]
-    findings = tuple(_report_lack_of_space(reading, standbys, reading.size, "a copy of the databases takes"))
+    findings = tuple(_report_lack_of_space(reading, standbys, reading.size, _COPY_TAKES))
     return iter(findings if len(findings) > 1 else ())
 
 
 def space_for_catalogs(reading: Reading) -> Iterator[Finding]:
-    return _report_lack_of_space(reading, reading.hosts, IN_PLACE_SPACE, _CATALOGS_TAKE)
+    """Reports the members without disk space for the new catalogs, which is all that an upgrade in place needs."""
+    return _report_lack_of_space(reading, reading.hosts, _CATALOG_BYTES, _CATALOGS_TAKE)
 
 
 def members_with_space(reading: Reading) -> tuple[str, ...]:
@@ -190,6 +207,7 @@ def members_with_space(reading: Reading) -> tuple[str, ...]:
 
 
 def _report_lack_of_space(reading: Reading, names: Iterable[str], needed_bytes: int, purpose: str) -> Iterator[Finding]:
+    """Reports those of these members that have less than `needed_bytes` free. `purpose` says what takes that space."""
     for name in names:
         host = reading.hosts[name]
         if not isinstance(host, str) and host.free < needed_bytes:
@@ -218,7 +236,8 @@ def unreplaceable_leader_data(reading: Reading) -> Iterator[Finding]:
 def unreplaceable_standby_data(reading: Reading) -> Iterator[Finding]:
     """Reports standbys whose data directory cannot be replaced, unless at least one standby's can."""
     standbys = [name for name in reading.hosts_with_binaries if name != reading.leader]
-    if set(standbys) & set(members_with_replaceable_data(reading)):
+    replaceable_standbys = set(standbys) & set(members_with_replaceable_data(reading))
+    if replaceable_standbys:
         return iter(())
     return _report_unreplaceable(reading, standbys)
 
@@ -226,10 +245,13 @@ def unreplaceable_standby_data(reading: Reading) -> Iterator[Finding]:
 def _report_unreplaceable(reading: Reading, names: Iterable[str]) -> Iterator[Finding]:
     for name in names:
         host = reading.hosts_with_binaries.get(name)
-        if host is not None and (why := host.fixed):
+        if host is not None and (why_not_replaceable := host.fixed):
             problem = f"the data directory of {name} cannot be replaced by that of PostgreSQL {reading.to}"
             yield Finding(
-                problem, why, "change that while its server is down; a volume may begin one directory higher", name
+                problem,
+                why_not_replaceable,
+                "change that while its server is down; a volume may begin one directory higher",
+                name,
             )
 
 
@@ -258,7 +280,11 @@ def rejected_ddl(reading: Reading) -> Iterator[Finding]:
 
 
 def unknown_column_marks(reading: Reading) -> Iterator[Finding]:
-    """Reports columns with the option pg_attver, if the new binaries do not know it."""
+    """Reports the databases whose columns have the option pg_attver, if the new binaries do not know that option.
+
+    Recent minor releases set it on each new column, and pg_upgrade would fail at it. Reading composite values depends on the
+    option, so the finding calls it "the mark of row types".
+    """
     for name, host in reading.hosts_with_binaries.items():
         if marked_databases := host.marked:
             yield Finding(

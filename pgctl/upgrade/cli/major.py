@@ -105,8 +105,9 @@ def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
         yield lost_primary_note
     elif plan.fault and plan.revocable:
         yield f"The upgrade is being given up: {plan.fault}"
-    elif plan.step == Step.FOLLOWING and plan.copying:
-        yield f"{plan.new_primary} runs PostgreSQL {plan.to}, and its data are copied to {', '.join(plan.copying)}."
+    elif plan.step == Step.FOLLOWING and plan.unfinished_copies:
+        cloning_members = ", ".join(plan.unfinished_copies)
+        yield f"{plan.new_primary} runs PostgreSQL {plan.to}, and its data are copied to {cloning_members}."
     else:
         yield lines[Step(plan.step)]
     if plan.step == Step.DONE:

@@ -23,6 +23,7 @@ from pgctl.upgrade.host_report import HostReport
 from pgctl.verdict import availability
 
 Hosts = Mapping[str, HostReport | str]
+"""Member's name → its report on its binaries, or a text that says why it gave none."""
 
 
 class InstalledSoftware(NamedTuple):
@@ -31,6 +32,7 @@ class InstalledSoftware(NamedTuple):
     hosts: Hosts
     """Each member's report, or why it gave none. Agents from before 1.0 that pgctl can restart are not asked for one."""
     agents: OutdatedAgents
+    """The agents that run another release of pgctl than the one installed on their host."""
 
     @property
     def outdated_servers(self) -> tuple[str, ...]:
@@ -61,18 +63,18 @@ class Plan(NamedTuple):
 
 
 def make_plan(picture: Picture, installed: InstalledSoftware) -> Plan:
+    """Returns which members must restart because their server or agent is outdated, and what prevents that."""
     cluster = picture.cluster
     outdated_names = {*installed.outdated_servers, *agents.restartable(installed.agents)}
     outdated_members = [member for member in cluster.members if member.name in outdated_names]
     restart_order = tuple(sorted(outdated_members, key=lambda member: (member.name == cluster.leader_name, member.name)))
-    return Plan(
-        restart_order,
-        (
-            *_blockers(picture, installed),
-            *_no_candidate_blocker(cluster, restart_order),
-            *_only_synchronous_standby_blocker(cluster, restart_order),
-        ),
+    blockers = (
+        *_cluster_blockers(picture, installed),
+        *_host_blockers(installed),
+        *_no_candidate_blocker(cluster, restart_order),
+        *_only_synchronous_standby_blocker(cluster, restart_order),
     )
+    return Plan(restart_order, blockers)
 
 
 def health_problems(picture: Picture) -> tuple[str, ...]:
@@ -86,8 +88,11 @@ def health_problems(picture: Picture) -> tuple[str, ...]:
     return availability.problems(picture, excused=healthy_followers)
 
 
-def _blockers(picture: Picture, installed: InstalledSoftware) -> tuple[str, ...]:
-    """Returns what prevents the upgrade. All members must be healthy, so that none is missing while another restarts."""
+def _cluster_blockers(picture: Picture, installed: InstalledSoftware) -> tuple[str, ...]:
+    """Returns what in the cluster's state prevents the upgrade.
+
+    All members must be healthy, so that none is missing while another restarts.
+    """
     cluster = picture.cluster
     blockers = list(health_problems(picture))
     if cluster.upgrade.keeper:
@@ -103,8 +108,15 @@ def _blockers(picture: Picture, installed: InstalledSoftware) -> tuple[str, ...]
             else "pgctl restart"
         )
         blockers.append(f"there is no standby that could take over: `{restart_command}` stops the server for some seconds")
+    return tuple(blockers)
+
+
+def _host_blockers(installed: InstalledSoftware) -> tuple[str, ...]:
+    """Returns a blocker for each member that has not reported its binaries, or has none."""
+    blockers = []
     for name, host in installed.hosts.items():
-        if isinstance(host, str) and name in installed.agents and installed.agents[name].is_before_1_0:
+        is_agent_before_1_0 = name in installed.agents and installed.agents[name].is_before_1_0
+        if isinstance(host, str) and is_agent_before_1_0:
             blockers.append(
                 f"the agent of {name} runs an earlier release, and fails to name its binaries: restart it on its host"
             )
@@ -141,8 +153,8 @@ def _only_synchronous_standby_blocker(cluster: Cluster, members_to_restart: Sequ
 
 def is_done(installed: InstalledSoftware) -> bool:
     """Whether every server is known to run what is installed, and no agent is left that pgctl could restart."""
-    are_all_known = all(isinstance(host, HostReport) and host.bin_dir for host in installed.hosts.values())
-    return are_all_known and not installed.outdated_servers and not agents.restartable(installed.agents)
+    are_all_binaries_known = all(isinstance(host, HostReport) and host.bin_dir for host in installed.hosts.values())
+    return are_all_binaries_known and not installed.outdated_servers and not agents.restartable(installed.agents)
 
 
 def describe(cluster: Cluster, installed: InstalledSoftware) -> tuple[str, ...]:
@@ -159,7 +171,9 @@ def describe(cluster: Cluster, installed: InstalledSoftware) -> tuple[str, ...]:
 def forecast_upgrade(cluster: Cluster, plan: Plan, installed: InstalledSoftware) -> Forecast:
     """Returns the forecast of the plan, for --check and the confirmation."""
     # With `moves` the leader restarts by a switchover.
-    restart_forecast = forecast.of_restart(cluster, plan.members, {}, moves=True)
-    names = [name for name in plan.names if name in agents.restartable(installed.agents)]
-    agent_steps = (f"On {show_list(names)} the agent will restart too, while its server is a standby.",) if names else ()
+    restart_forecast = forecast.of_restart(cluster, plan.members, unready={}, moves=True)
+    agent_hosts = [name for name in plan.names if name in agents.restartable(installed.agents)]
+    agent_steps = []
+    if agent_hosts:
+        agent_steps.append(f"On {show_list(agent_hosts)} the agent will restart too, while its server is a standby.")
     return restart_forecast._replace(action="upgrade", steps=(*restart_forecast.steps, *agent_steps), problems=plan.blockers)

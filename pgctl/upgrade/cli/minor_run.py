@@ -26,8 +26,8 @@ from pgctl.upgrade.cli import agents, minor
 from pgctl.upgrade.cli.minor import InstalledSoftware
 from pgctl.upgrade.outdated import AgentRelease
 
-_STREAMS_WITHIN = 120.0
-"""A restarted standby has so many seconds to stream again and to catch up."""
+_HEALTHY_WITHIN = 120.0
+"""After a restart the members have so many seconds to become healthy, which includes streaming and catching up."""
 
 
 def run(context: CommandContext, cluster: Cluster, installed: InstalledSoftware, login: Login) -> list[MemberResult]:
@@ -40,7 +40,10 @@ def run(context: CommandContext, cluster: Cluster, installed: InstalledSoftware,
         if turn.result.outcome in SUCCESSFUL:
             installed = minor.read_installed(context, runner.seen.keys, login)
 
-    turns = runner.run(lambda seen, turns: next_step(installed, login, seen, turns), report_and_read_again)
+    def choose_step(seen: Observation, earlier_turns: Sequence[Turn]) -> Step[Turn] | None:
+        return next_step(installed, login, seen, earlier_turns)
+
+    turns = runner.run(choose_step, report_and_read_again)
     if turns:
         context.print_message(*agents.describe(installed.agents))
     return _merge_results_by_member([turn.result for turn in turns])
@@ -69,7 +72,10 @@ def next_step(installed: InstalledSoftware, login: Login, seen: Observation, tur
 
 @dataclass(frozen=True)
 class _UpgradeStep(RestartServer):
-    """This is the base of the steps. It restarts no member while the plan has `blockers`, and none twice for one reason."""
+    """This is the base of the steps. It restarts no member while the plan has `blockers`, and repeats no useless restart.
+
+    It inherits `member`, which is the member to restart, and `earlier`, the turns that this run has taken so far.
+    """
 
     blockers: Sequence[str] = ()
     max_earlier_turns: ClassVar[int] = 0
@@ -85,8 +91,8 @@ class _UpgradeStep(RestartServer):
             return wait
         if self.blockers:
             return Turn.skipped(name, "; ".join(self.blockers))
-        earlier_turns = [turn for turn in self.earlier if turn.result.member == name]
-        if len(earlier_turns) > self.max_earlier_turns:
+        turns_of_member = [turn for turn in self.earlier if turn.result.member == name]
+        if len(turns_of_member) > self.max_earlier_turns:
             return Turn(MemberResult(name, RequestOutcome.FAILED, "it restarted, and still runs the former binaries"))
         return super().precondition(seen)
 
@@ -102,13 +108,13 @@ class UpgradeStandby(_UpgradeStep):
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Again | Turn:
         name = self.member.name
-        turn = super().end(seen, request)
-        if not isinstance(turn, Turn) or turn.result.outcome is not RequestOutcome.DONE:
-            return turn
+        restart_state = super().end(seen, request)
+        has_restarted = isinstance(restart_state, Turn) and restart_state.result.outcome is RequestOutcome.DONE
+        if not has_restarted:
+            return restart_state
         if (problem := _why_not_healthy(seen, name)) is not None:
-            return _wait_for_health(seen, problem) or Turn(
-                MemberResult(name, RequestOutcome.FAILED, f"restarted, but {problem}")
-            )
+            failed_turn = Turn(MemberResult(name, RequestOutcome.FAILED, f"restarted, but {problem}"))
+            return _wait_for_health(seen, problem) or failed_turn
         text = "restarted, and streams again" if seen.picture.members[name].streams else "restarted"
         return Turn(MemberResult(name, RequestOutcome.DONE, text, sentence=f"The server on {name} was {text}."))
 
@@ -118,6 +124,7 @@ class UpgradeAgent(_UpgradeStep):
     """The step restarts a standby's agent, and ends when the new one answers and all members are healthy again."""
 
     agent: AgentRelease = field(kw_only=True)
+    """What the agent has reported of its release before the restart."""
     login: Login = field(kw_only=True)
     max_earlier_turns: ClassVar[int] = 1
     """The member's server may have had a turn already."""
@@ -136,8 +143,8 @@ class UpgradeAgent(_UpgradeStep):
             return Turn(answer)
         status = seen.answer(name)
         problem = _why_not_healthy(seen, name)
-        # `running` is empty if the agent does not answer.
-        runs_new_release = outdated.agent_release(status).running not in (self.agent.running, "")
+        running_release = outdated.agent_release(status).running  # empty if the agent does not answer
+        runs_new_release = running_release != "" and running_release != self.agent.running
         if not runs_new_release:
             problem = (
                 f"its agent still runs pgctl {self.agent.running}" if status.answered else "its agent has not come back"
@@ -151,24 +158,26 @@ class UpgradeAgent(_UpgradeStep):
 
 def _why_not_healthy(seen: Observation, name: str) -> str | None:
     """Returns why the next member may not restart yet: some member has a problem, or this one does not stream."""
-    picture_from_dcs = pictures.draw(seen.keys)  # the leader's agent judges by the member keys alone
+    # The member keys in the DCS must show health too, because the leader's agent will judge a switchover by them alone.
+    picture_from_dcs = pictures.draw(seen.keys)
     if problems := minor.health_problems(seen.picture) or minor.health_problems(picture_from_dcs):
         return "; ".join(problems)
     member = seen.picture.members.get(name)
-    is_back = seen.answer(name).answered and member is not None and (member.streams or not member.expected.is_to_stream)
-    return None if is_back else f"{name} does not stream"
+    streams_if_expected = member is not None and (member.streams or not member.expected.is_to_stream)
+    return None if seen.answer(name).answered and streams_if_expected else f"{name} does not stream"
 
 
 def _wait_for_health(seen: Observation, problem: str) -> Wait | None:
     """Returns the wait for the problem to end, or None once the time for that is over."""
-    return seen.wait("health", problem, _STREAMS_WITHIN, distances=outcome.replay_lags(seen))
+    return seen.wait("health", problem, _HEALTHY_WITHIN, distances=outcome.replay_lags(seen))
 
 
 def _merge_results_by_member(results: Sequence[MemberResult]) -> list[MemberResult]:
     """Returns the results, with the restart of a member's agent merged into the preceding restart of its server."""
     merged: list[MemberResult] = []
     for result in results:
-        if result.outcome is RequestOutcome.DONE and merged and merged[-1].member == result.member:
+        is_same_member = bool(merged) and merged[-1].member == result.member
+        if is_same_member and result.outcome is RequestOutcome.DONE:
             server_result = merged.pop()
             sentence = f"{member_operations.describe(server_result)} {result.sentence}"
             result = result._replace(text=f"{server_result.text}; {result.text}", sentence=sentence)

@@ -20,7 +20,8 @@ from pgctl.setup.cli import proxy_members
 from pgctl.setup.proxy.behaviours import Behaviour
 from pgctl.upgrade import outdated
 
-_CONSOLE = "pgbouncer"
+_ADMIN_DATABASE = "pgbouncer"
+"""The virtual database of PgBouncer's admin console."""
 _ANSWER_WITHIN = 5.0
 
 
@@ -29,14 +30,15 @@ def describe_pooler_users(context: CommandContext, cluster: Cluster) -> tuple[st
     proxy = cluster.settings.proxy
     if proxy is None or not proxy.pooler:
         return ()
-    login = session.agent_login(context, _CONSOLE)
+    login = session.agent_login(context, _ADMIN_DATABASE)
     users: set[tuple[str, str]] = set()
     error_lines = []
     for name, address in proxy.hosts.items():
         try:
             users |= read_pooler_users(address, POOLER_PORT, login)
         except SqlError as error:
-            error_lines.append(f"  unknown for the pooler of {name}: {error.message.rpartition('failed: ')[2]}")
+            _, _, reason = error.message.rpartition("failed: ")  # drops libpq's "connection to server at ... failed: "
+            error_lines.append(f"  unknown for the pooler of {name}: {reason}")
     if error_lines and not login.username:
         error_lines.append("  The poolers answer this command only as root on a member's host.")
     user_lines = [*(f'  database "{database}", role "{role}"' for database, role in sorted(users)), *error_lines]
@@ -50,7 +52,7 @@ def describe_pooler_users(context: CommandContext, cluster: Cluster) -> tuple[st
 
 
 def describe_outdated(context: CommandContext, cluster: Cluster) -> tuple[str, ...]:
-    """Asks the members which proxies an update has replaced, and returns how to restart each, and at what cost."""
+    """Returns a line for each proxy that still runs what an update has replaced, with how to restart it and at what cost."""
     answers = member_operations.ask_cluster(context, cluster, schema.DETAILED) if cluster.settings.proxy else {}
     return tuple(f"{problem}: {remedy}" for problem, remedy in outdated.proxy_problems(answers.values()))
 
@@ -62,9 +64,10 @@ def read_pooler_users(host: str, port: int, login: Login) -> set[tuple[str, str]
     users = set()
     for row in answer.rows:
         pool = dict(zip(answer.columns, row, strict=True))
-        # PgBouncer looks up passwords as the superuser, in a pool of each database.
+        # PgBouncer looks up passwords as the superuser, the role of `login`. So each database has a pool of that role,
+        # which counts as a user's only if it has clients.
         is_password_lookup = pool["user"] == login.username and not (pool["cl_active"] or pool["cl_waiting"])
-        if pool["database"] != _CONSOLE and not is_password_lookup:
+        if pool["database"] != _ADMIN_DATABASE and not is_password_lookup:
             users.add((str(pool["database"]), str(pool["user"])))
     return users
 
@@ -90,7 +93,7 @@ def ask_consent(context: CommandContext, changes: Sequence[Behaviour], *, force:
 
 
 def turn_on(context: CommandContext, scope: str, changes: Sequence[Behaviour]) -> None:
-    """Changes the settings, and waits until the hosts' proxies have followed. Raises PgctlError."""
+    """Turns these behaviours on in the settings, and waits until the hosts' proxies have them. Raises PgctlError."""
     cluster = context.read_cluster(scope)
     names = [change.setting for change in changes]
     settings_operations.change(context, cluster, dict.fromkeys(names, True), "a change of the proxies")

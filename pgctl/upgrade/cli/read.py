@@ -57,15 +57,14 @@ def read_for_checks(context: CommandContext, cluster: Cluster, to: int, login: L
 def leader_connector(cluster: Cluster, login: Login) -> Callable[[str], Session]:
     """Returns a function that connects to a database on the leader. Raises PgctlError when there is no leader."""
     ((_, host, port),) = server_addresses(cluster, None, "leader")
-
     return lambda database: Session.open_internal(host, port, login, database)
 
 
 def _external_physical_slots(cluster: Cluster, databases: Sequence[Database]) -> tuple[str, ...]:
     """Returns the leader's physical slots that belong to no current or former member."""
     logical_slots = {row.name for database in databases for row in database.rows("logical-slot")}
-    known_slots = {*logical_slots, *cluster.status.retain_slots, *(slot_name(member.name) for member in cluster.members)}
-    return tuple(sorted(cluster.status.slots.keys() - known_slots))
+    member_slots = {*cluster.status.retain_slots, *(slot_name(member.name) for member in cluster.members)}
+    return tuple(sorted(cluster.status.slots.keys() - logical_slots - member_slots))
 
 
 def _kept_slots(cluster: Cluster, databases: Sequence[Database]) -> frozenset[str]:
@@ -75,14 +74,18 @@ def _kept_slots(cluster: Cluster, databases: Sequence[Database]) -> frozenset[st
         for name, detail in database.rows("logical-slot"):
             plugin, *flags = detail.split(", ")  # as in "pgoutput, in use, failover"
             properties = {"name": name, "type": "logical", "database": database.name, "plugin": plugin}
-            # An entry of `ignore_slots` matches if the slot has all the properties that the entry names.
-            is_ignored = any(matcher and matcher.items() <= properties.items() for matcher in cluster.settings.ignore_slots)
-            if is_ignored or "failover" in flags:
+            if _is_ignored(cluster, properties) or "failover" in flags:
                 slot_names.add(name)
     return frozenset(slot_names)
 
 
+def _is_ignored(cluster: Cluster, slot_properties: Mapping[str, str]) -> bool:
+    """Returns whether the slot has all the properties that some entry of `ignore_slots` names. An empty entry is skipped."""
+    return any(entry.items() <= slot_properties.items() for entry in cluster.settings.ignore_slots if entry)
+
+
 def _as_strings(value: object) -> tuple[str, ...]:
+    """Returns the items of an SQL array; none for NULL."""
     return tuple(map(str, value)) if isinstance(value, list) else ()
 
 
@@ -125,6 +128,7 @@ def read_hosts(
 
 
 def _report_or_reason(result: member_operations.MemberResult) -> HostReport | str:
+    """Returns the report in an agent's answer, or else a text that says why there is none."""
     if result.status == 501:  # Not Implemented
         return "it runs Patroni, or an older pgctl"
     if result.status == 500:

@@ -37,23 +37,26 @@ def upgrade_standby(instance: Instance, conf: ServerConfig, connect_primary: Con
     `conf` is the standby's configuration, and `connect_primary` opens sessions on the serving server. The call may be
     repeated, also after a crash of the agent. Raises ServerError; the data are then still the old version's.
     """
-    upgrade = DataUpgrade(replace(instance, options=replace(instance.options, use_unix_socket=True)))
+    # The promoted server will have no TCP address, so the upgrade must reach it by a Unix socket.
+    socket_options = replace(instance.options, use_unix_socket=True)
+    data_upgrade = DataUpgrade(replace(instance, options=socket_options))
     directories.clean_up(instance)
     if files.known_major(instance.data_dir) == major:
         return  # an earlier call has finished
-    # Without this file an earlier call has promoted the standby, and the position that it recorded still holds.
-    if (instance.data_dir / "standby.signal").exists():
+    # If an earlier call has promoted the standby already, the position that it recorded still holds.
+    is_still_standby = (instance.data_dir / "standby.signal").exists()
+    if is_still_standby:
         record_start(instance, publisher.choose_start(connect_primary, until), controldata.identifier(instance))
     subscription_start = read_start(instance)
-    with _promoted_in_private(instance, conf, subscription_start.position, until) as connect:
+    with _promoted_without_clients(instance, conf, subscription_start.position, until) as connect:
         publisher.drop_unpublished(connect, subscription_start, until)
         subscriber.drop_inherited(connect, until)
         record_schema(instance, definitions.read_all(sessions.in_each_database(connect, until), until))
         # pg_upgrade would fail at the column option `pg_attver` if the new binaries do not know it.
         if not column_marks.is_supported_by(programs.with_major(instance, major)):
             column_marks.remove_from_catalogs(connect, until)
-        upgrade.prepare(major, until)
-    old_data_dir = upgrade.upgrade(timeline=0, until=until)  # 0 chooses the next timeline
+        data_upgrade.prepare(major, until)
+    old_data_dir = data_upgrade.upgrade(timeline=0, until=until)  # 0 chooses the next timeline
     directories.remove_former_data(old_data_dir)  # the leader still has the old data
 
 
@@ -77,7 +80,7 @@ def read_start(instance: Instance) -> SubscriptionStart:
     text = files.read_versioned(instance.data_dir / directories.SUBSCRIPTION_START_FILE)
     if text is None:
         raise ServerError("it is not known where the data here end")
-    position, databases, _ = json.loads(text)
+    position, databases, _source_identifier = json.loads(text)
     return SubscriptionStart(Lsn(position), tuple(databases))
 
 
@@ -88,7 +91,7 @@ def read_schema(instance: Instance) -> RecordedSchema:
 
 
 @contextmanager
-def _promoted_in_private(instance: Instance, conf: ServerConfig, position: Lsn, until: Instant) -> Iterator[Connect]:
+def _promoted_without_clients(instance: Instance, conf: ServerConfig, position: Lsn, until: Instant) -> Iterator[Connect]:
     """Recovers the stopped standby up to `position`, promotes it, and yields a function that opens sessions on it.
 
     The server is stopped again afterwards. Meanwhile it is closed to clients, archives no WAL, and runs no subscription.
@@ -98,25 +101,26 @@ def _promoted_in_private(instance: Instance, conf: ServerConfig, position: Lsn, 
     postmasters.stop(instance, deadline=until)
     with trial.socket_directory() as directory:
         files.write(Path(directory, "pg_hba.conf"), "local all all trust\n", 0o600)
-        options = [f"--{name}={value}" for name, value in _private_parameters(directory, position).items()]
+        options = [f"--{name}={value}" for name, value in _parameters_for_promotion(directory, position).items()]
         try:
             start.start(instance, conf, until, extra=options, recovering=run.ignore)
             yield sessions.connect_local(instance, until, directory)
         finally:
+            # The server must stop even if the job was cancelled.
             postmasters.stop(replace(instance, cancelled=run.never), deadline=until)
 
 
-def _private_parameters(directory: str, position: Lsn) -> dict[str, str]:
+def _parameters_for_promotion(directory: str, position: Lsn) -> dict[str, str]:
     """Returns the parameters that end recovery at `position`, and let only a socket in `directory` reach the server."""
     other_targets = ("recovery_target", "recovery_target_name", "recovery_target_time", "recovery_target_xid")
     return {
-        **dict.fromkeys(other_targets, ""),
+        **dict.fromkeys(other_targets, ""),  # PostgreSQL allows only one recovery target
         "recovery_target_lsn": lsns.show(position),
         "recovery_target_inclusive": "off",  # the slots deliver the record at this position
         "recovery_target_timeline": "latest",
         "recovery_target_action": "promote",
         "hot_standby": "off",
-        "archive_mode": "off",  # its timeline is no part of the cluster's
+        "archive_mode": "off",  # the timeline that this promotion begins must not reach the cluster's archive
         "synchronous_standby_names": "",
         "max_logical_replication_workers": "0",
         "listen_addresses": "",

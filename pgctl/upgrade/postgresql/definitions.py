@@ -23,7 +23,7 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.postgresql.publisher import PUBLICATION
 
-_MAX_NAMED = 5
+_MAX_CHANGES_SHOWN = 5
 REQUEST_AGAIN = "Request the upgrade again, and run no DDL meanwhile."
 _FIRST_USER_OID = 16384
 """The first OID of user objects."""
@@ -32,11 +32,14 @@ Definitions = Mapping[str, str]
 """Object, such as `table public.t`, → a digest of its whole definition."""
 
 VERSION = 2
+"""The version of the digests that this release records."""
 _EXTRA_COLUMNS_BY_VERSION = {1: {"relispopulated", "rolpassword"}, VERSION: set()}
 """Version of the digests → the columns that it covers although they are among a catalog's `ignored_columns`.
 
 Version 1 still covered two columns that the present version ignores.
 """
+_VERSIONS_OF_UNMARKED_FILES = (2, 1)
+"""Releases of pgctl wrote digests of both these versions before the file began to name its version."""
 
 
 class RecordedSchema(NamedTuple):
@@ -65,11 +68,12 @@ class _Catalog(NamedTuple):
 
 
 _CONSTRAINT_OWNER = "CASE WHEN x.conrelid <> 0 THEN 'pg_class'::regclass ELSE 'pg_type'::regclass END"
-_STANDALONE_CATALOGS = (
+_PLAIN_CATALOGS = (
     "pg_am", "pg_cast", "pg_collation", "pg_conversion", "pg_default_acl", "pg_event_trigger", "pg_foreign_data_wrapper",
     "pg_foreign_server", "pg_opclass", "pg_operator", "pg_opfamily", "pg_transform", "pg_ts_config", "pg_ts_dict",
     "pg_ts_parser", "pg_ts_template", "pg_user_mapping",
 )  # fmt: skip
+"""Catalogs that need no special treatment: each row is an object itself, and all its columns count."""
 _ALTERABLE_CATALOGS = ("pg_extension", "pg_language", "pg_namespace")
 """Catalogs in which the rows that come with PostgreSQL can be altered too, such as that of the schema public."""
 # Catalogs that only some versions have, such as pg_publication_namespace, are left out: an upgrade needs no publications
@@ -83,57 +87,59 @@ _DATABASE_CATALOGS = (
     ),
     _Catalog(
         "pg_attribute",
-        "pg_class",
-        "attrelid",
+        owner_class="pg_class",
+        owner_oid="attrelid",
         ignored_columns="atthasmissing attmissingval",
         builtin_condition="x.attacl IS NOT NULL",
         condition="x.attrelid NOT IN (SELECT indexrelid FROM pg_index)",  # REINDEX changes these rows of an index
     ),
-    _Catalog("pg_attrdef", "pg_class", "adrelid"),
+    _Catalog("pg_attrdef", owner_class="pg_class", owner_oid="adrelid"),
     # A constraint belongs to a table or to a domain. The other OID is 0, so the sum is the owner's.
-    _Catalog("pg_constraint", _CONSTRAINT_OWNER, "x.conrelid::bigint + x.contypid::bigint", ignored_columns="conindid"),
-    _Catalog("pg_foreign_table", "pg_class", "ftrelid"),
-    _Catalog("pg_index", "pg_class", "indexrelid", ignored_columns="indexrelid indcheckxmin"),
-    _Catalog("pg_inherits", "pg_class", "inhrelid"),
-    _Catalog("pg_partitioned_table", "pg_class", "partrelid"),
-    _Catalog("pg_policy", "pg_class", "polrelid"),
-    _Catalog("pg_rewrite", "pg_class", "ev_class"),
-    _Catalog("pg_sequence", "pg_class", "seqrelid"),
-    _Catalog("pg_statistic_ext", "pg_class", "stxrelid"),
-    _Catalog("pg_trigger", "pg_class", "tgrelid", ignored_columns="tgconstrindid"),
+    _Catalog(
+        "pg_constraint",
+        owner_class=_CONSTRAINT_OWNER,
+        owner_oid="x.conrelid::bigint + x.contypid::bigint",
+        ignored_columns="conindid",
+    ),
+    _Catalog("pg_foreign_table", owner_class="pg_class", owner_oid="ftrelid"),
+    _Catalog("pg_index", owner_class="pg_class", owner_oid="indexrelid", ignored_columns="indexrelid indcheckxmin"),
+    _Catalog("pg_inherits", owner_class="pg_class", owner_oid="inhrelid"),
+    _Catalog("pg_partitioned_table", owner_class="pg_class", owner_oid="partrelid"),
+    _Catalog("pg_policy", owner_class="pg_class", owner_oid="polrelid"),
+    _Catalog("pg_rewrite", owner_class="pg_class", owner_oid="ev_class"),
+    _Catalog("pg_sequence", owner_class="pg_class", owner_oid="seqrelid"),
+    _Catalog("pg_statistic_ext", owner_class="pg_class", owner_oid="stxrelid"),
+    _Catalog("pg_trigger", owner_class="pg_class", owner_oid="tgrelid", ignored_columns="tgconstrindid"),
     _Catalog("pg_type", builtin_condition="x.typacl IS NOT NULL"),
-    _Catalog("pg_enum", "pg_type", "enumtypid"),
-    _Catalog("pg_range", "pg_type", "rngtypid"),
+    _Catalog("pg_enum", owner_class="pg_type", owner_oid="enumtypid"),
+    _Catalog("pg_range", owner_class="pg_type", owner_oid="rngtypid"),
     _Catalog("pg_proc", builtin_condition="x.proacl IS NOT NULL"),
-    _Catalog("pg_aggregate", "pg_proc", "aggfnoid"),
-    _Catalog("pg_amop", "pg_opfamily", "amopfamily"),
-    _Catalog("pg_amproc", "pg_opfamily", "amprocfamily"),
-    *map(_Catalog, _STANDALONE_CATALOGS),
+    _Catalog("pg_aggregate", owner_class="pg_proc", owner_oid="aggfnoid"),
+    _Catalog("pg_amop", owner_class="pg_opfamily", owner_oid="amopfamily"),
+    _Catalog("pg_amproc", owner_class="pg_opfamily", owner_oid="amprocfamily"),
+    *map(_Catalog, _PLAIN_CATALOGS),
     *(_Catalog(catalog, builtin_condition="true") for catalog in _ALTERABLE_CATALOGS),
-    _Catalog("pg_ts_config_map", "pg_ts_config", "mapcfg"),
+    _Catalog("pg_ts_config_map", owner_class="pg_ts_config", owner_oid="mapcfg"),
     _Catalog("pg_publication", condition=f"x.pubname <> '{PUBLICATION}'"),
     _Catalog(
         "pg_publication_rel",
-        "pg_publication",
-        "prpubid",
+        owner_class="pg_publication",
+        owner_oid="prpubid",
         condition=f"x.prpubid NOT IN (SELECT oid FROM pg_publication WHERE pubname = '{PUBLICATION}')",
     ),
-    _Catalog("pg_description", "x.classoid", "objoid"),
+    _Catalog("pg_description", owner_class="x.classoid", owner_oid="objoid"),
 )
-"""These hold the objects of one database.
-
-An entry such as `_Catalog("pg_attrdef", "pg_class", "adrelid")` means: each row of pg_attrdef counts for the object in
-pg_class whose OID is in the row's column adrelid.
-"""
+"""These hold the objects of one database."""
 _SHARED_CATALOGS = (
     _Catalog("pg_authid", ignored_columns="rolpassword", builtin_condition="true"),
-    _Catalog("pg_auth_members", "pg_authid", "member", builtin_condition="true"),
+    _Catalog("pg_auth_members", owner_class="pg_authid", owner_oid="member", builtin_condition="true"),
     _Catalog("pg_database", ignored_columns="datfrozenxid datminmxid", builtin_condition="true"),
     _Catalog("pg_tablespace", builtin_condition="true"),
+    # A setting belongs to its role, or to its database if it holds for all roles.
     _Catalog(
         "pg_db_role_setting",
-        "CASE WHEN x.setrole <> 0 THEN 'pg_authid'::regclass ELSE 'pg_database'::regclass END",
-        "CASE WHEN x.setrole <> 0 THEN x.setrole ELSE x.setdatabase END",
+        owner_class="CASE WHEN x.setrole <> 0 THEN 'pg_authid'::regclass ELSE 'pg_database'::regclass END",
+        owner_oid="CASE WHEN x.setrole <> 0 THEN x.setrole ELSE x.setdatabase END",
         builtin_condition="true",
     ),
 )
@@ -144,14 +150,18 @@ SELECT concat_ws(' ', o.type, o.identity), digest
 FROM (SELECT class, object, md5(string_agg(row, '' ORDER BY catalog, row)) AS digest FROM ({parts}) p GROUP BY 1, 2) d,
      pg_identify_object(class, object, 0) o
 WHERE o.identity IS NOT NULL AND concat(o.schema, o.identity) !~ '^"?pg_(toast|temp)'"""
-"""Returns each object's name and digest. It skips an object that is dropped meanwhile, whose identity is NULL."""
+"""Returns each object's name and digest. `{parts}` is the union of the queries that `_row_digests_query` makes.
+
+It skips TOAST tables, temporary objects, and an object that is dropped meanwhile, whose identity is NULL.
+"""
 
 
 def _row_digests_query(source: _Catalog, version: int) -> str:
     """Returns the query for the digest of each row of one catalog, with the object that owns the row."""
-    owner_class = source.owner_class
-    if not _is_expression(owner_class):
-        owner_class = f"'{owner_class or source.catalog}'::regclass"
+    if _is_expression(source.owner_class):
+        owner_class = source.owner_class
+    else:
+        owner_class = f"'{source.owner_class or source.catalog}'::regclass"
     owner_oid = source.owner_oid if _is_expression(source.owner_oid) else f"x.{source.owner_oid}"
     is_relevant = f"{owner_oid}::bigint >= {_FIRST_USER_OID}"
     if source.builtin_condition:
@@ -171,10 +181,11 @@ def _is_expression(fragment: str) -> bool:
 
 
 def _object_digests_query(sources: Iterable[_Catalog], version: int) -> str:
+    """Returns the query for the name and digest of each object that owns rows in these catalogs."""
     return _DIGESTS.format(parts=" UNION ALL ".join(_row_digests_query(source, version) for source in sources))
 
 
-_STAMP = "SELECT " + ", ".join(
+_SCHEMA_STAMP = "SELECT " + ", ".join(
     f"(SELECT (count(*), sum(xmin::text::bigint))::text FROM {catalog})"
     for catalog in sorted({source.catalog for source in (*_DATABASE_CATALOGS, *_SHARED_CATALOGS)})
 )
@@ -210,12 +221,12 @@ def loads(path: object, text: str) -> RecordedSchema:
     """Parses the text that `dumps` has made. Raises ServerError, which names `path`, if a later release wrote it."""
     file_versions.check_text(path, text, VERSION)
     databases: dict[str, Definitions] = json.loads(text)
+    # The file names its version by one more key beside the databases, which is removed here.
     named_versions = []
     for version in _EXTRA_COLUMNS_BY_VERSION:
         if databases.pop(file_versions.key(version), None) is not None:
             named_versions.append(version)
-    # Releases wrote both of these versions before the file began to name its version.
-    return RecordedSchema(databases, versions=tuple(named_versions) or (2, 1))
+    return RecordedSchema(databases, versions=tuple(named_versions) or _VERSIONS_OF_UNMARKED_FILES)
 
 
 def read_stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
@@ -223,7 +234,7 @@ def read_stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
 
     A new or changed row has a new xmin, and a deleted one is no longer counted. Raises ServerError.
     """
-    return conn.row(_STAMP, None, until)
+    return conn.row(_SCHEMA_STAMP, None, until)
 
 
 def changed_objects(before: Definitions, now: Definitions) -> tuple[str, ...]:
@@ -249,15 +260,16 @@ def require_unchanged(
         changes_by_version.append(changes)
     # With the wrong version every table and role differs, so the shortest list is the true one.
     changes = min(changes_by_version, key=len)
-    more = f", and {len(changes) - _MAX_NAMED} more" if len(changes) > _MAX_NAMED else ""
+    more = f", and {len(changes) - _MAX_CHANGES_SHOWN} more" if len(changes) > _MAX_CHANGES_SHOWN else ""
     raise ServerError(
         "the schema has changed, and the other version does not have the changes",
-        detail=", ".join(changes[:_MAX_NAMED]) + more,
+        detail=", ".join(changes[:_MAX_CHANGES_SHOWN]) + more,
         hint=hint,
     )
 
 
 def _changes_in_all_databases(before: dict[str, Definitions], now: dict[str, Definitions]) -> list[str]:
+    """Returns the changed objects, such as `table public.t in shop`. A global object is named without a database."""
     return [
         f"{name} in {database}" if database else name
         for database in sorted(before | now)

@@ -1,8 +1,8 @@
 """This module manages the directories of a major upgrade, and repairs them after a crash.
 
 The new version's data are made in the *work directory*, `<data_dir>.upgrade`. *Marks* are small files there that record how
-far the upgrade has come. In a live upgrade a standby uses the same directory for its *copy*: a clone of the new version's
-server, which later replaces the standby's data.
+far the upgrade has come. In a live upgrade a standby uses the same directory for its *clone*: a base backup of the new
+version's server, which later replaces the standby's data.
 
 Invariant. At every instant the data directory, or what `clean_up` makes of it, holds all of the old version or all of the
 new one.
@@ -37,12 +37,15 @@ BEGUN_MARK = "begun"
 """The mark that pg_upgrade may have changed something, which `clean_up` has to repair."""
 _COMPLETE_MARK = "complete"
 """The mark that all new data are on disk."""
-COPY_MARK = "copy"
+CLONE_MARK = "copy"
 """The mark that the work directory holds a clone of the new version's server, to which this standby has yet to switch."""
 _UNFINISHED = "unfinished"
-"""The text of `COPY_MARK` until the clone is complete. From then on its text is the clone's system identifier."""
-OLD_SERVER_FILE = "like.json"
-"""A file in the work directory with what pg_upgrade needs to know about the stopped server."""
+"""The text of `CLONE_MARK` until the clone is complete. From then on its text is the clone's system identifier."""
+PG_UPGRADE_INPUT_FILE = "like.json"
+"""A file in the work directory with two values that pg_upgrade needs, and for which a stopped server cannot be asked.
+
+They are the name of the old server's bootstrap superuser, and its max_locks_per_transaction.
+"""
 SUBSCRIPTION_START_FILE = "pgctl.upgrade.json"
 """A file in a subscriber's data directory: where its subscriptions begin, and the publisher's system identifier."""
 
@@ -69,7 +72,7 @@ def _read_mark(data_dir: Path, name: str) -> str:
         return ""
 
 
-# --- before -----------------------------------------------------------------------------------------------------------
+# --- preparing the new data -------------------------------------------------------------------------------------------
 
 
 def require_replaceable(data_dir: Path, major: int) -> None:
@@ -80,7 +83,10 @@ def require_replaceable(data_dir: Path, major: int) -> None:
 
 
 def why_not_replaceable(data_dir: Path, major: int | None) -> str | None:
-    """Returns why data of version `major` (None: of any version) could not replace the current data, or None."""
+    """Returns why data of version `major` could not replace the current data; None if they could.
+
+    If `major` is None, the answer must hold for every version.
+    """
     resolved_dir = data_dir.resolve()
     wal_dir = resolved_dir / "pg_wal"
     # The data directory and the WAL directory get new ones beside them, and must be free to be renamed.
@@ -118,40 +124,41 @@ def prepared_identifier(data_dir: Path) -> str:
     return "" if (work_dir(data_dir) / BEGUN_MARK).exists() else _read_mark(data_dir, PREPARED_MARK)
 
 
-def begin_copy(data_dir: Path) -> None:
-    """Creates the empty directories for a clone of the new version's server. Raises ServerError, and OSError."""
+def create_clone_directories(data_dir: Path) -> None:
+    """Creates empty directories for a clone's data and WAL, and marks it as unfinished. Raises ServerError, and OSError."""
     work = work_dir(data_dir)
     wal_dir = remove_data.linked_wal(data_dir)
     work.mkdir(mode=0o700)
-    write_mark(data_dir, COPY_MARK, _UNFINISHED)
+    write_mark(data_dir, CLONE_MARK, _UNFINISHED)
     new_data_dir(data_dir).mkdir(mode=0o700)
     if wal_dir is not None:
-        copy_wal_dir = wal_dir.with_name(f"{wal_dir.name}.upgrade")
-        copy_wal_dir.mkdir(mode=0o700, exist_ok=True)
-        remove_data.remember_wal(new_data_dir(data_dir), copy_wal_dir)
+        clone_wal_dir = wal_dir.with_name(f"{wal_dir.name}.upgrade")
+        clone_wal_dir.mkdir(mode=0o700, exist_ok=True)
+        remove_data.remember_wal(new_data_dir(data_dir), clone_wal_dir)
 
 
-def copy_identifier(data_dir: Path) -> str:
+def read_clone_mark(data_dir: Path) -> str:
     """Returns the system identifier of the clone, or "unfinished" while it is incomplete; empty if there is no clone."""
-    return _read_mark(data_dir, COPY_MARK)
+    return _read_mark(data_dir, CLONE_MARK)
 
 
-def former_identifier(data_dir: Path) -> str:
-    """Returns the system identifier of the server that these data were to follow in a live upgrade; empty if unknown.
+def publisher_identifier(data_dir: Path) -> str:
+    """Returns the system identifier of the server to which a live upgrade subscribes these data; empty if none is recorded.
 
-    For upgraded data that is the identifier which they had before.
+    Upgraded data were a standby of that server, so this is also the identifier which they had before the upgrade.
     """
     try:
-        return str(json.loads((data_dir / SUBSCRIPTION_START_FILE).read_text("utf-8"))[-1])  # the last item of a list
+        # The file holds a list: the WAL position, the databases, and last the identifier.
+        return str(json.loads((data_dir / SUBSCRIPTION_START_FILE).read_text("utf-8"))[-1])
     except (OSError, ValueError, LookupError, TypeError):
         return ""
 
 
-# --- the exchange -----------------------------------------------------------------------------------------------------
+# --- putting the new data in place ------------------------------------------------------------------------------------
 
 
 def sync_new_data(instance: Instance) -> None:
-    """Makes all of the new version's data durable, and waits for no other file system. Raises ServerError."""
+    """Syncs the file systems of the new version's data, WAL and tablespaces, and no others. Raises ServerError."""
     new_dir = new_data_dir(instance.data_dir)
     paths = {new_dir, (new_dir / "pg_wal").resolve(), *tablespaces(instance.data_dir.resolve())}
     result = instance.run_script(["sync", "--file-system", *map(str, paths)], None)
@@ -175,6 +182,7 @@ def swap_in_new_data(data_dir: Path, now: Wall) -> Path:
 
 
 def _move_new_data_in(resolved_dir: Path, work: Path) -> None:
+    """Does the second rename, which makes the new data the data directory, and removes the work directory."""
     (work / "data").rename(resolved_dir)
     files.sync_directory(resolved_dir.parent)
     shutil.rmtree(work)
@@ -183,38 +191,51 @@ def _move_new_data_in(resolved_dir: Path, work: Path) -> None:
 # --- after a crash, or a failure ----------------------------------------------------------------------------------------
 
 
-def clean_up(instance: Instance, *, keep_copy: bool = False) -> str:
+def clean_up(instance: Instance, *, keep_clone: bool = False) -> str:
     """Completes or undoes an interrupted upgrade, so that the data directory holds one whole version. Raises ServerError.
 
     Returns the major version of those data if pg_upgrade had begun, and else an empty string. Call it only while no upgrade
-    is under way. With `keep_copy` a live upgrade may be under way: its clone stays, unless the switch to it has begun.
+    is under way. With `keep_clone` a live upgrade may be under way: its clone stays, unless the switch to it has begun.
     """
     resolved_dir = instance.data_dir.resolve()
     work = work_dir(instance.data_dir)
     if not work.is_dir():
         return ""
-    if keep_copy and copy_identifier(instance.data_dir) and not (work / _COMPLETE_MARK).exists():
+    if keep_clone and _has_waiting_clone(instance.data_dir):
         return ""
-    for name in (PREPARED_MARK, BEGUN_MARK, _COMPLETE_MARK, COPY_MARK, OLD_SERVER_FILE):
-        # This raises if a later release of pgctl wrote the file. This release must not repair what that one has begun.
-        files.read_versioned(work / name)
-    has_begun = (work / BEGUN_MARK).exists()
+    _refuse_files_of_later_release(work)
+    has_pg_upgrade_begun = (work / BEGUN_MARK).exists()
     with files.writing(resolved_dir.parent):
-        if has_begun:
+        if has_pg_upgrade_begun:
             _kill_pg_upgrade(instance, work)
-        has_complete_new_data = (work / _COMPLETE_MARK).exists() and (work / "data").is_dir()
-        is_between_renames = has_complete_new_data and not (resolved_dir / "PG_VERSION").exists()
-        if is_between_renames:
+        if _is_between_renames(resolved_dir, work):
             _move_new_data_in(resolved_dir, work)
         else:
             # Either no rename has happened, or both have. In the second case only the work directory is left to remove.
             _restore_pg_control(resolved_dir)
             discard_new_data(instance.data_dir)
-    if not has_begun:
+    if not has_pg_upgrade_begun:
         return ""
     major = str(files.known_major(resolved_dir))
     log.warning("an upgrade was cut short: the data are those of PostgreSQL %s, and whole", major)
     return major
+
+
+def _has_waiting_clone(data_dir: Path) -> bool:
+    """Returns whether there is a clone, finished or not, to which this standby has not begun to switch."""
+    return read_clone_mark(data_dir) != "" and not (work_dir(data_dir) / _COMPLETE_MARK).exists()
+
+
+def _refuse_files_of_later_release(work: Path) -> None:
+    """Raises ServerError if a later release of pgctl wrote a file here: this release must not repair what that one began."""
+    for name in (PREPARED_MARK, BEGUN_MARK, _COMPLETE_MARK, CLONE_MARK, PG_UPGRADE_INPUT_FILE):
+        files.read_versioned(work / name)
+
+
+def _is_between_renames(resolved_dir: Path, work: Path) -> bool:
+    """Returns whether the old data directory has been renamed, and the complete new one is not in its place yet."""
+    has_complete_new_data = (work / _COMPLETE_MARK).exists() and (work / "data").is_dir()
+    return has_complete_new_data and not (resolved_dir / "PG_VERSION").exists()
 
 
 def _kill_pg_upgrade(instance: Instance, work: Path) -> None:
@@ -263,10 +284,11 @@ def remove_former_data(path: Path) -> None:
     """Removes a former version's data directory, with its WAL and tablespace files elsewhere. Raises ServerError."""
     try:
         remove_data.remove_linked_files(path)
-        # A directory that was renamed together with the data has the same dated suffix.
-        set_aside_dirs = [target for _, target in remove_data.linked_directories(path) if target.name.endswith(path.suffix)]
-        for target in set_aside_dirs:  # a tablespace's files, which were set aside with the data
-            target.rmdir()
+        # Files outside the data directory may have been moved into a directory with the same dated suffix as `path`. Such
+        # a directory is pgctl's own, and is empty now. Any other linked directory is the operator's, and stays.
+        dated_dirs = [target for _, target in remove_data.linked_directories(path) if target.name.endswith(path.suffix)]
+        for dated_dir in dated_dirs:
+            dated_dir.rmdir()
         shutil.rmtree(path)
     except OSError as error:
         raise ServerError(f'could not remove "{error.filename}"', detail=error.strerror or str(error)) from error
@@ -295,7 +317,7 @@ def copy_extra_files(old: Path, new: Path) -> None:
 
 
 def _extra_files(old: Path, new: Path) -> Iterator["os.DirEntry[str]"]:
-    """Yields the files that initdb does not make, and the configuration files."""
+    """Yields the entries of `old` that initdb has not made in `new`, and the configuration files."""
     made_by_initdb = set(os.listdir(new))
     with os.scandir(old) as entries:
         for entry in entries:

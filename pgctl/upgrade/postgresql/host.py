@@ -14,7 +14,7 @@ from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
-from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
+from pgctl.upgrade.host_report import PLUGINS_PARAMETER, TRUSTED_PLUGINS, HostReport
 from pgctl.upgrade.postgresql import column_marks, directories, sessions, trial
 
 _VERSION_ROLE_AND_SIZE = """SELECT current_setting('server_version_num')::int, pg_is_in_recovery(),
@@ -35,36 +35,34 @@ def inspect_host(instance: Instance, pid: int, major: int | None, until: Instant
 
     `major` defaults to the version of the running server, whose postmaster is `pid`.
 
-    The report grows in stages. Every report describes the disk. For the running major version it adds what a restart would
-    change. For another version it adds the binaries, and what they reject. Only a primary also runs `pg_upgrade --check` and
-    a trial restore of the schema. `old` and `new` are the local server with the binaries of either version.
+    Every report describes the disk. For the running major version it adds what a restart would change. For another version
+    it adds the binaries, and what they reject. Only a primary also runs `pg_upgrade --check` and a trial restore of the
+    schema. In this module `old` and `new` are the local server with the binaries of the running and of the target version.
     """
     old = instance.with_programs(programs.directory(instance))
     with connection.local(instance, "upgrade", until) as conn:
         ((running_version, is_standby, size),) = conn.rows(_VERSION_ROLE_AND_SIZE, None, until)
         running_major = running_version // 10000
         target_major = major or running_major
-        base_report = _report_on_disk(instance.data_dir, major, size)
+        disk_report = _report_on_disk(instance.data_dir, major, size)
         if target_major == running_major:
-            restart_report = _report_for_restart(old, running_version, pid, base_report, until)
-            if not restart_report.restart_changes:
-                return restart_report
-            return replace(restart_report, rejected=_rejected_plugins(old, conn, until))
+            return _add_restart_changes(disk_report, old, conn, running_version, pid, until)
+
         searched_dirs = programs.candidate_directories(old.section.bin_dir, running_major, target_major)
         binaries = programs.find(old, searched_dirs, target_major, until)
         if binaries is None:
-            return replace(base_report, looked_in=searched_dirs)
-        new, version = binaries
+            return replace(disk_report, looked_in=searched_dirs)
+
+        new, new_version = binaries
         settings: dict[str, str] = dict(conn.rows(_CONFIGURED_SETTINGS, None, until))
         rejected = (*_rejected_parameters(new, settings, until), *_rejected_plugins(new, conn, until))
-        preload = _usable_preload_libraries(settings, rejected)
         marked_databases: tuple[str, ...] = ()
         if not is_standby:
             marked_databases = column_marks.databases_with_unknown_marks(new, sessions.connect_local(instance, until), until)
-        full_report = replace(
-            base_report,
+        report = replace(
+            disk_report,
             bin_dir=new.section.bin_dir,
-            version=version,
+            version=new_version,
             looked_in=searched_dirs,
             restart_changes=True,
             extensions=_default_extension_versions(new, until),
@@ -73,8 +71,9 @@ def inspect_host(instance: Instance, pid: int, major: int | None, until: Instant
             pgbackrest=_pgbackrest_version(old, settings, until),
         )
         if is_standby:
-            return full_report
-        return trial.add_trial_results(full_report, old, new, target_major, preload, conn, until)
+            return report
+        preload_libraries = _usable_preload_libraries(settings, rejected)
+        return trial.add_trial_results(report, old, new, target_major, preload_libraries, conn, until)
 
 
 def _report_on_disk(data_dir: Path, major: int | None, size: int) -> HostReport:
@@ -86,17 +85,22 @@ def _report_on_disk(data_dir: Path, major: int | None, size: int) -> HostReport:
     return HostReport(free=free_bytes, kept=former_dirs, fixed=why_not_replaceable or "", size=size)
 
 
-def _report_for_restart(
-    instance: Instance, running_version: int, pid: int, base_report: HostReport, until: Instant
+def _add_restart_changes(
+    disk_report: HostReport, old: Instance, conn: Connection, running_version: int, pid: int, until: Instant
 ) -> HostReport:
-    """Returns the report on the binaries that a restart of the server would use."""
-    bin_dir = instance.section.bin_dir
-    version = programs.version_of(instance, until)
+    """Adds to the report which binaries a restart would run, and, if those are new, which output plugins they reject."""
+    bin_dir = old.section.bin_dir
+    installed_version = programs.version_of(old, until)
     # Binaries of another major version count as missing.
-    if version // 10000 != running_version // 10000:
-        return replace(base_report, looked_in=(bin_dir,) if bin_dir else ())
-    has_other_binaries = version != running_version or not programs.is_running(Path(instance.program("postgres")), pid)
-    return replace(base_report, bin_dir=bin_dir, version=version, looked_in=(bin_dir,), restart_changes=has_other_binaries)
+    if installed_version // 10000 != running_version // 10000:
+        return replace(disk_report, looked_in=(bin_dir,) if bin_dir else ())
+    report = replace(disk_report, bin_dir=bin_dir, version=installed_version, looked_in=(bin_dir,))
+    runs_installed_binaries = installed_version == running_version and programs.is_running(
+        Path(old.program("postgres")), pid
+    )
+    if runs_installed_binaries:
+        return report
+    return replace(report, restart_changes=True, rejected=_rejected_plugins(old, conn, until))
 
 
 def _pgbackrest_version(instance: Instance, settings: Mapping[str, str], until: Instant) -> str:
@@ -117,7 +121,7 @@ def _rejected_parameters(new: Instance, settings: Mapping[str, str], until: Inst
     return (*parameter_check.check_section(new, settings, until), *libraries)
 
 
-def _rejected_plugins(new: Instance, conn: Connection, until: Instant) -> tuple[RejectedParameter, ...]:
+def _rejected_plugins(instance: Instance, conn: Connection, until: Instant) -> tuple[RejectedParameter, ...]:
     """Returns `output_plugin_libraries` as rejected if these binaries would not load the plugin of a local logical slot.
 
     The reason of the rejection is the list of those plugins.
@@ -125,19 +129,21 @@ def _rejected_plugins(new: Instance, conn: Connection, until: Instant) -> tuple[
     used_plugins = [str(plugin) for (plugin,) in conn.rows(_PLUGINS_OF_SLOTS, None, until)]
     if set(used_plugins) <= set(TRUSTED_PLUGINS):
         return ()
-    setting = parameter_check.effective_value(new, PLUGINS, until)
+    setting = parameter_check.effective_value(instance, PLUGINS_PARAMETER, until)
     if setting is None:
         return ()  # these binaries report no such parameter
     allowed_plugins = re.split(r'[\s,"]+', setting)  # a list with commas, whose items may be quoted
     missing_plugins = [plugin for plugin in used_plugins if plugin not in allowed_plugins]
-    return (RejectedParameter(PLUGINS, setting, ", ".join(missing_plugins)),) if missing_plugins else ()
+    return (RejectedParameter(PLUGINS_PARAMETER, setting, ", ".join(missing_plugins)),) if missing_plugins else ()
 
 
 def _usable_preload_libraries(settings: Mapping[str, str], rejected: Iterable[RejectedParameter]) -> str:
     """Returns shared_preload_libraries without the libraries that the new version does not have."""
     name = "shared_preload_libraries"
-    # If the parameter was rejected, `used` is the value that remains.
-    return next((parameter.used for parameter in rejected if parameter.name == name), settings.get(name, ""))
+    for parameter in rejected:
+        if parameter.name == name:
+            return parameter.used  # the value that remains without the rejected libraries
+    return settings.get(name, "")
 
 
 def _default_extension_versions(new: Instance, until: Instant) -> Mapping[str, str]:

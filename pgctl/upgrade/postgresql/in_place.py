@@ -26,7 +26,7 @@ from pgctl.postgresql.wal import resets, segments
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Instant, show_duration
-from pgctl.upgrade.host_report import PLUGINS
+from pgctl.upgrade.host_report import PLUGINS_PARAMETER
 from pgctl.upgrade.postgresql import column_marks, directories, empty_data, sessions, trial
 
 log = logging.getLogger(__name__)
@@ -89,7 +89,7 @@ class DataUpgrade:
         assert control is not None
         # pg_upgrade will need these two values when the server is stopped, and cannot be asked.
         old_server = {"owner": owner, "locks": settings[_LOCKS]}
-        directories.write_mark(instance.data_dir, directories.OLD_SERVER_FILE, file_versions.dumps(old_server))
+        directories.write_mark(instance.data_dir, directories.PG_UPGRADE_INPUT_FILE, file_versions.dumps(old_server))
         directories.write_mark(instance.data_dir, directories.PREPARED_MARK, control.system_identifier)
         return control.system_identifier
 
@@ -108,8 +108,10 @@ class DataUpgrade:
     def _settings_for_new_version(self, conn: Connection, major: int, until: Instant) -> dict[str, str]:
         """Returns the parameters of the running server that the new version needs while pg_upgrade fills it."""
         settings = {name: str(conn.row(f"SHOW {name}", None, until)[0]) for name in (_PRELOAD, _LOCKS)}
-        if trusted_plugins := parameter_check.effective_value(programs.with_major(self.instance, major), PLUGINS, until):
-            settings[PLUGINS] = trusted_plugins  # without it the new version would not load the plugins of slots
+        if trusted_plugins := parameter_check.effective_value(
+            programs.with_major(self.instance, major), PLUGINS_PARAMETER, until
+        ):
+            settings[PLUGINS_PARAMETER] = trusted_plugins  # without it the new version would not load the plugins of slots
         return settings
 
     def upgrade(self, timeline: int, until: Instant | None) -> Path:
@@ -143,7 +145,7 @@ class DataUpgrade:
         """Runs pg_upgrade, and returns the instance with the new data, which are still in the work directory."""
         instance = self.instance
         work_dir = directories.work_dir(instance.data_dir)
-        old_server = json.loads(files.read_versioned(work_dir / directories.OLD_SERVER_FILE) or "{}")
+        old_server = json.loads(files.read_versioned(work_dir / directories.PG_UPGRADE_INPUT_FILE) or "{}")
         major = files.known_major(work_dir / "data")
         old = instance.with_programs(programs.directory(instance))
         new = programs.with_major(instance, major).at(work_dir / "data")

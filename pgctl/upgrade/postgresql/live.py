@@ -177,11 +177,11 @@ class LiveUpgrade:
         )
         try:
             with files.writing(data_dir):
-                directories.begin_copy(data_dir)
+                directories.create_clone_directories(data_dir)
                 clone.clone(new, source, ("basebackup",), skip_cleanup_on_cancel=True)
                 identifier = controldata.identifier(new)
                 directories.sync_new_data(instance)
-                directories.write_mark(data_dir, directories.COPY_MARK, identifier)
+                directories.write_mark(data_dir, directories.CLONE_MARK, identifier)
         except ServerError:
             if not instance.cancelled():
                 directories.discard_new_data(data_dir)
@@ -213,7 +213,7 @@ class LiveUpgrade:
 
     def drop_copy(self) -> None:
         """Removes the copy, or the prepared directory, of an upgrade that was given up. Raises ServerError."""
-        if directories.copy_identifier(self.instance.data_dir) or directories.prepared_identifier(self.instance.data_dir):
+        if directories.read_clone_mark(self.instance.data_dir) or directories.prepared_identifier(self.instance.data_dir):
             directories.clean_up(self.instance)
 
     # --- helpers ------------------------------------------------------------------------------------------------------

@@ -1,13 +1,16 @@
 """The publisher's side of a live upgrade: a publication and a logical slot in each database.
 
-Every change reaches the subscriber exactly once. The subscriber starts from a physical copy that ends at a position
-(`choose_start`), and its subscriptions begin there. The slots are older than that position, so they have all later changes.
-The publications are older than the slots, as decoding reads the catalogs of that time. Source: PostgreSQL 17,
-pg_createsubscriber, and 47.2 Logical Decoding Concepts.
+Every change reaches the subscriber exactly once, because three things happen in this order:
 
-A publication lists its tables. With FOR ALL TABLES a new table would stop the subscriber, and without a key it would refuse
-the application's UPDATE and DELETE. The subscriber drops the tables that are not published, so the comparison of the
-schemas reports each of them.
+1. The publications are created. They must be older than the slots, because decoding reads the catalogs as they were then.
+2. The slots are created, and keep all later changes.
+3. `choose_start` picks a WAL position. The standby's physical replay ends there, and its subscriptions begin there.
+
+A publication lists its tables. With FOR ALL TABLES a table that a client creates meanwhile would stop the subscriber. If it
+had no key, the publisher would also refuse UPDATE and DELETE on it. Instead such a table stays unpublished, and the standby
+drops it before it is upgraded. The later comparison of the two schemas then reports the table as a change.
+
+Source: PostgreSQL 17, pg_createsubscriber, and 47.2 Logical Decoding Concepts.
 """
 
 import hashlib
@@ -41,14 +44,15 @@ _TABLES_AND_IDENTITY = f"SELECT {QUALIFIED_NAME}, c.relreplident = 'f' OR {HAS_K
 _UNPUBLISHED_TABLES = f"""SELECT {QUALIFIED_NAME} {USER_TABLES.format("p")} AND NOT EXISTS (
   SELECT FROM pg_publication p LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
   WHERE p.pubname = '{PUBLICATION}' AND (p.puballtables OR r.prrelid IS NOT NULL))"""
+"""Returns the permanent tables that the upgrade's publication does not cover; all of them if there is no publication."""
 _PUBLICATION_EXISTS = f"SELECT 1 FROM pg_publication WHERE pubname = '{PUBLICATION}'"
-_LIVE_SESSIONS = "SELECT pid FROM pg_stat_activity WHERE pid = ANY (%s)"
+_REMAINING_SESSIONS = "SELECT pid FROM pg_stat_activity WHERE pid = ANY (%s)"
 _OBJECT_IN_USE = "55006"
 _QUERY_CANCELED = "57014"
 _UNDEFINED_TABLE = "42P01"
 _STATEMENT_TIMEOUT = 60
 """Seconds for which a publication waits for a lock, and a slot for the transactions that were open before it."""
-_OPEN_TRANSACTIONS = tuple(kind for kind in OBJECT_KINDS if kind.id in ("open-transaction", "prepared-transaction"))
+_OPEN_TRANSACTION_KINDS = tuple(kind for kind in OBJECT_KINDS if kind.id in ("open-transaction", "prepared-transaction"))
 
 
 class SubscriptionStart(NamedTuple):
@@ -82,6 +86,7 @@ def publish(connect: Connect, clock: Clock, until: Instant) -> None:
 
 
 def _publish_database(conn: Connection, connect: Connect, clock: Clock, until: Instant) -> None:
+    """Creates the publication and then the slot in the database of `conn`. `connect` reaches the other databases."""
     conn.rows(f"SET statement_timeout = '{_STATEMENT_TIMEOUT}s'", None, until)
     _create_publication(conn, clock, until)
     database = str(conn.row("SELECT current_database()", None, until)[0])
@@ -93,7 +98,8 @@ def choose_start(connect: Connect, until: Instant) -> SubscriptionStart:
     databases = tuple(name for name, conn in sessions.in_each_database(connect, until) if is_published(conn, name, until))
     with connect("") as conn:
         position = lsns.parse(conn.row("SELECT pg_current_wal_insert_lsn()", None, until)[0])
-        flush_wal(conn, until)  # recovery ends before the first record from there on, so there has to be one
+        # Recovery stops only when it meets a record at or after this position, so one is written.
+        flush_wal(conn, until)
     return SubscriptionStart(position, databases)
 
 
@@ -103,7 +109,7 @@ def is_published(conn: Connection, database: str, until: Instant) -> bool:
 
 
 def flush_wal(conn: Connection, until: Instant) -> Lsn:
-    """Flushes all commits so far, and returns the end of the WAL. Raises ServerError."""
+    """Commits an empty WAL message, which flushes all earlier commits, and returns the end of WAL. Raises ServerError."""
     conn.rows(_WRITE_WAL_RECORD, None, until)
     return lsns.parse(conn.row("SELECT pg_current_wal_flush_lsn()", None, until)[0])
 
@@ -127,8 +133,9 @@ def drop_unpublished(connect: Connect, subscription_start: SubscriptionStart, un
     `connect` opens sessions on the promoted standby, which is about to be upgraded.
     """
     for name, conn in sessions.in_each_database(connect, until):
-        is_done_already = name in subscription_start.databases and not conn.rows(_PUBLICATION_EXISTS, None, until)
-        if is_done_already:  # an earlier attempt has dropped the publication, after the tables
+        # An earlier attempt may have dropped these tables and then the publication. All tables would look unpublished then.
+        was_published = name in subscription_start.databases
+        if was_published and not conn.rows(_PUBLICATION_EXISTS, None, until):
             continue
         for (table,) in conn.rows(_UNPUBLISHED_TABLES, None, until):
             conn.rows(f"DROP TABLE IF EXISTS {table} CASCADE", None, until)
@@ -137,7 +144,7 @@ def drop_unpublished(connect: Connect, subscription_start: SubscriptionStart, un
 def terminate_clients(conn: Connection, until: Instant) -> None:
     """Terminates all sessions but pgctl's, and waits until they are gone: until then one may commit. Raises ServerError."""
     pids = [pid for pid, _ in conn.rows(_END_CLIENTS, None, until)]
-    while pids and conn.rows(_LIVE_SESSIONS, [pids], until):
+    while pids and conn.rows(_REMAINING_SESSIONS, [pids], until):
         conn.rows("SELECT pg_sleep(0.002)", None, until)
 
 
@@ -163,7 +170,7 @@ def _create_publication(conn: Connection, clock: Clock, until: Instant) -> None:
         except QueryFailed as error:
             hint = "If DDL or VACUUM holds a lock on it, try again after that."
             raise ServerError(f"the table {table} could not be published", detail=str(error), hint=hint) from error
-    if keyless_tables:  # they may be staging tables, which the application soon drops
+    if keyless_tables:  # wait some seconds: they may be staging tables, which the application soon drops
         sessions.retry(clock, partial(_require_dropped, conn, keyless_tables, until))
 
 
@@ -176,7 +183,7 @@ def _require_dropped(conn: Connection, keyless_tables: set[str], until: Instant)
 
 
 def _create_slot(conn: Connection, database: str, connect: Connect, until: Instant) -> None:
-    """Creates the database's slot, which waits for open transactions. Raises ServerError with those that do not end."""
+    """Creates the database's slot, which waits for open transactions. Raises ServerError that names any that stay open."""
     while True:
         try:
             conn.rows(_CREATE_SLOT, [slot_name(database)], until)
@@ -187,7 +194,7 @@ def _create_slot(conn: Connection, database: str, connect: Connect, until: Insta
         # The statement has timed out. Fail if a transaction has been open for that long, and otherwise try again.
         why = "and changes cannot be kept before their end"
         sessions.require_no_objects(
-            _OPEN_TRANSACTIONS, sessions.in_each_database(connect, until), until, why, seconds=_STATEMENT_TIMEOUT
+            _OPEN_TRANSACTION_KINDS, sessions.in_each_database(connect, until), until, why, seconds=_STATEMENT_TIMEOUT
         )
 
 

@@ -17,6 +17,7 @@ from pgctl.primitives.units import Instant, Seconds
 _SMALL_TABLE_BYTES = 1024**2
 """Bytes up to which a table is compared as a whole."""
 _SAMPLE_ROWS = 1000
+"""So many of a large table's latest rows are compared. The latest rows are those with the highest primary keys."""
 _STATISTICS_DELAY = 2.0
 """Seconds until the statistics include all writes, as sessions report them with a delay."""
 _POLL_INTERVAL = Seconds(0.1)
@@ -31,11 +32,12 @@ SELECT c.oid::regclass::text, pg_relation_size(c.oid),
 FROM pg_class c WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16384
   AND c.relnamespace <> 'information_schema'::regnamespace
 ORDER BY c.oid"""
-
+"""Returns the fields of `Table` for each of the users' permanent tables."""
 
 _ROWS_WRITTEN = """
 SELECT CASE WHEN current_setting('track_counts')::bool
             THEN pg_stat_get_tuples_inserted(c) + pg_stat_get_tuples_deleted(c) END FROM (SELECT %s::regclass AS c) x"""
+"""Returns the sum of a table's inserted and deleted rows; NULL if the server keeps no statistics."""
 
 
 class Table(NamedTuple):
@@ -90,11 +92,13 @@ def row_counts_agree(
     difference = abs(serving_count - _count_rows(following, table, until))
     deadline = clock.now() + _STATISTICS_DELAY
     # Wait until the statistics show enough inserts and deletes to explain the difference.
-    while difference > (_rows_written(serving, table, until) or 0) - written_before:
+    while True:
+        written_meanwhile = (_rows_written(serving, table, until) or 0) - written_before
+        if difference <= written_meanwhile:
+            return True
         if clock.now() > deadline:
             return False
         clock.sleep(_POLL_INTERVAL)
-    return True
 
 
 def _count_rows(conn: Connection, table: Table, until: Instant) -> int:

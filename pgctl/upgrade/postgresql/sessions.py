@@ -22,24 +22,33 @@ Connect = Callable[[str], Connection]
 DATABASES = "SELECT datname FROM pg_database WHERE datallowconn ORDER BY oid"
 _SESSION_SETTINGS = """SET session_replication_role = replica; SET synchronous_commit = local;
 SELECT set_config(name, '1s', false) FROM pg_settings WHERE name = 'client_connection_check_interval'"""
-"""No trigger or event trigger of a user fires, no commit waits for a standby, and a statement ends with its connection."""
+"""With these settings no ordinary trigger fires, no commit waits for a standby, and a statement ends with its connection.
+
+The last one is set through pg_settings, because older versions do not have it.
+"""
 _RETRY_FOR = 10.0
 _RETRY_INTERVAL = Seconds(0.5)
 
 
 def connect_local(instance: Instance, until: Instant, host: str = "") -> Connect:
     """Returns a function that opens sessions on the local server. `host` overrides the configured socket directory."""
-    return lambda database: _configure(
-        instance, connection.local(instance, "upgrade", until, database=database, host=host), until
-    )
+
+    def connect(database: str) -> Connection:
+        session = connection.local(instance, "upgrade", until, database=database, host=host)
+        return _configure(instance, session, until)
+
+    return connect
 
 
 def connect_remote(instance: Instance, upstream: Upstream, until: Instant) -> Connect:
     """Returns a function that opens sessions on another member's server."""
     role = instance.section.superuser
-    return lambda database: _configure(
-        instance, connection.remote(instance, replace(upstream, database=database or upstream.database), role, until), until
-    )
+
+    def connect(database: str) -> Connection:
+        target = replace(upstream, database=database or upstream.database)
+        return _configure(instance, connection.remote(instance, target, role, until), until)
+
+    return connect
 
 
 def databases(connect: Connect, until: Instant) -> tuple[str, ...]:
@@ -87,7 +96,7 @@ def retry(clock: Clock, check: Callable[[], object]) -> None:
 
 
 def renewable_deadline(clock: Clock, until: Instant) -> Callable[[], Instant]:
-    """Returns a function that gives each step of long work as much time as `until` leaves now."""
+    """Returns a function that makes a fresh deadline for each step of long work. Each is as far off as `until` is now."""
     seconds = until - clock.now()
     return lambda: Instant(clock.now() + seconds)
 

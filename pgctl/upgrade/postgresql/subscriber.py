@@ -20,8 +20,10 @@ _UPGRADE_SUBSCRIPTION = f"{_SUBSCRIPTIONS} AND subname = '{SUBSCRIPTION}'"
 _IS_ENABLED = f"SELECT subenabled {_IN_THIS_DATABASE} AND subname = '{SUBSCRIPTION}'"
 _SUBSCRIPTION_OID = f"SELECT oid {_IN_THIS_DATABASE} AND subname = '{SUBSCRIPTION}'"
 _ADVANCE_ORIGIN = f"SELECT pg_replication_origin_advance('pg_' || oid, %s::pg_lsn) FROM ({_SUBSCRIPTION_OID}) s"
+"""Sets the WAL position at which the subscription begins. PostgreSQL keeps that in the replication origin `pg_<oid>`."""
 _DROP_SLOTS = """SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 WHERE NOT temporary AND coalesce(database, current_database()) = current_database()"""
+"""Drops this database's logical slots, and the physical slots, which belong to no database."""
 _PREPARED_TRANSACTIONS = "SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()"
 _WORKERS = "SELECT pid FROM pg_stat_subscription WHERE subname = %s AND pid IS NOT NULL"
 
@@ -65,8 +67,7 @@ def subscribe(
                     until,
                 )
             if not is_enabled:
-                # The replication origin says where a subscription begins. An enabled one has its own progress, which must
-                # stay.
+                # Only a subscription that is not running yet gets the start position. An enabled one keeps its progress.
                 conn.rows(_ADVANCE_ORIGIN, [lsns.show(subscription_start.position)], until)
                 conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE", None, until)
 

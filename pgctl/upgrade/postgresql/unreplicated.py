@@ -42,9 +42,9 @@ def copy_while_writable(serving: Sessions, following: Sessions, until: Instant) 
     Returns the stamps of the materialized views, by which `copy_after_writes_stop` finds those that were refreshed since.
     """
     _copy_passwords(serving, following, until)
-    views = _refresh_differing_views(serving, following, until)
+    view_stamps = _refresh_differing_views(serving, following, until)
     _advance_transaction_ids(serving, following, until)
-    return views
+    return view_stamps
 
 
 def copy_after_writes_stop(serving: Sessions, following: Sessions, until: Instant, earlier_stamps: ViewStamps) -> None:
@@ -61,13 +61,19 @@ def copy_after_writes_stop(serving: Sessions, following: Sessions, until: Instan
     _advance_transaction_ids(serving, following, until)
 
 
+def _any_session(sessions: Sessions) -> Connection:
+    """Returns one of a server's sessions, for what is the same in all its databases."""
+    (first_session, *_) = sessions.values()
+    return first_session
+
+
 _PASSWORDS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolname !~ '^pg_'"
 
 
 def _copy_passwords(serving: Sessions, following: Sessions, until: Instant) -> None:
     """Copies the password hashes that differ. Any other change of a role counts as a schema change."""
-    (source, *_) = serving.values()
-    (target, *_) = following.values()
+    source = _any_session(serving)
+    target = _any_session(following)
     target_hashes: dict[str, str | None] = dict(target.rows(_PASSWORDS, None, until))
     changed_hashes = {
         role: password_hash
@@ -77,13 +83,12 @@ def _copy_passwords(serving: Sessions, following: Sessions, until: Instant) -> N
     if changed_hashes:
         target.keep_unlogged(until)  # the hashes must not appear in the server log
     for role, password_hash in changed_hashes.items():
-        # A % in the name is doubled, because the statement has a parameter.
-        target.rows(f"ALTER ROLE {quoted(role).replace('%', '%%')} PASSWORD %s", [password_hash], until)
+        target.rows(f"ALTER ROLE {_escape_percent(quoted(role))} PASSWORD %s", [password_hash], until)
 
 
 _NEXT_XID = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
 _SPARE_XIDS = 1000
-"""The serving server may use so many more transaction ids until it has stopped."""
+"""The following server gets ahead by so many transaction ids, because the serving one uses some more until it stops."""
 _XIDS_PER_STATEMENT = 100_000
 _CONSUME_XIDS = "DO $$ BEGIN FOR i IN 1..{} LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$"
 
@@ -93,8 +98,8 @@ def _advance_transaction_ids(serving: Sessions, following: Sessions, until: Inst
 
     Otherwise programs that track changes by `xid8` would miss the changes that follow the handover.
     """
-    (source, *_) = serving.values()
-    (target, *_) = following.values()
+    source = _any_session(serving)
+    target = _any_session(following)
     goal_xid = int(source.row(_NEXT_XID, None, until)[0]) + _SPARE_XIDS
     # Each id takes a commit, and those need not wait for the disk.
     target.rows("SET synchronous_commit = off", None, until)
@@ -114,7 +119,7 @@ _SEQUENCES_PER_QUERY = 500
 def sequence_values(session: Connection, until: Instant) -> list[tuple[object, ...]]:
     """Returns the name, last_value and is_called of each sequence in the database."""
     names = session.rows(_SEQUENCES, None, until)
-    values = list[tuple[object, ...]]()
+    values: list[tuple[object, ...]] = []
     for offset in range(0, len(names), _SEQUENCES_PER_QUERY):
         batch = names[offset : offset + _SEQUENCES_PER_QUERY]
         values += session.rows(
@@ -127,8 +132,8 @@ def sequence_values(session: Connection, until: Instant) -> list[tuple[object, .
 
 def copy_sequences(serving: Sessions, following: Sessions, until: Instant) -> None:
     """Sets each sequence of the following server to its value on the serving one."""
-    for name, session in following.items():
-        if values := sequence_values(serving[name], until):
+    for database, session in following.items():
+        if values := sequence_values(serving[database], until):
             # The statement takes three arrays: the names, the values, and is_called.
             session.rows(_SET_SEQUENCES, [list(column) for column in zip(*values, strict=True)], until)
 
@@ -142,23 +147,36 @@ FROM pg_sequence s JOIN (
 JOIN pg_attribute a ON (a.attrelid, a.attnum) = (u.relation, u.number) JOIN pg_class c ON c.oid = a.attrelid
 WHERE a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype) AND c.relkind IN ('r', 'p')
   AND c.relpersistence = 'p' AND NOT s.seqcycle"""
-"""Returns each sequence, the table and the integer column that use it, and whether the sequence ascends."""
+"""Returns each sequence, the table and the integer column that use it, and whether the sequence ascends.
+
+A column uses a sequence if it owns it (serial and identity columns), or if its default depends on it. These are the two
+halves of the UNION.
+"""
 _ADVANCE_SEQUENCE = """SELECT setval(seqrelid, used) \
 FROM pg_sequence, {sequence} s, (SELECT {aggregate}({column}) AS used FROM {table}) t
 WHERE seqrelid = %s::regclass AND used BETWEEN seqmin AND seqmax AND used {comparison} last_value"""
+"""Sets the sequence to the furthest value in the column, if that is within its bounds and not behind its last value."""
 
 
 def advance_sequences(session: Connection, until: Instant) -> None:
-    """Moves each sequence past the values in the columns that use it, for when the serving server cannot be asked."""
-    for *names, ascending in session.rows(_COLUMNS_WITH_SEQUENCES, None, until):
-        # A % in a name is doubled, because the statement has a parameter.
-        sequence, table, column = (name.replace("%", "%%") for name in names)
-        aggregate, comparison = ("max", ">=") if ascending else ("min", "<=")
+    """Moves each sequence past the values in the columns that use it.
+
+    This takes the place of `copy_sequences` when the serving server is lost.
+    """
+    for sequence, table, column, is_ascending in session.rows(_COLUMNS_WITH_SEQUENCES, None, until):
         statement = _ADVANCE_SEQUENCE.format(
-            sequence=sequence, table=table, column=column, aggregate=aggregate, comparison=comparison
+            sequence=_escape_percent(sequence),
+            table=_escape_percent(table),
+            column=_escape_percent(column),
+            aggregate="max" if is_ascending else "min",
+            comparison=">=" if is_ascending else "<=",
         )
-        unescaped_sequence = names[0]
-        session.rows(statement, [unescaped_sequence], until)
+        session.rows(statement, [sequence], until)
+
+
+def _escape_percent(name: str) -> str:
+    """Doubles each % in a name, as a statement with parameters needs it."""
+    return name.replace("%", "%%")
 
 
 _UNLOGGED = f"SELECT string_agg('ONLY ' || c.oid::regclass, ', ') {USER_TABLES.format('u')}"
@@ -174,6 +192,7 @@ _VIEWS = """
 SELECT oid::regclass::text, pg_relation_size(oid), relispopulated, pg_relation_filenode(oid),
        pg_stat_get_tuples_inserted(oid) + pg_stat_get_tuples_updated(oid) + pg_stat_get_tuples_deleted(oid)
 FROM pg_class WHERE relkind = 'm' ORDER BY oid"""
+"""Returns each materialized view's name and size, and the first three fields of its `ViewStamp`."""
 
 
 def _refresh_differing_views(serving: Sessions, following: Sessions, until: Instant) -> ViewStamps:
@@ -181,20 +200,25 @@ def _refresh_differing_views(serving: Sessions, following: Sessions, until: Inst
 
     Returns the stamps that the serving server's views had before the comparison.
     """
-    serving_stamps = {name: _view_stamps(serving[name], until) for name in following}
+    serving_stamps = {database: _view_stamps(serving[database], until) for database in following}
     for database, session in following.items():
         following_stamps = _view_stamps(session, until)
         for name, stamp in serving_stamps[database].items():
-            is_same = name in following_stamps and following_stamps[name].populated == stamp.populated
-            if is_same and stamp.populated:
-                digest_query = rows.DIGEST.format(name)
-                is_same = serving[database].row(digest_query, None, until) == session.row(digest_query, None, until)
-            if not is_same:
+            is_equally_populated = name in following_stamps and following_stamps[name].populated == stamp.populated
+            if not is_equally_populated:
                 _refresh_view(session, name, stamp.populated, until)
+            elif stamp.populated and not _has_same_rows(serving[database], session, name, until):
+                _refresh_view(session, name, populated=True, until=until)
     return serving_stamps
 
 
+def _has_same_rows(serving_session: Connection, following_session: Connection, view: str, until: Instant) -> bool:
+    digest_query = rows.DIGEST.format(view)
+    return serving_session.row(digest_query, None, until) == following_session.row(digest_query, None, until)
+
+
 def _view_stamps(conn: Connection, until: Instant) -> dict[str, ViewStamp]:
+    """Returns the stamp of each materialized view in the session's database."""
     stamps = {}
     for name, size, populated, filenode, rows_changed in conn.rows(_VIEWS, None, until):
         digest = rows.digest(conn, Table(name, size, latest_first=""), until) if populated else ()
@@ -203,6 +227,7 @@ def _view_stamps(conn: Connection, until: Instant) -> dict[str, ViewStamp]:
 
 
 def _refresh_view(conn: Connection, name: str, populated: bool, until: Instant) -> None:
+    """Refreshes a materialized view, or empties it if it is not to be `populated`. Raises ServerError."""
     try:
         conn.rows(f"REFRESH MATERIALIZED VIEW {name} WITH {'' if populated else 'NO '}DATA", None, until)
     except ServerError as error:

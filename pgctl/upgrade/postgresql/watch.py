@@ -26,6 +26,7 @@ SELECT d.datname, w.pid, o.remote_lsn::text FROM pg_subscription s JOIN pg_datab
 LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
 LEFT JOIN pg_replication_origin_status o ON o.external_id = 'pg_' || s.oid
 WHERE s.subname = '{SUBSCRIPTION}'"""
+"""Returns each subscribed database, the pid of its apply worker, and the position up to which it has applied changes."""
 _END_BLOCKING_CLIENTS = f"""
 SELECT usename, wait_event = 'SyncRep', pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND EXISTS (SELECT FROM pg_subscription WHERE subname = '{SUBSCRIPTION}')
@@ -34,8 +35,8 @@ WHERE backend_type = 'client backend' AND EXISTS (SELECT FROM pg_subscription WH
       AND (starts_with(backend_type, 'logical replication') OR starts_with(application_name, 'pgctl '))))"""
 """Terminates the clients that block an apply worker or pgctl, as a standby does with those that block its replay.
 
-It also terminates those that have written here. They are recognized by their commit, which waits for a synchronous standby
-that does not exist. Returns the role of each client, and whether it has written.
+It also terminates those that have written here. pgctl configures a subscriber with a synchronous standby that does not
+exist, so such a client's commit waits in SyncRep. Returns the role of each terminated client, and whether it has written.
 """
 
 
@@ -51,7 +52,10 @@ class WorkerReading(NamedTuple):
     """So many polls have found the worker missing or restarted, since it was last healthy."""
 
     def with_history(self, previous: "WorkerReading") -> "WorkerReading":
-        """Returns this fresh reading with `since` and `failed_polls` continued from the `previous` one."""
+        """Returns this fresh reading with `since` and `failed_polls` continued from the `previous` one.
+
+        A worker is healthy if it has applied more, or has run for long. That resets `failed_polls`.
+        """
         is_same_process = self.pid is not None and self.pid == previous.pid
         has_applied_more = self.applied_lsn != previous.applied_lsn
         has_run_for_long = is_same_process and self.since - previous.since > _HEALTHY_AFTER
@@ -80,13 +84,15 @@ class Watch:
         self._next_poll_at = now + _POLL_INTERVAL
         self._end_blocking_clients(until)
         readings = {
-            str(database): WorkerReading(pid, applied_lsn, now)
+            str(database): WorkerReading(pid, applied_lsn, since=now)
             for database, pid, applied_lsn in self.conn.rows(_WORKERS, None, until)
         }
+        # At the first poll there is no previous reading, so the fresh one stands in for it.
         self._workers = {
             database: worker.with_history(self._workers.get(database, worker)) for database, worker in readings.items()
         }
-        if failing := [database for database, worker in self._workers.items() if worker.failed_polls >= _MAX_FAILED_POLLS]:
+        failing = [database for database, worker in self._workers.items() if worker.failed_polls >= _MAX_FAILED_POLLS]
+        if failing:
             raise replication_error(self.instance, f"logical replication has stopped in {', '.join(failing)}")
 
     def _end_blocking_clients(self, until: Instant) -> None:

@@ -1,7 +1,14 @@
 """These values describe the jobs of major upgrades. The rules start them, and `agent.jobs` runs them.
 
 `owns` says what the rules leave alone while a job runs. With `backs_off=False` a failure does not count against the server,
-and does not delay the next job.
+and does not delay the next job. A field `conf` is the configuration with which a server runs.
+
+An upgrade *in place* takes `PrepareUpgrade` and `UpgradeData`, both on the leader. A *live* upgrade takes these jobs:
+
+1. The leader runs `PublishUpgrade`.
+2. One standby, the new primary, runs `BuildUpgrade`, `FollowUpgrade` and `WatchUpgrade`.
+3. The other standbys clone it by `CopyUpgrade`.
+4. The leader switches over by `HandOverUpgrade`, and the other standbys switch to their clones by `ChangeOver`.
 """
 
 from pgctl.ha.types.jobs import Job, Owns
@@ -60,11 +67,11 @@ class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=
     is_former_version: bool = False
     """The local server is the former primary, and follows the new version so that the cluster can roll back."""
     timeline: int = 0
-    """The former version moves to this timeline before it starts. With 0 it stays on its present one."""
+    """With `is_former_version`: the timeline that the local data begin before the start; 0 to stay on the present one."""
 
 
 class WatchUpgrade(Job, name="watch logical replication", owns=Owns.NOTHING, backs_off=False):
-    """Runs for as long as the server here follows another version, and fails if it no longer does."""
+    """Watches the logical replication into the local server until it is cancelled, and fails if replication stops."""
 
 
 class FallBack(Job, name="fall back", owns=Owns.SERVER):

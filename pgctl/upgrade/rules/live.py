@@ -231,7 +231,7 @@ def next_job(view: ReadView) -> Job | None:
         return PublishUpgrade()
     member = view.cluster.member(upgrade.new_primary)
     new_primary = upstreams.member_as_upstream(view, member, slot=False) if member is not None else None
-    if upgrade.step != Step.FOLLOWING or upgrade.copying or new_primary is None:
+    if upgrade.step != Step.FOLLOWING or upgrade.unfinished_copies or new_primary is None:
         return None
     timeout = view.settings.stop_timeout
     keep_rollback = upgrade.rollback_member != "" and not upgrade.is_rollback
@@ -250,7 +250,7 @@ def next_job(view: ReadView) -> Job | None:
 
 
 def write_error(view: ReadView, why: str) -> WriteUpgrade:
-    return in_place.write_plan(view, view.cluster.upgrade.failed(why))
+    return in_place.write_plan(view, view.cluster.upgrade.with_fault(why))
 
 
 def take_next_step(view: ReadView) -> CyclePlan:
@@ -276,7 +276,8 @@ def take_next_step(view: ReadView) -> CyclePlan:
     job = next_job(view)
     # Only the cleanup can have failed here, as any other failure is a blocker. A later cycle repeats it.
     if job is None or job_failure(view):
-        awaited_work = f"{', '.join(upgrade.copying)} clones" if upgrade.copying else f"{upgrade.new_primary} gets"
+        cloning_members = upgrade.unfinished_copies
+        awaited_work = f"{', '.join(cloning_members)} clones" if cloning_members else f"{upgrade.new_primary} gets"
         return replace(routine, wake_in=waiting.SOON, reason=f"{awaited_work} PostgreSQL {upgrade.to}")
     return reconcile.extend_plan(routine, StartJob(job), reason=f"to PostgreSQL {upgrade.to}")
 

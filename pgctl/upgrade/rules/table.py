@@ -17,23 +17,26 @@ from pgctl.upgrade.rules import facts, fallback, in_place, live, rollback
 
 
 def _give_up_rule(id: str) -> Rule:
+    """Returns the rule that gives up a failed live upgrade. Two tables have it, each under its own id."""
     sentence = "the server here could not be upgraded: give up the upgrade, and say why"
     return rule(id, sentence, [facts.live_upgrade_failed], live.give_up)
 
 
 def _claim_rule(id: str, *further_facts: Fact[ReadView]) -> Rule:
+    """Returns the rule by which the new primary *claims* its data: it notes in the plan that it may accept writes."""
     sentence = "the cluster was handed over to the data here: claim it in the plan, before it can accept writes"
     return rule(id, sentence, [facts.upgrade_unclaimed, *further_facts], fallback.claim)
 
 
 def take_next_step(view: ReadView) -> Plan:
-    """Takes the leader's next step. If something prevents it, ends the upgrade, or the rollback from it."""
+    """Takes the leader's next step in an upgrade, or in keeping its rollback possible. It gives up what cannot continue."""
     if in_place.has_unused_prepared_data(view):
         return in_place.drop_prepared(view)
     # After the upgrade a step is needed only for a rollback that has to end, or whose subscriber has stalled.
     if not view.cluster.upgrade.open:
         return rollback.end(view) if rollback.needs_ending(view) else rollback.record_stall(view)
-    if live.open_plan(view).open:
+    is_live_upgrade = live.open_plan(view).open
+    if is_live_upgrade:
         return live.take_next_step(view)
     return in_place.give_up(view) if in_place.blocker(view) else in_place.take_next_step(view)
 
@@ -76,7 +79,7 @@ RULES = (
         [facts.upgraded_here, server.leaderless],
         lead.acquire_lock,
     ),
-    # With any other data of another version a guard has released the lock.
+    # This needs no fact about the data: unless pg_upgrade has made them, a guard has released the lock already.
     rule(
         "upgrade.40",
         "this member is the leader, and its data has been upgraded: make it the cluster's",
@@ -155,7 +158,7 @@ RULES = (
 )
 
 GUARDS = (_claim_rule("race.05 resting.05", facts.may_acquire_lock),)
-"""This rule joins two tables, before every rule that acquires the leader lock.
+"""This rule has two ids because it joins two tables, before every rule that acquires the leader lock.
 
 The new primary thus notes in the plan that it may accept writes, before it can accept any.
 """

@@ -69,7 +69,7 @@ def test_the_former_version_is_kept_apart_until_its_data_count_again() -> None:
         and back.keeps_slot(slot)
         and not back.keeper
     )
-    assert back.failed("it broke") == KEPT._replace(fault="it broke")
+    assert back.with_fault("it broke") == KEPT._replace(fault="it broke")
     led = back._replace(step=Step.DONE)
     assert (
         not led.keeper

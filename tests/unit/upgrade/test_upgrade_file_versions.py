@@ -11,7 +11,7 @@ from tests.released_files import LINE, OBJECT, OF_UPGRADE, RELEASED, instance
 DEFINITIONS = {"shop": {"table public.t": "0" * 32}, "": {"role postgres": "1" * 32}}
 READ = {
     "data/pgctl.upgrade.json": (
-        lambda at: (*build.read_start(instance(at)), directories.former_identifier(at / "data")),
+        lambda at: (*build.read_start(instance(at)), directories.publisher_identifier(at / "data")),
         (50331648, ("postgres", "shop"), "7001"),
     ),
     "data/pgctl.definitions.json": (lambda at: build.read_schema(instance(at)).databases, DEFINITIONS),

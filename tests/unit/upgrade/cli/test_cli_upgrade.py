@@ -18,7 +18,7 @@ from pgctl.primitives.errors import Failure
 from pgctl.upgrade import operations
 from pgctl.upgrade.cli import checks, command, databases, etcd, major, major_run
 from pgctl.upgrade.cli.reading import Database, Reading, Row
-from pgctl.upgrade.host_report import PLUGINS, HostReport, write_host_report
+from pgctl.upgrade.host_report import PLUGINS_PARAMETER, HostReport, write_host_report
 from pgctl.upgrade.objects import Method
 from pgctl.upgrade.operations import Upgrade
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster
@@ -204,7 +204,7 @@ def test_nothing_is_in_the_way() -> None:
             "`local all all scram-sha-256`",
         ),
         (
-            b(rejected=(RejectedParameter(PLUGINS, "", "wal2json"),)),
+            b(rejected=(RejectedParameter(PLUGINS_PARAMETER, "", "wal2json"),)),
             "output-plugin",
             "error",
             Method.BOTH,
@@ -363,7 +363,7 @@ def test_nothing_restarts_while_a_standby_is_missing(prod: FakeCluster, fault: s
 
 def test_consumers_that_the_new_programs_would_not_serve_are_named(prod: FakeCluster) -> None:
     host = HostReport("/pg/15/bin", 150019, ("/pg/15/bin",), restart_changes=True)
-    refusing = replace(host, rejected=(RejectedParameter(PLUGINS, "", "wal2json"),))
+    refusing = replace(host, rejected=(RejectedParameter(PLUGINS_PARAMETER, "", "wal2json"),))
     for name in ("a", "b", "c"):
         prod.agent(name).answers[ASKED] = (200, write_host_report(refusing if name == "a" else host))
     refused = prod.run("upgrade", "--force")
