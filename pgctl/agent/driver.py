@@ -340,7 +340,7 @@ class Driver:
             case CancelJob(why):
                 services.jobs.cancel(why)
             case MoveFence(armed):
-                return leadership.move_fence(services, self.settings, armed=armed)
+                return leadership.set_guards(services, self.settings, armed=armed)
             case ExtendLease():
                 return leadership.extend_without_store(services, request, self.settings)
             case Resign():

@@ -3,8 +3,8 @@
 The lease, the failsafe promise, the fence and the watchdog must change together, and only this module changes them so.
 
 The *fence* is a process that stops the server a *margin* before the lease ends, and the *watchdog* resets the machine if
-that fails. In failsafe mode, a leader that cannot reach the DCS stays the leader for as long as all other members
-*promise* not to take over.
+that fails. These two are the server's *guards*. In failsafe mode, a leader that cannot reach the DCS stays the leader for as
+long as all other members *promise* not to take over.
 
 Invariant: acquiring the lock arms the fence first. If the server already accepts writes, the fence is armed even before the
 key is requested. The lock is refused without a live fence, or while a promise binds this member. A release that gets no
@@ -51,7 +51,7 @@ def margin(lease: Lease, settings: Settings) -> Seconds:
 
 
 def may_write(services: Services, settings: Settings) -> bool:
-    """Returns whether a server may be made writable now. Any thread may ask."""
+    """Returns whether the server may be made writable now: it is guarded, and the fence is not due. Any thread may ask."""
     lease = services.lease.read()
     watchdog_ready = settings.pause or not services.watchdog.missing  # a paused cluster needs no watchdog
     is_guarded = services.fence.alive() and watchdog_ready
@@ -66,10 +66,10 @@ def acquire(services: Services, request: HoldLease | ReclaimLease, settings: Set
     watchdog_error = services.watchdog.unusable_reason(settings.ttl) if request.arm else None
     if watchdog_error is not None:
         return Answer(EffectOutcome.REJECTED, f"the watchdog that is required cannot be used: {watchdog_error}")
-    # This returns why a promise forbids the attempt, or else notes the attempt until `end_attempt`.
-    binding_promise = services.promise.begin_attempt(services.clock.now())
-    if binding_promise is not None:
-        return Answer(EffectOutcome.REJECTED, binding_promise)
+    # A promise that still binds this member forbids the attempt. Otherwise no new promise is made until `end_attempt`.
+    refusal_by_promise = services.promise.begin_attempt(services.clock.now())
+    if refusal_by_promise is not None:
+        return Answer(EffectOutcome.REJECTED, refusal_by_promise)
 
     # The DCS may grant the lock although its reply is lost, so a writable server must be guarded before the request.
     arms_in_advance = request.arm and request.writable and not services.fence.armed
@@ -111,7 +111,7 @@ def release(services: Services, request: ReleaseLease, budget: Seconds) -> Answe
 
 
 def end_if_lock_lost(services: Services, leader: Leader | None) -> None:
-    """Ends this member's leadership if the leader key, as it was just read, is not on this agent's lease.
+    """Ends this member's leadership if the leader key, as it was just read, is not attached to this agent's lease.
 
     In failsafe mode the members' promises keep the leadership until another member holds the key.
     """
@@ -127,7 +127,7 @@ def end_if_lock_lost(services: Services, leader: Leader | None) -> None:
 # --- the fence and the watchdog ---------------------------------------------------------------------------------------
 
 
-def move_fence(services: Services, settings: Settings, *, armed: bool) -> Answer:
+def set_guards(services: Services, settings: Settings, *, armed: bool) -> Answer:
     """Arms or disarms the fence and the watchdog. They cannot be armed without a lease."""
     if not armed:
         disarm(services)
@@ -185,7 +185,7 @@ def _margin_with_watchdog(services: Services, settings: Settings) -> float:
 # --- without the DCS --------------------------------------------------------------------------------------------------
 
 
-def end_isolated(services: Services, settings: Settings) -> None:
+def fence_isolated_leader(services: Services, settings: Settings) -> None:
     """Shortens the lease of a leader that reaches neither the DCS nor another host, so that the fence stops its server now.
 
     With fast failover, the other members are about to depose such a leader. Any thread may call this.
@@ -204,8 +204,8 @@ def ask_members(services: Services, request: AskMembers, budget: Seconds) -> Fai
     sent_at = services.clock.now()
     members = (Member.from_addresses(services.store.scope, name, url) for name, url in request.members)
     calls = [ApiCall.for_operation(member, operations.PROMISE, failsafe.write(request.ping)) for member in members]
-    accepted = []
-    refused = []
+    accepted = []  # the name and the WAL position of each member that has promised
+    refused = []  # the name and the reason of each other member
     offers = []  # with its promise, a member may offer to take over from this leader
     for result in services.client.call_all(calls, budget=budget):
         name = result.call.name

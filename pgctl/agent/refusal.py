@@ -38,16 +38,16 @@ def record(error: PgctlError, path: str | None, environment: Mapping[str, str]) 
     with suppress(PgctlError):
         configuration = local.read(path, environment, only_for_dcs=True)
         clock = SystemClock()
-        clean = partial(quoting.clean, secrets=tuple(configuration.secrets.values()))
-        failure = PgctlError(clean(str(error)), hint=clean(error.hint)).with_hint
+        without_secrets = partial(quoting.clean, secrets=tuple(configuration.secrets.values()))
+        failure = PgctlError(without_secrets(str(error)), hint=without_secrets(error.hint)).with_hint
         with closing(factory.open_store(configuration.store, clock)) as connection:
             store = ClusterStore(connection, configuration.agent.scope)
             cluster = store.read(budget=_CALL_WITHIN)
-            if not _has_agent(cluster, configuration.agent.name, configuration.postgres.data_dir):
+            if not _has_other_agent(cluster, configuration.agent.name, configuration.postgres.data_dir):
                 _record_start_outcome(store, cluster, clock, configuration.agent.name, failure)
 
 
-def _has_agent(cluster: Cluster, name: str, data_dir: str) -> bool:
+def _has_other_agent(cluster: Cluster, name: str, data_dir: str) -> bool:
     """Returns whether another process is the member's agent.
 
     Such an agent has locked the data directory, or listens at the member's REST address. The member's key alone proves
@@ -56,27 +56,34 @@ def _has_agent(cluster: Cluster, name: str, data_dir: str) -> bool:
     if data_dir and data_dir_lock.agent_pid(data_dir) not in (0, os.getpid()):  # 0 stands for no agent
         return True
     member = cluster.member(name)
-    api = addresses.host_port(member.api_url or "") if member is not None else None
-    return api is not None and net.accepts_connection(*api, _CALL_WITHIN)
+    api_address = addresses.host_port(member.api_url or "") if member is not None else None
+    return api_address is not None and net.accepts_connection(*api_address, _CALL_WITHIN)
 
 
 def task(services: SharedServices) -> Task:
     """Returns the task that records a successful start, if the event history shows that this member's last start failed."""
 
-    def is_on_record(view: View) -> bool:
+    def has_last_start_failed(view: View) -> bool:
         return view.cluster is not None and events.agent_start_failure(view.cluster.event_history, view.me) is not None
 
-    def end_refusal() -> None:
+    def record_successful_start() -> None:
         if (cluster := services.published_state.last_cluster) is not None:
             _record_start_outcome(services.store, cluster, services.clock, services.name, failure="")
 
-    return Task("end of refusal", end_refusal, _COUNTS_AS_STARTED_AFTER, is_on_record, delay=_COUNTS_AS_STARTED_AFTER)
+    return Task(
+        "end of refusal",
+        record_successful_start,
+        every=_COUNTS_AS_STARTED_AFTER,
+        condition=has_last_start_failed,
+        delay=_COUNTS_AS_STARTED_AFTER,
+    )
 
 
 def _record_start_outcome(store: ClusterStore, cluster: Cluster, clock: Clock, member: str, failure: str) -> None:
     """Appends the event of an agent's start, unless it repeats the last one. `failure` is empty for a successful start.
 
-    A failure replaces the member's earlier events of that kind, because systemd starts a failing agent every second.
+    A failure replaces the member's earlier events of that kind, because systemd starts a failing agent every second, and
+    the repetitions would push all other events out of the history.
     """
     event_history = cluster.event_history
     last_failure = events.agent_start_failure(event_history, member)

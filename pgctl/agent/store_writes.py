@@ -39,6 +39,8 @@ log = logging.getLogger(__name__)
 
 EVENT_HISTORY_WITHIN = 1.0
 """Seconds that the event history may cost a cycle."""
+_FIRST_TIMELINE = TimelineHistory(1, ())
+"""Timeline 1 has no ancestors, and so no history file."""
 
 
 def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Seconds) -> Answer:
@@ -86,16 +88,16 @@ def _publish_member(services: Services, request: PublishMember, ttl: Seconds, bu
     """Writes the member key, and notes until when the DCS keeps it. A deadline of 0 stands for one that is not known."""
     return attempt_write(
         lambda: services.store.write_member(request.member, ttl=ttl, budget=budget),
-        lambda applied: services.lease.granted(applied.deadline or Instant(0)),
+        on_applied=lambda applied: services.lease.note_key_attached(applied.deadline or Instant(0)),
     )
 
 
 def _write_history(services: Services, request: WriteHistory, budget: Seconds) -> Answer:
-    """Updates the timeline history in the DCS from the server's history file. Timeline 1 never has such a file.
+    """Updates the timeline history in the DCS from the server's history file.
 
     If the file does not exist yet, nothing is written, and the next cycle tries again.
     """
-    server_history = services.server.timeline_history(request.timeline) if request.timeline > 1 else TimelineHistory(1, ())
+    server_history = services.server.timeline_history(request.timeline) if request.timeline > 1 else _FIRST_TIMELINE
     if server_history is None:
         return Answer(reason="the server has no history file yet")
     promoted_at = _time_of_promotion(services, request.timeline)
@@ -106,8 +108,8 @@ def _write_history(services: Services, request: WriteHistory, budget: Seconds) -
 def _time_of_promotion(services: Services, timeline: int) -> str:
     """Returns when this timeline began, or "" if that is unknown.
 
-    The time is taken from the history file, because the promotion may be long past when a new DCS is filled. During an
-    upgrade the present time is used: an upgrade writes that file in advance, while the former timeline still serves.
+    That is when the history file was written, which may be long ago if an empty DCS is being filled. During an upgrade the
+    present time is used instead, because an upgrade writes that file in advance, while the old primary is still running.
     """
     cluster = services.published_state.last_cluster
     has_upgrade = cluster is not None and bool(cluster.upgrade.to)
@@ -123,7 +125,7 @@ def _write_event_history(services: Services, request: WriteEventHistory, budget:
     )
     if answer.outcome is not EffectOutcome.APPLIED:
         log.info("the event history could not be written, and is tried again: %s", answer.reason)
-    return Answer(reason=answer.reason)  # `applied`, whatever the outcome was
+    return Answer(EffectOutcome.APPLIED, answer.reason)  # whatever the outcome was, the cycle continues
 
 
 def attempt_write(

@@ -195,7 +195,7 @@ class Agent:
                 clock,
                 wake=wakeup.set,
                 read_dcs=lambda budget: platform.store.snapshot(budget=budget),
-                isolated=lambda: leadership.end_isolated(self.services, self.driver.settings),
+                isolated=lambda: leadership.fence_isolated_leader(self.services, self.driver.settings),
             ),
         )
 

@@ -27,7 +27,7 @@ _TCP_OPTIONS = (
 
 
 def open_sockets(section: RestSection) -> list[socket.socket]:
-    """A listening socket for each address of `listen`. Raises ConfigError naming the address and what to do.
+    """Returns a listening socket for each address of `restapi.listen`. Raises ConfigError.
 
     An address or address family that this host lacks is skipped, as long as another one works.
     """
@@ -54,7 +54,7 @@ def open_sockets(section: RestSection) -> list[socket.socket]:
 
 
 def resolve_names(section: RestSection) -> None:
-    """Looks up the section's names, so that a reload, which runs in the loop, does not wait for DNS later.
+    """Resolves the section's host names in advance, so that a reload has known addresses to use if DNS is slow.
 
     Raises ConfigError if DNS does not answer for a name that was never resolved. Other errors show when the name is used.
     """
@@ -93,7 +93,7 @@ def _bind_addresses(section: RestSection, listen_text: str) -> list[tuple[int, t
 
 
 def close(opened: list[socket.socket]) -> None:
-    """Stops listening at once, even if a child that is being started still has the sockets."""
+    """Stops listening at once, even if a child process that was just forked still has the sockets open."""
     for listening in opened:
         with suppress(OSError):
             listening.shutdown(socket.SHUT_RDWR)
@@ -114,19 +114,20 @@ def _listen_error(listen_text: str, port: int, error: OSError | None) -> ConfigE
     return ConfigError(f"cannot listen on {listen_text}", detail=detail, hint=hint)
 
 
-def tune(accepted: socket.socket) -> None:
+def set_tcp_options(accepted: socket.socket) -> None:
     """Makes the kernel notice within seconds that a client is gone."""
     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in _TCP_OPTIONS:
         accepted.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
-def context(section: RestSection) -> ssl.SSLContext:
-    """The TLS context. Each handshake uses the files as they are then.
+def tls_context(section: RestSection) -> ssl.SSLContext:
+    """Returns the TLS context. Each handshake uses the files as they are then, so a renewed certificate needs no reload.
 
     Raises ConfigError when a file or the ciphers cannot be used.
     """
-    renewed = RenewedContext((section.certfile, section.keyfile, section.cafile), partial(_load_context, section))
+    tls_files = (section.certfile, section.keyfile, section.cafile)
+    renewed = RenewedContext(tls_files, partial(_load_context, section))
 
     def use_current_files(connection: ssl.SSLObject, name: str, context: ssl.SSLContext) -> None:
         connection.context = renewed.current()

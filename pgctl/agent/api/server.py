@@ -99,7 +99,7 @@ class RestServer:
         Raises ConfigError, and then nothing has changed.
         """
         previous = self.handler.options.section
-        context = listener.context(section) if section.certfile else None
+        context = listener.tls_context(section) if section.certfile else None
         is_same_address = (section.listen_host, section.listen_port) == (previous.listen_host, previous.listen_port)
         keeps_sockets = bool(self._sockets) and is_same_address
         sockets = self._sockets if keeps_sockets else listener.open_sockets(section)
@@ -209,7 +209,7 @@ class RestServer:
         """Makes a connection of an accepted socket and begins to serve it, or else closes the socket."""
         try:
             self._free_connection_slot(peer)
-            listener.tune(accepted)
+            listener.set_tcp_options(accepted)
             local = access.on_one_host(peer, str(accepted.getsockname()[0]))
             wire = Wire(accepted, self._context, self._clock)
             accepted = wire.socket

@@ -9,8 +9,10 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Generator, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum, auto
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from pgctl.agent.shared.command_queue import Refused
 from pgctl.primitives.threads import Call, Pool
@@ -84,34 +86,68 @@ class Turns:
             resume()
 
 
+class Lane(Enum):
+    """Each kind of slow work has its own lane, so that it cannot delay the other kinds."""
+
+    VALIDATION = auto()
+    """Validates commands, and makes the access checks that may ask a name server."""
+    PROMISES = auto()
+    """Answers a leader in failsafe mode."""
+    DOCUMENTS = auto()
+    """Renders the larger answers, such as `/cluster` and `/metrics`."""
+    DCS_READING = auto()
+    """Reads the DCS, to verify a client's token."""
+    DCS_POLL = auto()
+    """Asks the servers of the DCS for their health."""
+    WAL_POSITIONS = auto()
+    CATALOGS = auto()
+    TRIALS = auto()
+    """Tests in each database what a change of primary needs."""
+    OTHER_MEMBERS = auto()
+    """Asks the other members for their status."""
+    FORWARDING = auto()
+    """Sends a command on to the member that it names."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Success(Generic[T]):
+    """This is the result of work that has raised no exception."""
+
+    result: T
+
+
 class Lanes:
     """Runs blocking work in helper threads. Each lane does one kind of work, in order, and has no thread when idle.
 
-    Work whose client has gone is not begun. A lane runs one piece of work at a time, unless `widths` has a higher number
-    under its name.
+    Work whose client has gone is not begun. A lane's *width* is how many pieces of work it runs at once. That is 1 for a
+    lane that is not in `widths`.
     """
 
-    def __init__(self, widths: Mapping[str, int]) -> None:
+    def __init__(self, widths: Mapping[Lane, int]) -> None:
         self.pool = Pool(spare=3)
         self._widths = widths
-        self._waiting: dict[object, tuple[str, Callable[[], None]]] = {}
+        self._waiting: dict[object, tuple[Lane, Callable[[], None]]] = {}
         """This has the lane and the function of all work that has not begun, oldest first."""
-        self._running: Counter[str] = Counter()
+        self._running: Counter[Lane] = Counter()
         """This counts the pieces of work that are running, by lane."""
         self._thread_count = 0
         self._lock = threading.Lock()
 
-    def run(self, lane: str, work: Callable[[], T], until: Instant) -> Steps[T]:
+    def run(self, lane: Lane, work: Callable[[], T], until: Instant) -> Steps[T]:
         """Returns the result of `work`, or raises its error. Raises Refused at `until`."""
         key = object()
 
-        def enqueue(deliver: Callable[[tuple[T] | Exception], None]) -> None:
+        def enqueue(deliver: Callable[[_Success[T] | Exception], None]) -> None:
             """Queues the work, and starts a thread for it if the present threads are not enough."""
-            # If no thread can be started, that of another lane takes the work when it is done with its own.
+
+            def run_and_deliver() -> None:
+                deliver(_outcome(work))
+
+            # RuntimeError means that no thread can be started. Another lane's thread then takes the work, once it is free.
             with self._lock, suppress(RuntimeError):
-                self._waiting[key] = lane, lambda: deliver(_outcome(work))
+                self._waiting[key] = (lane, run_and_deliver)
                 if self._thread_count < self._threads_needed():
-                    Call(self._serve, "rest lane", self.pool)
+                    Call(self._serve, "rest lane", self.pool)  # this starts `_serve` in a thread of the pool
                     self._thread_count += 1
 
         try:
@@ -123,8 +159,7 @@ class Lanes:
                 self._waiting.pop(key, None)
         if isinstance(outcome, Exception):
             raise outcome
-        # `_outcome` has wrapped the result in a tuple.
-        return outcome[0]
+        return outcome.result
 
     def _threads_needed(self) -> int:
         """Returns how many pieces of work, running or waiting, the lanes' widths allow to run at once."""
@@ -133,13 +168,13 @@ class Lanes:
 
     def _serve(self) -> None:
         """Runs in a helper thread, and does the waiting work of any lane until there is none that may begin."""
-        while next_work := self._take():
+        while next_work := self._take_next_work():
             lane, work = next_work
             work()
             with self._lock:
                 self._running[lane] -= 1
 
-    def _take(self) -> tuple[str, Callable[[], None]] | None:
+    def _take_next_work(self) -> tuple[Lane, Callable[[], None]] | None:
         """Takes the oldest work whose lane is not full. If there is none, it counts the calling thread as ended."""
         with self._lock:
             for key, (lane, _) in self._waiting.items():
@@ -150,9 +185,9 @@ class Lanes:
             return None
 
 
-def _outcome(work: Callable[[], T]) -> tuple[T] | Exception:
-    """Returns the exception that `work` raises, or else its result in a tuple, which tells the two apart."""
+def _outcome(work: Callable[[], T]) -> _Success[T] | Exception:
+    """Runs `work`, and returns its result or the exception that it raises."""
     try:
-        return (work(),)
+        return _Success(work())
     except Exception as error:  # noqa: BLE001 - `Lanes.run` raises it
         return error

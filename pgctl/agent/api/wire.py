@@ -28,7 +28,8 @@ class Wire:
         accepted.setblocking(False)
         self.socket = accepted
         if context is not None:
-            accepted.getpeername()  # `wrap_socket` would fail for a connection that was reset too, but leave it open
+            # This raises if the client has reset the connection. `wrap_socket` would raise too, but leak the socket.
+            accepted.getpeername()
             self.socket = context.wrap_socket(accepted, server_side=True, do_handshake_on_connect=False)
         self._clock = clock
         self._deadline = Instant(0)
@@ -46,7 +47,7 @@ class Wire:
         """Makes the TLS handshake, if there is TLS. Returns whether the client has shown a certificate."""
         if not isinstance(self.socket, ssl.SSLSocket):
             return False
-        yield from self._when_ready(self.socket.do_handshake, EPOLLIN)
+        yield from self._retry_until_ready(self.socket.do_handshake, EPOLLIN)
         return bool(self.socket.getpeercert())
 
     def peek(self) -> Steps[int]:
@@ -61,32 +62,32 @@ class Wire:
         """Returns a line with its line break, or the first `limit` bytes of a longer one."""
         while (newline_at := self._input.find(b"\n", 0, limit)) < 0 and len(self._input) < limit:
             yield from self._receive()
-        return self._take(limit if newline_at < 0 else newline_at + 1)
+        return self._consume(limit if newline_at < 0 else newline_at + 1)
 
     def read(self, size: int) -> Steps[bytes]:
         while len(self._input) < size:
             yield from self._receive()
-        return self._take(size)
+        return self._consume(size)
 
     def send(self, data: bytes) -> Steps[None]:
         unsent = memoryview(data)
         while unsent:
-            sent = yield from self._when_ready(partial(self.socket.send, unsent), EPOLLOUT)
+            sent = yield from self._retry_until_ready(partial(self.socket.send, unsent), EPOLLOUT)
             unsent = unsent[sent:]
 
     def close_gracefully(self) -> Steps[None]:
         """Shuts down our side of the connection, and discards input until the client has closed its side."""
         self.set_timeout(_LINGER_S)
         if isinstance(self.socket, ssl.SSLSocket):
-            with suppress(OSError, ValueError):  # there was no handshake, or the client has not said goodbye yet
+            with suppress(OSError, ValueError):  # there was no handshake, or the client has not ended TLS yet
                 self.socket.unwrap()
         with suppress(OSError):
             self.socket.shutdown(socket.SHUT_WR)
-            while True:
+            while True:  # the client's close and the timeout both end this loop with an OSError
                 self._input.clear()
                 yield from self._receive()
 
-    def _take(self, size: int) -> bytes:
+    def _consume(self, size: int) -> bytes:
         taken = bytes(self._input[:size])
         del self._input[:size]
         return taken
@@ -97,13 +98,16 @@ class Wire:
         Raises ConnectionError at the end of the input, so that a part of a request is never taken for a whole one.
         """
         yield Wait(self._deadline, EPOLLIN)  # always, so that a client that keeps sending takes turns with the others
-        piece = yield from self._when_ready(partial(self.socket.recv, _RECEIVE_BYTES), EPOLLIN)
+        piece = yield from self._retry_until_ready(partial(self.socket.recv, _RECEIVE_BYTES), EPOLLIN)
         if not piece:
             raise ConnectionError("the client has ended its half")
         self._input += piece
 
-    def _when_ready(self, call: Callable[[], T], events: int) -> Steps[T]:
-        """Repeats `call` until it would not block. Without TLS it waits for `events`."""
+    def _retry_until_ready(self, call: Callable[[], T], events: int) -> Steps[T]:
+        """Repeats `call` until it would not block, and returns its result.
+
+        Between attempts a plain socket waits for `events`. With TLS, OpenSSL says whether it needs to read or to write.
+        """
         while True:
             try:
                 return call()

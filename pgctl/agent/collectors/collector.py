@@ -25,7 +25,7 @@ from pgctl.primitives.units import Instant, Seconds
 SOON = 3.0
 """This is the default interval in seconds. After a start or a promotion, the server is also left alone for this long."""
 QUERY_WITHIN = Seconds(2.0)
-_LONGEST_RUN = 60.0
+_VALIDITY_MARGIN = 60.0
 """An observation is valid for two intervals plus this many seconds, so that one slow or failed run leaves no gap."""
 
 
@@ -36,7 +36,7 @@ class Trigger(Enum):
     ROUTINE_REQUEST = auto()
     """A client has asked. Monitoring may do so every minute, so the cost must not grow with the number of databases."""
     FULL_REQUEST = auto()
-    """A client has asked for the trials of all databases, as before a switchover."""
+    """A client has asked that every database be tested, as before a switchover."""
 
 
 class Collector(ABC):
@@ -44,17 +44,19 @@ class Collector(ABC):
 
     name: str
     every = SOON
+    """Seconds from the end of one run to the next."""
     delay = SOON
+    """Seconds from a change of `condition` to the run that it causes."""
     needs_server = False
     """If true, the collector runs only while `may_query_server`, and a restart or promotion discards its observations."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
-        self._running = threading.Lock()
+        self._run_lock = threading.Lock()
 
     @property
     def task(self) -> Task:
-        return Task(self.name, self._run, self.every, self.condition, self.delay)
+        return Task(self.name, self._run, every=self.every, condition=self.condition, delay=self.delay)
 
     def condition(self, view: View) -> object:
         """Returns a value that is true while the collector is to run. Each change of it causes a run (`Task.condition`)."""
@@ -68,16 +70,17 @@ class Collector(ABC):
 
     def run_for_request(self, trigger: Trigger = Trigger.ROUTINE_REQUEST) -> None:
         """Runs the collector in the caller's thread. If a run is under way, waits for its end first."""
-        pause = self._run(trigger)
-        if pause is not None:
-            self.bring_forward(pause)
+        next_run_in = self._run(trigger)
+        if next_run_in is not None:
+            self.bring_forward(next_run_in)
 
     def bring_forward(self, pause: float = 0.0) -> None:
         """Makes the next scheduled run begin after `pause` seconds at the latest."""
         self._services.tasks.bring_forward(self.name, pause)
 
     def _run(self, trigger: Trigger = Trigger.SCHEDULE) -> float | None:
-        with self._running:
+        """Calls `collect`, unless the server that it needs may not be queried. Returns the seconds until the next run."""
+        with self._run_lock:
             view = self._services.published_state.last_view
             if self.needs_server and not may_query_server(view):
                 return SOON
@@ -89,9 +92,10 @@ class Collector(ABC):
         Fields whose observation can fail separately get separate `part` names. With `adds_to`, the fields are reported only
         together with the part of that name.
         """
-        good_until = self._services.clock.now() + 2 * self.every + _LONGEST_RUN
-        server = incarnation(view) if self.needs_server else None
-        self._services.published_state.collected.put(part or self.name, Part(fields, adds_to, good_until, server))
+        good_until = self._services.clock.now() + 2 * self.every + _VALIDITY_MARGIN
+        server_incarnation = incarnation(view) if self.needs_server else None
+        observed = Part(fields, adds_to=adds_to, good_until=good_until, server=server_incarnation)
+        self._services.published_state.collected.put(part or self.name, observed)
 
     def _query(self, read: Callable[[Connection, Instant], None], within: float = 2 * QUERY_WITHIN) -> None:
         """Calls `read` with a new session and a deadline. A ServerError is ignored: the cycles report a refused session."""

@@ -1,8 +1,10 @@
 """Decides when the trial of each database is due, and keeps the results.
 
 A *trial* opens a session in a database, and checks that it could be used after a promotion. A server may have thousands of
-databases, so each *round* tries only a few of them. A trial is *inconclusive* if it meets a passing error; the database's
-last result then stays. It is *skipped* if it fails for a reason that concerns only the agent's own session.
+databases, so each *round* tries only a few of them, and a *rotation* of many rounds visits them all.
+
+A trial is *inconclusive* if it meets a transient error; the database's last result then stays. It is *skipped* if it fails
+for a reason that concerns only the agent's own session.
 """
 
 import math
@@ -18,7 +20,7 @@ from pgctl.primitives.errors import ServerError
 
 _DATABASES_PER_ROUND = 10
 """A round opens a session in at most this many databases besides the agent's own, unless all are requested."""
-_ROUNDS_FOR_ALL = 50
+_ROUNDS_PER_ROTATION = 50
 """The trials of all databases are spread over up to this many rounds, as each login may leave lines in the server's log."""
 _RESULT_LIFETIME = 3600.0
 """After this many seconds without a trial, a database counts as untried again."""
@@ -30,7 +32,7 @@ _MAX_PUBLISHED_FAILURES = 20
 
 
 class DatabaseTrials:
-    """Runs the rounds, in one thread at a time. It calls `on_progress` when `left` or `untried` may have changed."""
+    """Runs the rounds, in one thread at a time. It calls `on_progress` when `remaining_in_round` or `untried` may change."""
 
     def __init__(self, on_progress: Callable[[], None] = lambda: None) -> None:
         self._on_progress = on_progress
@@ -39,11 +41,11 @@ class DatabaseTrials:
         self._failures_by_database: Mapping[str, tuple[FailedTrial, ...]] = {}
         self._tried_at: dict[str, float] = {}
         """When each database was last tried. It is minus infinity for one that never was, so that it sorts first."""
-        self._are_all_requested = False
-        self._are_some_requested = False
+        self._is_full_round_requested = False
+        self._is_routine_round_requested = False
         self.untried: frozenset[str] = frozenset()
         """The databases that have no result, or only an outdated one."""
-        self.left = 0
+        self.remaining_in_round = 0
         """How many databases the present round has yet to visit."""
 
     @property
@@ -58,18 +60,19 @@ class DatabaseTrials:
 
     @property
     def may_skip_a_round(self) -> bool:
-        """Returns whether rounds may come half as often: all databases have passed, and they are few enough for that."""
-        return not self.untried and not self._failures_by_database and len(self._tried_at) <= _ROUNDS_FOR_ALL // 2
+        """Returns whether rounds may come half as often: all databases have passed, and a rotation needs few rounds."""
+        have_all_passed = not self.untried and not self._failures_by_database
+        return have_all_passed and len(self._tried_at) <= _ROUNDS_PER_ROTATION // 2
 
     def request_all(self, now: float) -> None:
         """Makes the next round try every database."""
-        self._are_all_requested = True
+        self._is_full_round_requested = True
         self.untried |= self._tried_before(now - _RESULT_LIFETIME_ON_REQUEST)
         self._on_progress()
 
     def request_some(self) -> None:
         """Makes the next round try as many databases as one round may."""
-        self._are_some_requested = True
+        self._is_routine_round_requested = True
 
     def _tried_before(self, moment: float) -> set[str]:
         return {name for name, tried_at in self._tried_at.items() if tried_at < moment}
@@ -79,9 +82,9 @@ class DatabaseTrials:
         self._track_databases(names)
         self.untried |= self._tried_before(instance.clock.now() - _RESULT_LIFETIME)
         due = self._next_round(instance)
-        inconclusive = 0
-        while due and inconclusive < _MAX_INCONCLUSIVE_TRIALS:
-            self.left = len(due)
+        inconclusive_count = 0
+        while due and inconclusive_count < _MAX_INCONCLUSIVE_TRIALS:
+            self.remaining_in_round = len(due)
             self._on_progress()
             name = due.pop(0)
             self._tried_at[name] = instance.clock.now()
@@ -90,11 +93,11 @@ class DatabaseTrials:
                 self.untried -= {name}
             except ServerError:
                 self.untried |= {name}
-                inconclusive += 1
-        self.untried |= set(due)
-        self._are_all_requested = False
-        self._are_some_requested = False
-        self.left = 0
+                inconclusive_count += 1
+        self.untried |= set(due)  # any that are left after too many inconclusive trials
+        self._is_full_round_requested = False
+        self._is_routine_round_requested = False
+        self.remaining_in_round = 0
 
     def _track_databases(self, names: tuple[str, ...]) -> None:
         """Forgets the databases that were dropped, and notes new ones as untried."""
@@ -105,27 +108,28 @@ class DatabaseTrials:
         self._tried_at = {name: self._tried_at.get(name, -math.inf) for name in names}
 
     def _next_round(self, instance: Instance) -> list[str]:
-        """Returns the databases to try in this round. The one whose last trial is oldest comes first.
-
-        The agent's own database is always among them. The limited places for the others go to failing databases, then to
-        untried ones, then to those whose turn it is in the *rotation*, which visits all databases over many rounds.
-        """
+        """Returns the databases to try in this round, always with the agent's own. The oldest trial is repeated first."""
         oldest_first = sorted(self._tried_at, key=lambda name: self._tried_at[name])
-        if self._are_all_requested:
+        if self._is_full_round_requested:
             return oldest_first
         agent_database = instance.section.database
         others = [name for name in oldest_first if name != agent_database]
+        due = {*self._by_urgency(others)[:_DATABASES_PER_ROUND], agent_database}
+        return [name for name in oldest_first if name in due]
+
+    def _by_urgency(self, oldest_first: list[str]) -> list[str]:
+        """Returns the databases that need a trial: failing ones, then untried ones, then the next ones in the rotation."""
         # A skipped trial leaves an error in the server's log, so it is repeated only when its result is outdated.
         skipped = {name for name, failures in self._failures_by_database.items() if failures[0].trial == Trial.SKIPPED}
-        rotation = [name for name in others if name not in skipped]
+        rotation = [name for name in oldest_first if name not in skipped]
         failing = [name for name in rotation if name in self._failures_by_database]
-        untried = [name for name in others if name in self.untried]
-        share_of_rotation = math.ceil(len(rotation) / _ROUNDS_FOR_ALL)
-        in_turn = others if self._are_some_requested else rotation[:share_of_rotation]
+        untried = [name for name in oldest_first if name in self.untried]
+        share_of_rotation = math.ceil(len(rotation) / _ROUNDS_PER_ROTATION)
+        in_turn = oldest_first if self._is_routine_round_requested else rotation[:share_of_rotation]
         # Failing databases come first, so that a fix is noticed soon, but they leave half of the round to the others.
-        by_urgency = list(dict.fromkeys((*failing[: _DATABASES_PER_ROUND // 2], *untried, *in_turn, *failing)))
-        due = {*by_urgency[:_DATABASES_PER_ROUND], agent_database}
-        return [name for name in oldest_first if name in due]
+        first_failing = failing[: _DATABASES_PER_ROUND // 2]
+        with_duplicates = (*first_failing, *untried, *in_turn, *failing)
+        return list(dict.fromkeys(with_duplicates))
 
     def _try_database(self, instance: Instance, name: str, session: Connection | None) -> None:
         """Runs one trial, and keeps its failures and what it has read. Raises ServerError if it is inconclusive."""

@@ -150,7 +150,7 @@ class Databases(Collector):
         # While `failed_trials` is None, no round has published its result for the running server yet.
         if self._trials.failures != self._published_failures and published.observations.failed_trials is not None:
             self._publish_trials(published.last_view)
-        progress = MemberReport(trials_left=self._trials.left, untried_databases=len(self._trials.untried))
+        progress = MemberReport(trials_left=self._trials.remaining_in_round, untried_databases=len(self._trials.untried))
         published.collected.put("progress of trials", Part(progress))
 
     def _verify_pages(self, view: View, instance: Instance) -> None:

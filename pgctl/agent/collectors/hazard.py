@@ -18,19 +18,21 @@ from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 
 _SHORT_INTERVAL = 15.0
-"""Seconds between two comparisons if there are proxies, or if one side has not run its trials."""
+"""Seconds between two comparisons if there are proxies, or if this member or the leader has not run its trials."""
 _ANSWER_WITHIN = Seconds(2.0)
 
 
 class OwnHazard(Collector):
+    """Publishes this member's hazard. It runs more often while there is one, or while that is unknown."""
+
     name = "hazard"
     every = 60.0
 
     def __init__(self, services: SharedServices) -> None:
         super().__init__(services)
-        self._hazard = ""
+        self._published_hazard = ""
         """The hazard that was last published, or "" for none."""
-        self._is_incomplete = False
+        self._were_trials_missing = False
         """At the last comparison, this member or the leader had not run its trials yet."""
         self._last_compared_fields = _compared_fields(NO_REPORT)
 
@@ -52,38 +54,44 @@ class OwnHazard(Collector):
         own_report = self._services.published_state.observations
         self._last_compared_fields = _compared_fields(own_report)
         hazard = self._compare_with_leader(view.last_read, own_report, trigger) if view.last_read else None
-        if hazard is not None and hazard != self._hazard:
-            self._hazard = hazard
+        if hazard is not None and hazard != self._published_hazard:
+            self._published_hazard = hazard
             self._services.published_state.collected.put(self.name, Part(MemberReport(hazard=hazard)))
             self._services.wakeup.set()
         is_known_to_be_safe = hazard == ""  # it is None if the comparison was not possible
         if not is_known_to_be_safe:
             return SOON
-        return _SHORT_INTERVAL if view.settings.proxy or self._is_incomplete else None
+        return _SHORT_INTERVAL if view.settings.proxy or self._were_trials_missing else None
 
     def _compare_with_leader(self, cluster: Cluster, own_report: MemberReport, trigger: Trigger) -> str | None:
-        """Returns the hazard, "" if there is none, or None if it is unknown.
-
-        For a request the leader repeats its trials too, so that both outcomes are of the same moment.
-        """
+        """Returns the hazard, "" if there is none, or None if it is unknown."""
         leader = cluster.leader_member
         if leader is None or not leader.api_url:
             return None
         if leader.name == self._services.name:
             return ""
-        with_trials = schema.with_trials(_ANSWER_WITHIN / 2, is_routine=trigger is Trigger.ROUTINE_REQUEST)
-        path = schema.DETAILED_FOR_POLLS if trigger is Trigger.SCHEDULE else with_trials
-        (answer,) = self._services.client.status([leader], budget=_ANSWER_WITHIN, path=path)
-        if not answer.reachable:
+        (leader_status,) = self._services.client.status([leader], budget=_ANSWER_WITHIN, path=_status_path(trigger))
+        if not leader_status.reachable:
             return None
-        if hazard := hazards.find(cluster, PeerStatus(self._services.name, reachable=True, report=own_report), answer):
+        own_status = PeerStatus(self._services.name, reachable=True, report=own_report)
+        if hazard := hazards.find(cluster, own_status, leader_status):
             return hazard
         # A server that has just started has had no trials yet. A leader that runs Patroni never has any.
-        leader_lacks_trials = not answer.patroni and answer.report.failed_trials is None
-        self._is_incomplete = own_report.failed_trials is None or leader_lacks_trials
-        # No hazard was found. But without both sides' trials, that does not prove that a hazard of the trials is gone.
-        last_hazard_needs_trials = self._hazard not in ("", hazards.Hazard.PROXY)
-        return None if self._is_incomplete and last_hazard_needs_trials else ""
+        leader_lacks_trials = not leader_status.patroni and leader_status.report.failed_trials is None
+        self._were_trials_missing = own_report.failed_trials is None or leader_lacks_trials
+        # No hazard was found. If trials were missing, that says nothing about an earlier hazard that only trials can show.
+        last_hazard_needs_trials = self._published_hazard not in ("", hazards.Hazard.PROXY)
+        return None if self._were_trials_missing and last_hazard_needs_trials else ""
+
+
+def _status_path(trigger: Trigger) -> str:
+    """Returns the path at which the leader is asked for its observations.
+
+    If a client has made this member repeat its trials, the leader repeats its own too, so that both are equally recent.
+    """
+    if trigger is Trigger.SCHEDULE:
+        return schema.DETAILED_FOR_POLLS
+    return schema.with_trials(_ANSWER_WITHIN / 2, is_routine=trigger is Trigger.ROUTINE_REQUEST)
 
 
 def _compared_fields(report: MemberReport) -> object:

@@ -19,6 +19,7 @@ from pgctl.primitives.units import Instant
 _MIN_SAMPLE_INTERVAL = 6.0
 """Two samples are at least so many seconds apart, which is a little more than wal_retrieve_retry_interval's default."""
 _FAILURE_LIFETIME = 120.0
+"""A failure that no later sample confirms is forgotten after this many seconds."""
 _HINT = "Fix the cause that the message names, or run ALTER SUBSCRIPTION with DISABLE. The server's log has the details."
 _DISABLED_HINT = "Fix the cause, and run ALTER SUBSCRIPTION with ENABLE. To leave it disabled, turn disable_on_error off."
 
@@ -31,11 +32,12 @@ class SubscriptionWatch:
 
     def __init__(self, failures: Failures) -> None:
         self._failures = failures
-        self._workers: Mapping[str, Worker] = {}
+        self._last_sample: Mapping[str, Worker] = {}
         self._sampled_at = -math.inf
         self.is_suspicious = False
         """The log or the last sample suggests that a worker is failing, so further samples are needed."""
         self._logged_error = ""
+        """The last error with which a worker has exited, according to the server's log."""
 
     def note_logged(self, error: str) -> None:
         """Remembers the error with which some worker has just exited."""
@@ -56,25 +58,25 @@ class SubscriptionWatch:
         if workers and now - self._sampled_at < _MIN_SAMPLE_INTERVAL:
             return
         self.is_suspicious = False
-        for name in self._workers.keys() - workers.keys():
+        for name in self._last_sample.keys() - workers.keys():
             self._failures.clear(Subject.SUBSCRIPTION, name)
         for name, worker in workers.items():
-            previous = self._workers.get(name, worker)  # a new subscription is compared with itself
+            previous = self._last_sample.get(name, worker)  # a new subscription is compared with itself
             has_exited = worker.pid is None or worker.pid != previous.pid
             if has_exited or worker.errors > previous.errors:
                 self.is_suspicious = True
-                error = self._error(worker)
+                error = self._describe_failure(worker)
                 self._failures.note(
                     Subject.SUBSCRIPTION, name, error, tolerated=_MIN_SAMPLE_INTERVAL, expires_after=_FAILURE_LIFETIME
                 )
-            elif worker.transaction is None or worker.transaction != previous.transaction:
+            elif not _is_in_same_transaction(worker, previous):  # a transaction that is still open may yet fail again
                 self._failures.clear(Subject.SUBSCRIPTION, name)
-        self._workers = workers
+        self._last_sample = workers
         self._sampled_at = now
         if not self.is_suspicious:
             self._logged_error = ""
 
-    def _error(self, worker: Worker) -> ServerError:
+    def _describe_failure(self, worker: Worker) -> ServerError:
         if not worker.is_enabled:
             return ServerError("the server has disabled it after an error", hint=_DISABLED_HINT)
         if self._logged_error:
@@ -82,11 +84,15 @@ class SubscriptionWatch:
         return ServerError("its worker does not start, does not reach the publisher, or keeps exiting", hint=_HINT)
 
 
+def _is_in_same_transaction(worker: Worker, previous: Worker) -> bool:
+    return worker.transaction is not None and worker.transaction == previous.transaction
+
+
 class Subscriptions(Collector):
-    """Takes further samples while a worker is under suspicion. `Databases` takes the regular ones."""
+    """Takes extra samples while a worker seems to be failing. The collector `Databases` takes the regular ones."""
 
     name = "subscriptions"
-    every = NEVER
+    every = NEVER  # it runs only when it is brought forward
     needs_server = True
 
     def __init__(self, services: SharedServices) -> None:

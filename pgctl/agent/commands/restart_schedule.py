@@ -10,7 +10,7 @@ import logging
 
 from pgctl.agent.commands import restart_turns, scheduled_restart
 from pgctl.agent.commands.ended_requests import EndedRequests
-from pgctl.agent.commands.scheduled_restart import Dropped, Turn
+from pgctl.agent.commands.scheduled_restart import Dropped, Timing
 from pgctl.ha.types.view import View
 from pgctl.model.event_history.events import EventKind
 from pgctl.model.members.member import ScheduledRestart, Stage
@@ -82,7 +82,7 @@ class RestartSchedule:
         decision = scheduled_restart.decide_single_restart(restart, view, wall)
         if isinstance(decision, Dropped):
             self._drop(restart, decision)
-        if decision is not Turn.DUE:
+        if decision is not Timing.DUE:
             return None
         self.restart = None
         return restart

@@ -1,6 +1,7 @@
 """Checks the conditions and the schedule of a restart against a view. Pure.
 
-A restart may require a role, a server version below a given one, or a pending restart.
+A restart may require a role, a server version below a given one, or a pending restart. A *rolling* restart
+(`in_turn`) is scheduled for several members, which take turns (`restart_turns`); a *single* one is for this member alone.
 """
 
 from enum import Enum, auto
@@ -16,10 +17,10 @@ from pgctl.rest.operations import Restart
 
 MAX_LOOPS_LATE = 1.5
 """A scheduled restart is dropped when it is late by this many times loop_wait."""
-_OBSOLETE = "the server was restarted meanwhile"
+_RESTARTED_MEANWHILE = "the server was restarted meanwhile"
 
 
-class Turn(Enum):
+class Timing(Enum):
     """A scheduled restart that is not dropped either keeps waiting, or is to begin now."""
 
     WAITS = auto()
@@ -37,8 +38,8 @@ def from_request(request: Restart, view: View, by: str) -> ScheduledRestart:
     postmaster = view.server.postmaster
     start_time = postmaster.start_time if postmaster else None
     if request.in_turn and request.restart_pending:
-        # A changed start time makes a scheduled restart obsolete. But a rolling restart for pending settings must outlast
-        # another restart of this server, which may leave settings pending: the leader must not get them first.
+        # A scheduled restart is dropped if the server's start time changes. A rolling restart for pending settings must not
+        # be: settings may still be pending after another restart, and the leader would then get them before this server.
         start_time = None
     scheduled_at, _ = json_values.timestamp(request.schedule)
     return ScheduledRestart(
@@ -80,28 +81,28 @@ def failed_start_blocker(restart: ScheduledRestart, view: View) -> str | None:
     return restarts.blocker(view.cluster, except_member=view.me) if view.cluster is not None else None
 
 
-def decide_single_restart(restart: ScheduledRestart, view: View, wall: Wall) -> Turn | Dropped:
+def decide_single_restart(restart: ScheduledRestart, view: View, wall: Wall) -> Timing | Dropped:
     """Returns whether a restart that is scheduled for this member alone waits, is due, or is dropped.
 
     In maintenance mode it waits, and is dropped once it is too late.
     """
     seconds_late = wall - restarts.due_at(restart)
     if was_restarted_meanwhile(restart, view.server):
-        return Dropped(_OBSOLETE)
+        return Dropped(_RESTARTED_MEANWHILE)
     if seconds_late < 0:
-        return Turn.WAITS
+        return Timing.WAITS
     if seconds_late > MAX_LOOPS_LATE * view.settings.loop_wait:
         return Dropped(f"it was missed by {seconds_late:.0f} s")
     if view.settings.pause:
-        return Turn.WAITS
+        return Timing.WAITS
     reason = reason_to_drop(restart, view)
-    return Turn.DUE if reason is None else Dropped(reason)
+    return Timing.DUE if reason is None else Dropped(reason)
 
 
 def reason_to_drop(restart: ScheduledRestart, view: View) -> str | None:
     """Returns why a restart whose time has come is not done, or None."""
     if was_restarted_meanwhile(restart, view.server):
-        return _OBSOLETE
+        return _RESTARTED_MEANWHILE
     return unmet_condition(restart, view) or failed_start_blocker(restart, view)
 
 

@@ -3,6 +3,8 @@
 The point of no return is the moment at which the job begins to stop the server. Only the agent that runs the job can tell
 whether that has passed (`Jobs.withdraw`), so only its answer promises that the server keeps running. A *handover* is
 the leader's stop of its server for a switchover.
+
+Each `withdraw_` function returns the reply, or None if it has arranged for the reply to be sent after a later cycle.
 """
 
 from datetime import UTC, datetime
@@ -28,7 +30,7 @@ def withdraw_switchover(executor: CommandExecutor, command: Command[None], view:
     cluster = executor.read_cluster()
     now = datetime.fromtimestamp(executor.clock.wall(), UTC)
     pair = cluster.settings.pair
-    if pair is not None and pair.stopping:  # the name of the member that is to stop for a switchover to the partner
+    if pair is not None and pair.stopping:  # `stopping` names the primary that is to stop for the partner cluster
         return _withdraw_switch_to_partner(executor, command, FailoverRequest(pair.stopping, pair.partner))
     if cluster.failover_request is None:
         return Reply(404, "no switchover is scheduled")
@@ -36,7 +38,7 @@ def withdraw_switchover(executor: CommandExecutor, command: Command[None], view:
         return Reply(409, refusal)
     is_under_way = request_conflicts.under_way(cluster, now) is not None
     is_leader = cluster.leader_name == executor.name
-    if is_under_way and is_leader and not _keep_server_running(executor, view):
+    if is_under_way and is_leader and not _try_to_abort_handover(executor, view):
         return Reply(409, request_conflicts.too_late(executor.name))
     if isinstance(outcome := executor.cancel_request(cluster, command), Rejected):
         return Reply(409, f"the switchover was changed meanwhile: {outcome.reason}")
@@ -48,7 +50,7 @@ def withdraw_switchover(executor: CommandExecutor, command: Command[None], view:
     return None
 
 
-def _keep_server_running(executor: CommandExecutor, view: View) -> bool:
+def _try_to_abort_handover(executor: CommandExecutor, view: View) -> bool:
     """Ends the preparation of a handover, if there is one. Returns False if the server is already stopped for it."""
     if _is_latest_job_a_handover(executor):
         return executor.jobs.withdraw()
@@ -64,7 +66,8 @@ def _is_latest_job_a_handover(executor: CommandExecutor) -> bool:
 def _withdraw_switch_to_partner(executor: CommandExecutor, command: Command[None], request: FailoverRequest) -> Reply | None:
     """Cancels the job that prepares the stop of this primary for a switchover to the partner cluster.
 
-    The rules of the pair then remove the request from the setting `pair`, as after any stop that was given up.
+    A later cycle notices that the stop was given up, and removes the request from the setting `pair`. The reply waits for
+    that.
     """
     if not _is_latest_job_a_handover(executor):
         return Reply(409, f"only {request.leader} can withdraw it, while it prepares the stop of its server")
@@ -72,29 +75,29 @@ def _withdraw_switch_to_partner(executor: CommandExecutor, command: Command[None
         return Reply(409, request_conflicts.too_late(executor.name))
     executor.ended.add(EventKind.CANCELLED, request, ended_by=command.requested_by)
 
-    def find_reply(view: View) -> Reply | None:
+    def reply_once_withdrawn(view: View) -> Reply | None:
         pair = view.settings.pair
         is_switch_under_way = pair is not None and (bool(pair.stopping) or not pair.is_primary)
         return None if is_switch_under_way else Reply(200, ApiAnswer.WITHDRAWN)
 
-    executor.answer_later(command, find_reply)
+    executor.answer_later(command, reply_once_withdrawn)
     return None
 
 
 def withdraw_restart(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
     """Withdraws the restart that is under way, and cancels the one that is scheduled."""
     schedule = executor.schedule
-    is_scheduled = schedule.restart is not None and not schedule.is_restarting
-    if is_scheduled:
+    was_scheduled = schedule.restart is not None and not schedule.is_restarting
+    if was_scheduled:
         schedule.cancel(command.requested_by)
-    request = executor.requests.find_open(RestartRequest)
-    if request is not None and executor.requests.withdraw(request, command.requested_by):
+    open_request = executor.requests.find_open(RestartRequest)
+    if open_request is not None and executor.requests.withdraw(open_request, command.requested_by):
         schedule.restart = None  # in a rolling restart, the turn ends without a failure, so the others go on
         _confirm_after_next_cycle(executor, command)
         return None
-    if is_scheduled:
+    if was_scheduled:
         return Reply(200, "scheduled restart deleted")
-    if request is not None or schedule.is_restarting:  # it is past the point of no return
+    if open_request is not None or schedule.is_restarting:  # the restart is past the point of no return
         return Reply(409, f"restart {ApiAnswer.BUSY}")
     return Reply(404, "no restarts are scheduled")
 
@@ -113,7 +116,7 @@ def withdraw_reinitialization(executor: CommandExecutor, command: Command[None],
 def _confirm_after_next_cycle(executor: CommandExecutor, command: Command[Any]) -> None:
     """Answers after the next cycle, which publishes the end of the request.
 
-    The job gets a moment to end first. If it hangs the answer is still true, as it can no longer stop the server.
+    The job gets a moment to end first. Even if it hangs, the answer is true: a withdrawn job can no longer stop the server.
     """
     running = executor.jobs.running
     if running is not None and running.withdrawn:

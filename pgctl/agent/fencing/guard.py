@@ -78,6 +78,8 @@ from pgctl.primitives import linux
 ARMED_CHECK_INTERVAL = SECOND
 DISARMED_CHECK_INTERVAL = 10 * SECOND
 
+EXIT_AFTER_KILL_WITHIN = SECOND // 20
+
 # These are the steps of the table above, in the order in which they become due.
 NOTHING = 0
 FAST_SHUTDOWN = 1
@@ -113,6 +115,11 @@ def is_agent_frozen(record: FenceRecord) -> bool:
 # --- acting -----------------------------------------------------------------------------------------------------------
 
 
+def is_process_running(pid: int) -> bool:
+    """Returns whether a process has this pid. A pid of 0 stands for no process."""
+    return pid != 0 and start_ticks(pid) != 0
+
+
 class PendingShutdown:
     """The fence has asked this postmaster for a fast shutdown, because the lease in `record` was about to end."""
 
@@ -137,6 +144,7 @@ class ServerStopper:
         self.deadline = 0
         """The deadline to which `last_step` and `is_server_gone` apply."""
         self.last_step = NOTHING
+        """The latest step that was already taken for `deadline`."""
         self.is_server_gone = False
         self.shutdown: PendingShutdown | None = None
 
@@ -222,19 +230,13 @@ class ServerStopper:
             )
             send(postmaster, SIGQUIT)
             wait_for_exit(postmaster, grace)
-        if postmaster and start_ticks(postmaster):  # `start_ticks` is 0 once the process has exited
+        if is_process_running(postmaster):
             send(postmaster, SIGSTOP)
-        killed = 0
-        for _ in range(10):  # the list is read again until it is empty, but a process that hangs must not hold the fence
-            children = child_pids(self.data_dir, postmaster, self.executable)
-            if not children:
-                break
-            killed += sum(send(pid, SIGKILL) for pid in children)
-            wait_for_exit(children[-1], SECOND // 20)
-        if postmaster and start_ticks(postmaster):
+        killed = self.kill_children(postmaster)
+        if is_process_running(postmaster):
             if send(postmaster, SIGKILL):
                 killed += 1
-            wait_for_exit(postmaster, SECOND // 20)
+            wait_for_exit(postmaster, EXIT_AFTER_KILL_WITHIN)
         has_survivors = postmaster_pid(self.data_dir) or child_pids(self.data_dir, postmaster, self.executable)
         self.is_server_gone = not has_survivors
         if killed:
@@ -242,7 +244,19 @@ class ServerStopper:
                 f"killed PostgreSQL: {killed} processes of {self.data_dir}, before another member may become the leader"
             )
 
+    def kill_children(self, postmaster: int) -> int:
+        """Kills all processes of the server but the postmaster, and returns how many kills were sent."""
+        killed = 0
+        for _ in range(10):  # the list is read again until it is empty, but a process that hangs must not hold the fence
+            children = child_pids(self.data_dir, postmaster, self.executable)
+            if not children:
+                break
+            killed += sum(send(pid, SIGKILL) for pid in children)
+            wait_for_exit(children[-1], EXIT_AFTER_KILL_WITHIN)
+        return killed
+
     def kill_frozen_agent(self, record: FenceRecord) -> None:
+        """Kills the agent if it has stopped ticking, unless another process has its pid by now."""
         if is_agent_frozen(record) and record.agent_pid and start_ticks(record.agent_pid) == record.agent_started:
             write_log(f"the lease has expired and the agent does not respond: killing it, process {record.agent_pid}")
             send(record.agent_pid, SIGKILL, record.agent_started)
@@ -295,7 +309,9 @@ def may_close_watchdog(record: FenceRecord, now: int, data_dir: str, executable:
     """Returns whether a dead agent's watchdog may be closed: the fence is disarmed, or it is acting and no server runs."""
     if not record.armed:
         return True
-    return due_step(record, now) > NOTHING and not postmaster_pid(data_dir) and not child_pids(data_dir, 0, executable)
+    if due_step(record, now) == NOTHING:
+        return False
+    return not postmaster_pid(data_dir) and not child_pids(data_dir, postmaster=0, executable=executable)
 
 
 def close_watchdog(run_dir: str) -> None:
@@ -353,7 +369,8 @@ def guard_server(run_dir: str, data_dir: str, lock: int, record_file: int) -> No
         if due_step(record, now) != NOTHING:  # the step took time, in which the record may have changed
             latest = read_record(record_file, boot) or record
         if not agent.is_running(latest):
-            if (read_record(record_file, boot) or latest).sequence != latest.sequence:
+            final_record = read_record(record_file, boot) or latest
+            if final_record.sequence != latest.sequence:
                 continue  # the agent may have armed the fence between our read and its death
             is_watchdog_running = os.path.exists(f"{run_dir}/{WATCHDOG_FILE}")
             if is_watchdog_running and may_close_watchdog(latest, now_ns(), data_dir, stopper.executable):
@@ -380,7 +397,7 @@ def main(arguments: list[str]) -> int:
         return 3
     record_file = os.open(f"{run_dir}/{RECORD_FILE}", os.O_RDWR | os.O_CLOEXEC)
     write_mark(record_file, now_ns(), data_dir)
-    os.write(1, b".")
+    os.write(1, b".")  # the agent waits for this byte on standard output
     os.close(1)
     guard_server(run_dir, data_dir, lock, record_file)
     return 0

@@ -31,7 +31,9 @@ FILE_SIZE = 1024
 # A fence that writes no mark for this long is stuck. Each limit is over twice the interval of its checks (see `guard`).
 _ARMED_STUCK_AFTER = 5 * SECOND
 _DISARMED_STUCK_AFTER = 25 * SECOND
+
 MAGIC = b"pgfence1"
+"""Both parts begin with these bytes, which name the format."""
 
 _RECORD_LAYOUT = struct.Struct("<8s16sQ?qqqqQ")
 """The record is MAGIC, the boot id, and the fields of `FenceRecord` in the order of its parameters."""
@@ -74,9 +76,12 @@ class FenceRecord:
 
 
 def read_record(file: int, boot: bytes) -> FenceRecord | None:
-    """Returns the record in an open file, or None if it is torn, blank, or from another boot."""
-    record = disk_record.read(file, _RECORD_LAYOUT.size)
-    return FenceRecord(*_RECORD_LAYOUT.unpack(record)[2:]) if record.startswith(MAGIC + boot) else None
+    """Returns the record in an open file, or None if it is torn, blank, or from another boot than the id `boot`."""
+    packed = disk_record.read(file, _RECORD_LAYOUT.size)
+    if not packed.startswith(MAGIC + boot):
+        return None
+    _magic, _boot, *fields = _RECORD_LAYOUT.unpack(packed)
+    return FenceRecord(*fields)
 
 
 def is_agent_running(record: FenceRecord) -> bool:
@@ -90,12 +95,14 @@ def lease_covers(record: FenceRecord, postmaster: int) -> bool:
 
     If the agent is gone, a postmaster that started after the fence had to act was started by somebody else.
     """
-    return is_agent_running(record) or signals.start_ns(postmaster) < record.deadline - record.margin
+    fence_acts_at = record.deadline - record.margin
+    return is_agent_running(record) or signals.start_ns(postmaster) < fence_acts_at
 
 
 def write_mark(file: int, now: int, data_dir: str) -> None:
     """Writes the fence's heartbeat into its part of the file."""
-    os.pwrite(file, with_checksum(_MARK_LAYOUT.pack(MAGIC, now, os.getpid(), checksum(data_dir))), MARK_OFFSET)
+    mark = _MARK_LAYOUT.pack(MAGIC, now, os.getpid(), checksum(data_dir))
+    os.pwrite(file, with_checksum(mark), MARK_OFFSET)
 
 
 def read_mark(file: int) -> tuple[int, int, int]:
@@ -110,7 +117,8 @@ def read_mark(file: int) -> tuple[int, int, int]:
 def is_mark_recent(now: int, marked_at: int, armed_at: int, *, armed: bool) -> bool:
     """Returns whether the fence's last heartbeat is recent enough for the fence to count as alive.
 
-    A disarmed fence writes its mark rarely. So the shorter limit of an armed one counts from `armed_at` at the earliest.
+    An armed fence must write its mark more often than a disarmed one. Its last mark may be from before it was armed, so its
+    shorter limit counts from `armed_at` at the earliest.
     """
     if armed:
         return now < max(marked_at, armed_at) + _ARMED_STUCK_AFTER

@@ -69,8 +69,8 @@ def executable_path(pid: int) -> str:
 def _has_working_directory(pid: int, directory: str) -> bool:
     """Returns whether `directory` is the process's working directory.
 
-    Compares inodes, because the same path may be another directory in another container. Compares paths if the directory was
-    deleted.
+    This compares inodes, because the same path may be another directory in another container. If the directory was deleted,
+    it compares the paths, and requires that the process has the same mount namespace as we.
     """
     process = f"/proc/{pid}"
     path = os.path.realpath(directory)
@@ -85,8 +85,8 @@ def _has_working_directory(pid: int, directory: str) -> bool:
 def postmaster_pid(data_dir: str) -> int:
     """Returns the pid in `postmaster.pid` if that process is running in the data directory, and 0 otherwise."""
     try:
-        # A server in single-user mode writes its pid as a negative number.
-        pid = abs(int(_read_first_block(f"{data_dir}/postmaster.pid").partition(b"\n")[0]))
+        first_line, _, _ = _read_first_block(f"{data_dir}/postmaster.pid").partition(b"\n")
+        pid = abs(int(first_line))  # a server in single-user mode writes its pid as a negative number
     except (OSError, ValueError):
         return 0
     return pid if pid > 1 and start_ticks(pid) and _has_working_directory(pid, data_dir) else 0
@@ -103,9 +103,14 @@ def child_pids(data_dir: str, postmaster: int, executable: str) -> list[int]:
         if pid in (0, postmaster, os.getpid()) or not start_ticks(pid):
             continue
         is_child = postmaster != 0 and _parent_pid(pid) == postmaster
-        if is_child or (_is_server_executable(executable_path(pid), executable) and _has_working_directory(pid, data_dir)):
+        if is_child or _runs_server_in(pid, data_dir, executable):
             pids.append(pid)
     return pids
+
+
+def _runs_server_in(pid: int, data_dir: str, executable: str) -> bool:
+    """Returns whether the process runs the server's executable, with the data directory as its working directory."""
+    return _is_server_executable(executable_path(pid), executable) and _has_working_directory(pid, data_dir)
 
 
 def _parent_pid(pid: int) -> int:

@@ -12,13 +12,14 @@ To *ping* the device is to restart its timer. Writing the *magic character* befo
 * The device is pinged when the DCS or the members have extended the lease, and only if the reset after this ping would
   still come before the lease ends. The lease counts from before the request was sent. A late reply causes no ping, so the
   previous ping still counts.
-* Agent and fence must act before the kernel does, so leadership ends `slack` before the reset. `extend` returns that
-  deadline, and the shared lease and the fence use it. The timeout (ttl - safety_margin) replaces the ttl in the leader's
-  renewal interval and margins (`lead_duration`). Patroni renews once in each loop, so it needs a timeout of at least
-  loop_wait. Here the minimum is the shortest ttl, 5 s.
+* Agent and fence must act before the kernel does, so leadership ends a few seconds (`slack`) before the reset. `extend`
+  returns that deadline, and the shared lease and the fence use it.
+* The device's timeout is ttl - safety_margin. A renewal extends the leadership by no more than that (`lead_duration`), so
+  the leader renews more often. The timeout may therefore be shorter than loop_wait, which it may not be in Patroni.
 * The agent holds the device, because it knows of the renewals. If it dies, the device is closed without the magic character
-  and its timer keeps running. The fence stops the server and, once the server is proven gone, closes the device; a marker
-  file in the run directory names it. A new agent that finds the file also closes the device, or opens it again as leader.
+  and its timer keeps running. The fence stops the server and, once the server is proven gone, closes the device, whose
+  path is in a marker file in the run directory. A new agent that finds the file also closes the device, or opens it again
+  as leader.
 * In mode `required` a member without an open device does not acquire the leader lock, and a leader steps down (fact
   `watchdog_failed`). In mode `automatic` it is the leader without one, and logs that once.
 """
@@ -50,11 +51,13 @@ class Watchdog:
         """This marker file names the device that an agent has opened, so that the next agent can close it."""
         self._clock = clock
         self._requested_timeout = 0
+        """The timeout in seconds that was last asked of the device, which may have chosen a shorter one."""
         self._timeout = 0
         """The timeout in seconds that the device has accepted, or 0 while the device is not open."""
         self._leadership_ends_at = Instant(0)
         """Leadership ends at this time unless the device is pinged again."""
         self._last_problem: str | None = None
+        """Why the device could not be opened at the last attempt. The same reason is logged only once."""
 
     @property
     def open(self) -> bool:
@@ -101,7 +104,7 @@ class Watchdog:
                     self._leadership_ends_at = Instant(self._clock.now() + self._timeout - slack(self._timeout))
             except OSError as error:
                 log.error("the watchdog cannot be pinged any more: %s", error.strerror)
-                self._device.abandon()
+                self._device.abandon()  # this closes it without the magic character, so its timer keeps running
                 self._timeout = 0
             return min(deadline, self._leadership_ends_at)
 
@@ -128,7 +131,8 @@ class Watchdog:
         """Applies a new section. Closes the device if it changed or the mode is off; the next cycle opens the new one."""
         if section == self._section:
             return
-        if (section.mode == "off" or section.device != self._section.device) and self.open:
+        is_device_obsolete = section.mode == "off" or section.device != self._section.device
+        if is_device_obsolete and self.open:
             self.close()
         with self._lock:
             if not self.open:

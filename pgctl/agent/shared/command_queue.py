@@ -1,6 +1,6 @@
 """Passes commands from the REST server's thread to the loop, and defines the reply that a request gets.
 
-The REST server has validated each as far as the published state allowed; nothing is judged here.
+The REST server has already validated each command, as far as the published state allowed. The queue checks nothing.
 """
 
 from collections import deque
@@ -36,13 +36,12 @@ class Reply:
     def of_error(cls, status: int, error: PgctlError) -> "Reply":
         """Returns a reply with the error as its text. A header has the error's parts as JSON, for `pgctl` to read."""
         fields = json_values.dump(error.failure._asdict())
-        return cls(
-            status, error.with_hint, headers={schema.FAILURE: fields} if len(fields) <= _MAX_FAILURE_HEADER_BYTES else {}
-        )
+        headers = {schema.FAILURE: fields} if len(fields) <= _MAX_FAILURE_HEADER_BYTES else {}
+        return cls(status, error.with_hint, headers=headers)
 
 
 class Refused(Exception):
-    """Ends a request with this reply."""
+    """Raising this ends a request, whose client then gets `reply`."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)

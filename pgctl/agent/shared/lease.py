@@ -1,17 +1,20 @@
 """Holds what this agent knows of its lease, as one value that the loop shares with the thread that renews the lease.
 
-One lease serves two purposes. All keys of this process are attached to the DCS's lease, including the member key, so it is
-renewed in every role; `session` is its deadline. If the leader key is attached too, the agent is the leader until that
-deadline. That is the `Lease` which views and guards see. Both deadlines count from before the request was sent.
+All keys of this process are attached to one lease in the DCS, so the lease is renewed in every role. It has two deadlines,
+which both count from before the request was sent:
+
+* `session` is until when the DCS keeps this agent's keys, such as the member key.
+* The `Lease` is until when this agent is the leader, if the leader key is among those keys. Views and the fence use it.
 
 Invariant: a reply that was in flight while the cycle acquired or released the leader lock must not undo that. So the
-renewing thread takes a token before it sends, and the reply counts only if the token is still valid. Only one thread renews,
-so replies arrive in order. The last one counts even if it is shorter, because the TTL may have been lowered. A renewal never
-revives a lock whose deadline has passed: it may have renewed a new lease, which carries only the member key. Only the DCS
-knows, so the key must first be read and taken over.
+renewing thread takes a *token* before it sends, and the reply counts only if the token is still valid. Only one thread
+renews, so replies arrive in order. The last one counts even if it is shorter, because the TTL may have been lowered.
+
+A renewal never revives a leader lock whose deadline has passed. The DCS may have dropped the leader key, and the renewal may
+be that of a new lease with only the member key. So a cycle must read the leader key and acquire it again.
 
 In failsafe mode, leadership rests on the members' promises (`prolong`), and the DCS may have dropped the lease by now. So
-neither a renewal nor its refusal changes that leadership, until the leader key is taken again. They only change `session`.
+until the leader key is acquired again, a renewal or its refusal changes only `session`, and not the leadership.
 
 A `margin` is the number of seconds before the deadline at which the fence begins to stop the primary.
 """
@@ -47,7 +50,7 @@ class SharedLease:
         """Returns the token that a renewal takes before it is sent, and passes to `extend` or `lose` with its reply."""
         return self._token
 
-    def granted(self, deadline: Instant) -> None:
+    def note_key_attached(self, deadline: Instant) -> None:
         """Notes that the DCS has attached a key to the lease, which lasts until `deadline`.
 
         A `session` that is known already stays, because renewals keep it more exact.
@@ -64,9 +67,9 @@ class SharedLease:
             return self._lease
 
     def limit(self, deadline: Instant, margin: float | None = None) -> Lease | None:
-        """Shortens leadership to `deadline` before a renewal is sent. Returns the lease if it changed, else None.
+        """Shortens leadership to `deadline`. Returns the lease if it changed, else None.
 
-        The DCS may apply the renewal and its reply may be lost, so a lowered TTL counts before it is requested.
+        A renewal with a lowered TTL calls this before it is sent, because the DCS may apply it although its reply is lost.
         """
         with self._lock:
             if not self._lease.held or deadline >= self._lease.deadline:
@@ -84,15 +87,16 @@ class SharedLease:
         is extended too, or ends if it expired before the reply came. Leadership by failsafe promises keeps its deadline.
         """
         with self._lock:
-            if token == self._token:
-                self._session = deadline
-                if self._lease.failsafe:
-                    self._lease = replace(self._lease, session=deadline)
-                elif self._lease.held:
-                    has_expired = now >= self._lease.deadline
-                    self._lease = NO_LEASE if has_expired else Lease(held=True, deadline=deadline, margin=margin)
-                    if has_expired:
-                        self._token += 1
+            if token != self._token:
+                return self._lease
+            self._session = deadline
+            if self._lease.failsafe:
+                self._lease = replace(self._lease, session=deadline)
+            elif self._lease.held and now >= self._lease.deadline:  # the reply came too late
+                self._lease = NO_LEASE
+                self._token += 1
+            elif self._lease.held:
+                self._lease = Lease(held=True, deadline=deadline, margin=margin)
             return self._lease
 
     def lose(self, token: int) -> bool:

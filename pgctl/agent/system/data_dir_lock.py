@@ -1,10 +1,10 @@
 """Allows one agent for each data directory, by locks that the kernel releases when the agent dies.
 
 Two agents with different names and run directories pass every other check, and each would configure, stop and promote the
-other's server. Containers may share nothing but the volume, so the locks live on its file system. None lies in the data
-directory, which initdb wants empty and a base backup copies:
+other's server. Containers may share nothing but the volume, so the locks live on its file system. No lock file may be
+inside the data directory, because initdb needs that empty and a base backup would copy the file. So there are two locks:
 
-- One lock is on the data directory itself. If that is a mount point, the containers share nothing else.
+- One lock is on the data directory itself. If that is a mount point, it is all that the containers share.
 - Another is on the file `<data_dir>.lock`. It covers a data directory that does not exist yet, or that is being replaced.
   The file needs a writable parent directory, but so does creating or replacing the data directory. The file is never
   removed, because the next agent could then lock a new file while another agent still has the old one open.
@@ -46,10 +46,10 @@ _LOCK_WAIT = Seconds(3.0)
 def held(instance: Instance, patience: Seconds = _LOCK_WAIT) -> Iterator[None]:
     """Holds the locks. Raises ConfigError if another agent does, ServerError if a server in another container does."""
     with _bind_socket(instance.section.data_dir), _wait_for_locks(instance, patience):
-        # A running server gets a lock of its own, which outlives this agent. That is repeated at the end, for a server
-        # that was started by hand meanwhile, in maintenance mode.
+        # A running server gets a lock of its own, which outlives this agent.
         server_lock.keep_for_running_server(instance)
         yield
+        # Somebody may have started another server by hand meanwhile, in maintenance mode.
         server_lock.keep_for_running_server(instance)
 
 
@@ -57,24 +57,24 @@ def _wait_for_locks(instance: Instance, patience: Seconds) -> ExitStack:
     """Tries to take the locks for `patience` seconds. The last attempt raises its error."""
     for _ in retry.attempts(patience, instance.clock):
         with suppress(ConfigError, ServerError):
-            return _lock(instance.data_dir)
-    return _lock(instance.data_dir)
+            return _take_file_locks(instance.data_dir)
+    return _take_file_locks(instance.data_dir)
 
 
-def _lock(data_dir: Path) -> ExitStack:
+def _take_file_locks(data_dir: Path) -> ExitStack:
     """Takes the locks on the file system, and returns the stack that releases them.
 
     If another agent or its server holds one, this raises and keeps none. A path that cannot be locked at all is skipped.
     """
     with ExitStack() as locks:
-        errors = [_flock(locks, data_dir, data_dir, os.O_RDONLY | os.O_DIRECTORY)]
+        errors = [_try_flock(locks, data_dir, data_dir, os.O_RDONLY | os.O_DIRECTORY)]
         if not os.path.ismount(data_dir.resolve()):  # a file next to a mount point would not be on the volume
             lock_file = files.sibling_path(data_dir, "lock")
             with suppress(OSError):
                 lock_file.parent.mkdir(parents=True, exist_ok=True)
-            errors.append(_flock(locks, data_dir, lock_file, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW))
+            errors.append(_try_flock(locks, data_dir, lock_file, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW))
         server_lock.check(data_dir)
-        has_no_lock = all(errors)
+        has_no_lock = all(error is not None for error in errors)
         if has_no_lock:
             log.warning(
                 "the data directory cannot be locked, so an agent in another container is not noticed: %s", errors[-1]
@@ -82,8 +82,11 @@ def _lock(data_dir: Path) -> ExitStack:
         return locks.pop_all()
 
 
-def _flock(locks: ExitStack, data_dir: Path, path: Path, flags: int) -> OSError | None:
-    """Adds a lock on `path` to `locks`, or returns why there can be none. Raises ConfigError if it is taken."""
+def _try_flock(locks: ExitStack, data_dir: Path, path: Path, flags: int) -> OSError | None:
+    """Locks `path` until `locks` is closed. Returns None, or the error if that path cannot be locked at all.
+
+    Raises ConfigError if another agent holds the lock.
+    """
     try:
         lock = os.open(path, flags, 0o600)
         locks.callback(os.close, lock)
@@ -105,7 +108,8 @@ def _other_agent_error(data_dir: str, detail: str) -> ConfigError:
 
 def agent_pid(data_dir: str) -> int:
     """Returns the pid of the agent that manages this data directory, or 0 if there is none."""
-    return _socket_holder(_socket_name(data_dir))[0]
+    pid, _uid = _socket_holder(_socket_name(data_dir))
+    return pid
 
 
 def _socket_name(data_dir: str) -> str:

@@ -21,8 +21,12 @@ FILE: Final = "pgctl.log"
 _DEFAULT_FORMAT: Final = "%(asctime)s %(levelname)s: %(message)s"
 _FORMAT_FIELD: Final = re.compile(r"%\((\w+)\)")
 """This matches a field in a format, such as `%(message)`."""
-_OWNER_MARK: Final = "pgctl"
-"""`set_up` marks its handler with this name, and the loggers whose level it has set, so that its next call finds them."""
+_HANDLER_NAME: Final = "pgctl"
+"""`set_up` gives its handler this name, so that its next call can replace it."""
+_LEVEL_WAS_SET: Final = "pgctl"
+"""`set_up` sets this attribute on each logger whose level it sets, so that its next call can reset the level."""
+_STANDARD_ATTRIBUTES = frozenset({*logging.makeLogRecord({}).__dict__, "message", "asctime", "taskName"})
+"""The attributes of every record. Any other was passed as `extra`."""
 
 
 class TextFormatter(logging.Formatter):
@@ -34,14 +38,14 @@ class TextFormatter(logging.Formatter):
     def __init__(self, section: LogSection) -> None:
         line_format = section.format if isinstance(section.format, str) and section.format else _DEFAULT_FORMAT
         super().__init__(line_format, section.dateformat or None, defaults=dict(section.static_fields))
-        self._tracebacks = _shows_tracebacks(section)
+        self._with_tracebacks = _shows_tracebacks(section)
 
     def format(self, record: logging.LogRecord) -> str:
         # The base class would append the traceback unescaped, so it gets a copy of the record without the exception.
         copy = logging.makeLogRecord(record.__dict__ | {"exc_info": None, "exc_text": None})
         if not record.exc_info:
             return super().format(copy)
-        if not self._tracebacks:
+        if not self._with_tracebacks:
             return f"{super().format(copy)} ({escape(_exception_summary(record))})"
         copy.exc_text = escape_lines(self.formatException(record.exc_info))
         return super().format(copy)
@@ -57,16 +61,18 @@ class JsonFormatter(logging.Formatter):
     def __init__(self, section: LogSection) -> None:
         super().__init__(_DEFAULT_FORMAT, section.dateformat or None)
         self._fields = _json_fields(section.format)
-        self._static = dict(section.static_fields)
-        self._tracebacks = _shows_tracebacks(section)
+        self._static_fields = dict(section.static_fields)
+        self._with_tracebacks = _shows_tracebacks(section)
 
     def format(self, record: logging.LogRecord) -> str:
         values = record.__dict__ | {"message": record.getMessage(), "asctime": self._time(record)}
         entry: dict[str, object] = {output_name: values.get(name) for name, output_name in self._fields}
-        entry |= {key: value for key, value in record.__dict__.items() if key not in _STANDARD_ATTRIBUTES}
-        entry |= self._static
+        extra_values = {key: value for key, value in record.__dict__.items() if key not in _STANDARD_ATTRIBUTES}
+        entry |= extra_values
+        entry |= self._static_fields
         if record.exc_info:
-            entry["exc_info"] = self.formatException(record.exc_info) if self._tracebacks else _exception_summary(record)
+            exception_text = self.formatException(record.exc_info) if self._with_tracebacks else _exception_summary(record)
+            entry["exc_info"] = exception_text
         return json.dumps(entry, default=str)
 
     def _time(self, record: logging.LogRecord) -> str:
@@ -80,12 +86,13 @@ class WithoutRepeats(logging.Filter):
 
     def __init__(self) -> None:
         super().__init__()
-        self._last = ""
+        self._previous_text = ""
 
     def filter(self, record: logging.LogRecord) -> bool:
         text = record.getMessage()
-        repeated = getattr(record, "cycle", False) and text == self._last
-        self._last = text
+        is_line_of_cycle = getattr(record, "cycle", False)  # `cycle_log` passes this as `extra`
+        repeated = is_line_of_cycle and text == self._previous_text
+        self._previous_text = text
         return not repeated
 
 
@@ -101,13 +108,13 @@ def set_up(section: LogSection) -> None:
     root_level = _parse_level("log.level", section.level)
     levels = _parse_logger_levels(section.loggers)
     handler = _make_handler(section)
-    handler.name = _OWNER_MARK
+    handler.name = _HANDLER_NAME
     handler.setFormatter(_make_formatter(section))
     if section.deduplicate_heartbeat_logs:
         handler.addFilter(WithoutRepeats())
     root = logging.getLogger()
     for old_handler in list(root.handlers):
-        if old_handler.name == _OWNER_MARK:
+        if old_handler.name == _HANDLER_NAME:
             root.removeHandler(old_handler)
             old_handler.close()
     root.addHandler(handler)
@@ -118,13 +125,13 @@ def set_up(section: LogSection) -> None:
 def _set_logger_levels(levels: Mapping[str, int]) -> None:
     """Sets the levels of the named loggers. A logger that only an earlier call has named inherits its level again."""
     for name, logger in list(logging.root.manager.loggerDict.items()):
-        was_set_earlier = getattr(logger, _OWNER_MARK, False)
+        was_set_earlier = getattr(logger, _LEVEL_WAS_SET, False)
         if isinstance(logger, logging.Logger) and was_set_earlier and logger.level and name not in levels:
             logger.setLevel(logging.NOTSET)
     for name, level in levels.items():
         logger = logging.getLogger(name)
         logger.setLevel(level)
-        setattr(logger, _OWNER_MARK, True)
+        setattr(logger, _LEVEL_WAS_SET, True)
 
 
 def _make_handler(section: LogSection) -> logging.Handler:
@@ -169,9 +176,9 @@ def _json_fields(log_format: object) -> tuple[tuple[str, str], ...]:
     `log.format` may be a list whose items are a field, or a mapping that renames fields. If it is a text, the result has the
     default fields and those that the text names, as in `%(name)s`.
     """
-    if not isinstance(log_format, tuple) or not log_format:
-        names = dict.fromkeys(_FORMAT_FIELD.findall(f"{_DEFAULT_FORMAT} {log_format}"))
-        return tuple((name, name) for name in names)
+    if not isinstance(log_format, tuple) or not log_format:  # it is a text, or an empty list
+        distinct_names = dict.fromkeys(_FORMAT_FIELD.findall(f"{_DEFAULT_FORMAT} {log_format}"))
+        return tuple((name, name) for name in distinct_names)
     fields: list[tuple[str, str]] = []
     for item in log_format:
         if isinstance(item, Mapping):
@@ -190,7 +197,3 @@ def _exception_summary(record: logging.LogRecord) -> str:
     """Returns the type and message of the record's exception, on one line."""
     error = record.exc_info[1] if isinstance(record.exc_info, tuple) else None
     return " ".join(f"{type(error).__name__}: {error}".split())
-
-
-_STANDARD_ATTRIBUTES = frozenset({*logging.makeLogRecord({}).__dict__, "message", "asctime", "taskName"})
-"""The attributes of every record. Any other was passed as `extra`."""

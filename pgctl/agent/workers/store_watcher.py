@@ -24,7 +24,7 @@ _REPORTING_KEYS = frozenset({keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILSA
 """Keys that only report; their changes need no cycle."""
 
 _WATCH_DURATION = Seconds(300.0)
-_TRIAL_WATCH_DURATION = Seconds(0.2)
+_WATCH_DURATION_AFTER_FAILURE = Seconds(0.2)
 """The first watch after a failure is short. If it ends without an error, the DCS is back."""
 
 
@@ -36,12 +36,12 @@ class AwaitedChanges:
     """The cycle has seen all changes up to this revision."""
     known_members: frozenset[str] = frozenset()
     """The cycle has seen these members. The key of any other member wakes the loop."""
-    member_keys: bool = False
+    wakes_on_members: bool = False
     """A change of any member's key wakes the loop, except for the key of `own_name`."""
-    busy: bool = False
+    ignores_all_keys: bool = False
     """A job runs that no key can affect, so no change wakes the loop. The end of the job does."""
     own_name: str = ""
-    switchover_due: bool = False
+    is_switchover_near: bool = False
     """A switchover is near, so `/status` wakes the loop too: it may bring the end of the former leader's WAL."""
 
 
@@ -54,21 +54,22 @@ def awaited_changes(
     """
     members = view.cluster.members if view.cluster else view.recall(Vacancy).known_members
     member_names = frozenset(member.name for member in members)
-    busy = job is not None and job.owns is not Owns.NOTHING and not job.job.makes_writable
-    member_keys = (decision.wake_on_members or waiting_for_members) and not busy
+    # No key affects a job that owns the server or its data, unless the job makes the server writable.
+    ignores_all_keys = job is not None and job.owns is not Owns.NOTHING and not job.job.makes_writable
+    wakes_on_members = (decision.wake_on_members or waiting_for_members) and not ignores_all_keys
     return AwaitedChanges(
         since=since,
         known_members=member_names,
-        member_keys=member_keys,
-        busy=busy,
+        wakes_on_members=wakes_on_members,
+        ignores_all_keys=ignores_all_keys,
         own_name=view.host.name,
-        switchover_due=failover_requests.is_handover_near(view),
+        is_switchover_near=failover_requests.is_handover_near(view),
     )
 
 
 def needs_cycle(changed_keys: frozenset[str], awaited: AwaitedChanges) -> bool:
-    """Whether these keys call for a cycle; an empty set says that anything may have changed."""
-    if awaited.busy:
+    """Returns whether a change of these keys should wake the loop. An empty set means that any key may have changed."""
+    if awaited.ignores_all_keys:
         return False
     if not changed_keys:
         return True
@@ -77,11 +78,12 @@ def needs_cycle(changed_keys: frozenset[str], awaited: AwaitedChanges) -> bool:
 
 def _is_key_awaited(key: str, awaited: AwaitedChanges) -> bool:
     member_name = keys.member_name(key)
-    if member_name is None:
-        return key not in _REPORTING_KEYS or (key == keys.STATUS and awaited.switchover_due)
+    if member_name is None:  # it is a key of the cluster, such as the leader key
+        may_bring_wal_end = key == keys.STATUS and awaited.is_switchover_near
+        return key not in _REPORTING_KEYS or may_bring_wal_end
     if member_name == awaited.own_name:
         return False
-    return awaited.member_keys or member_name not in awaited.known_members
+    return awaited.wakes_on_members or member_name not in awaited.known_members
 
 
 class StoreWatcher:
@@ -89,16 +91,15 @@ class StoreWatcher:
 
     def __init__(self, store: ClusterStore, wakeup: Wakeup) -> None:
         self.task = Task("DCS watch", self._watch, every=0.0, backoff=Backoff(0.1, 1.0), covered_by=("store", "vote"))
-        self.awaited = AwaitedChanges(member_keys=True)
+        self.awaited = AwaitedChanges(wakes_on_members=True)
         self._store = store
         self._wakeup = wakeup
         self._has_failed = False
 
     def _watch(self) -> None:
+        duration = _WATCH_DURATION_AFTER_FAILURE if self._has_failed else _WATCH_DURATION
         try:
-            self._store.watch(
-                self.awaited.since, self._on_change, budget=_TRIAL_WATCH_DURATION if self._has_failed else _WATCH_DURATION
-            )
+            self._store.watch(self.awaited.since, self._on_change, budget=duration)
         except StoreUnreachable:
             self._has_failed = True
             raise

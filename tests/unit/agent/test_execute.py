@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from pgctl.agent.commands import results, scheduled_restart
-from pgctl.agent.commands.scheduled_restart import Dropped, Turn
+from pgctl.agent.commands.scheduled_restart import Dropped, Timing
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.jobs import Clone, Rebuild, Restart
@@ -432,7 +432,7 @@ def test_no_pending_restart_follows_a_failed_start(here: bool) -> None:
     assert isinstance(
         scheduled_restart.decide_single_restart(planned(restart_pending=True), seen, FakeClock().wall()), Dropped
     )
-    assert scheduled_restart.decide_single_restart(planned(), seen, FakeClock().wall()) is Turn.DUE
+    assert scheduled_restart.decide_single_restart(planned(), seen, FakeClock().wall()) is Timing.DUE
     assert "huge_pages = on" in scheduled_restart.failed_start_blocker(planned(restart_pending=True), seen)
 
 
@@ -465,15 +465,15 @@ REPLACED = view(server=ServerState(Phase.PRIMARY, Postmaster(8, 2.0, "2026-01-02
 @pytest.mark.parametrize(
     ("late", "seen", "why"),
     [
-        (-1, view(), Turn.WAITS),
-        (1, view(), Turn.DUE),
+        (-1, view(), Timing.WAITS),
+        (1, view(), Timing.DUE),
         (16, view(), Dropped("it was missed by 16 s")),
-        (1, PAUSED, Turn.WAITS),
+        (1, PAUSED, Timing.WAITS),
         (16, PAUSED, Dropped("it was missed by 16 s")),
         (-1, REPLACED, Dropped("the server was restarted meanwhile")),
     ],
 )
-def test_when_a_scheduled_restart_begins(late: float, seen: View, why: Turn | Dropped) -> None:
+def test_when_a_scheduled_restart_begins(late: float, seen: View, why: Timing | Dropped) -> None:
     assert scheduled_restart.decide_single_restart(planned(), seen, type(seen.wall)(FakeClock().wall() + late)) == why
 
 

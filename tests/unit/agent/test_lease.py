@@ -34,18 +34,18 @@ def test_a_lowered_ttl_is_believed_before_it_is_asked_for() -> None:
 
 def test_without_the_leader_lock_there_is_nothing_to_limit() -> None:
     cell = SharedLease()
-    cell.granted(Instant(40))
+    cell.note_key_attached(Instant(40))
     assert cell.limit(Instant(20)) is None
     assert cell.session == 40
 
 
 def test_a_renewal_without_the_leader_lock_moves_the_session_alone() -> None:
     cell = SharedLease()
-    cell.granted(Instant(10))
+    cell.note_key_attached(Instant(10))
     assert cell.session == 10
     assert cell.extend(cell.token(), Instant(20), NOW) == Lease()
     assert cell.session == 20
-    cell.granted(Instant(15))
+    cell.note_key_attached(Instant(15))
     assert cell.session == 20
 
 
@@ -79,7 +79,7 @@ def test_a_lead_that_lapsed_is_not_brought_back_by_a_renewal() -> None:
     cell = SharedLease()
     cell.hold(Instant(30))
     late = cell.token()
-    cell.granted(Instant(41))
+    cell.note_key_attached(Instant(41))
     assert cell.extend(cell.token(), Instant(42), Instant(32)) == Lease()
     assert cell.session == 42
     assert not cell.lose(late)

@@ -159,7 +159,7 @@ def test_files_that_cannot_be_used_at_first_are_an_error(tmp_path: Path) -> None
 def test_the_rest_server_shows_its_renewed_certificate(authority: Authority, tmp_path: Path, named: bool) -> None:
     write(authority, "old", tmp_path)
     section = replace(RestSection(), certfile=str(tmp_path / "tls.crt"), keyfile=str(tmp_path / "tls.key"))
-    context = listener.context(section)
+    context = listener.tls_context(section)
     assert context is not None
 
     def shown() -> str:
@@ -194,7 +194,7 @@ def test_a_broken_connection_does_not_break_the_others_of_its_thread(authority: 
 
         def connect() -> tuple[ssl.SSLSocket, ssl.SSLSocket]:
             ours, theirs = socket.socketpair()
-            served = listener.context(section).wrap_socket(ours, server_side=True, do_handshake_on_connect=False)
+            served = listener.tls_context(section).wrap_socket(ours, server_side=True, do_handshake_on_connect=False)
             greeting = threading.Thread(target=served.do_handshake)
             greeting.start()
             peer = Tls(verify=False).context().wrap_socket(theirs)

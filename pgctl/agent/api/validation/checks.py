@@ -1,7 +1,7 @@
-"""Checks the requests of the core, and refuses them with the texts that Patroni's clients know.
+"""Checks the commands that belong to no optional feature, and refuses them with the texts that Patroni's clients know.
 
-They are judged by the published state; what needs a fresh reading of the DCS is judged once more when the command is
-carried out. Pure.
+A check sees only the agent's published state. Whatever needs a fresh reading of the DCS is checked once more when the
+command is carried out. Pure.
 
 Each check bears the name of its operation. It raises Refused, or returns a `Reply` to send at once. Otherwise the command is
 queued, and its client waits for the returned `TimeLimit`, or for the usual one if the result is None.
@@ -46,6 +46,7 @@ def restart(change: ChangeRequest[Restart]) -> TimeLimit | None:
 
 
 def reinitialize(change: ChangeRequest[Reinitialize]) -> None:
+    """Allows a reinitialization only on a standby, and only while the cluster has a leader."""
     cluster = cluster_of(change)
     has_lease = change.snapshot.lease.seconds_left(change.now) > 0  # this may be newer than the reading of the DCS
     if has_lease or cluster.leader_name == change.snapshot.view.me:
@@ -56,9 +57,11 @@ def reinitialize(change: ChangeRequest[Reinitialize]) -> None:
 
 def switchover(change: ChangeRequest[FailoverRequest]) -> TimeLimit | None:
     """Checks a switchover or failover. Returns the time limit of an immediate one, and None for a scheduled one."""
-    if change.snapshot.decision is not None:  # before its first cycle is over, a new agent knows no cluster yet
+    has_finished_a_cycle = change.snapshot.decision is not None
+    if has_finished_a_cycle:  # a new agent knows no cluster yet, which is no reason to refuse
         cluster_of(change)  # raises Refused if the DCS cannot be read
-    if change.body.scheduled_at or change.body.schedule_error:
+    has_schedule = change.body.scheduled_at or change.body.schedule_error  # the loop refuses an invalid one
+    if has_schedule:
         return None
     limit = 2 * max(10.0, change.snapshot.view.settings.loop_wait)
     # Only a switchover names the leader that is to be replaced.
@@ -67,6 +70,7 @@ def switchover(change: ChangeRequest[FailoverRequest]) -> TimeLimit | None:
 
 
 def prewarm(change: ChangeRequest[Prewarm]) -> TimeLimit:
+    """Accepts every request to load the cache, and returns how long its client waits."""
     return TimeLimit(min(change.body.timeout, hot_pages.MAX_PREWARM_S))
 
 
@@ -88,8 +92,8 @@ def stop(change: ChangeRequest[DryRun]) -> Reply | None:
 def promise(change: ChangeRequest[Document]) -> Reply | Ping:
     """Checks a *ping*, by which a leader that cannot reach the DCS asks this member to promise not to take over.
 
-    Returns the ping if the promise may be made, and else a refusal. The request is refused if its sender is known not to be
-    the leader.
+    A ping is not queued. This returns it if the promise may be made at once, and else a refusal, as when its sender is known
+    not to be the leader.
 
     A member that was started without the DCS does not know whether failsafe mode is on. A promise is safe either way.
     """
@@ -97,8 +101,9 @@ def promise(change: ChangeRequest[Document]) -> Reply | Ping:
     has_read_dcs = snapshot.cluster is not None
     if has_read_dcs and not snapshot.view.settings.failsafe_mode:
         return Reply(502, "failsafe_mode is disabled")
-    # A view with neither a cluster nor a reason for that is the blank one, from before the first cycle.
-    if not snapshot.view.dcs_problem and snapshot.view.cluster is None:
+    # Every cycle's view has either a cluster or the reason why the DCS could not be read.
+    is_before_first_cycle = not snapshot.view.dcs_problem and snapshot.view.cluster is None
+    if is_before_first_cycle:
         return Reply(503, "this member has not probed its server yet")
     ping = failsafe.read(change.body)
     if ping is None:
