@@ -34,23 +34,23 @@ class Destination(NamedTuple):
     username: str = ""
     password: str = ""
     short_timeouts: bool = False
-    """Whether the client gives up a lost host as soon as fast failover has replaced it. That ends some healthy sessions."""
+    """Whether the timeouts are a second or two, to match fast failover. They then end some healthy sessions too."""
 
     @property
     def connect_timeout(self) -> int:
-        """The seconds that a login may take. They are few if there is another endpoint to try."""
+        """The seconds that a login may take. The limit is short, so that the driver soon tries the next endpoint."""
         if self.proxied and len(self.endpoints) == 1:
             return 10  # a single proxy holds the client until there is a primary
         return 1 if self.short_timeouts else 3
 
     @property
-    def answer_timeout(self) -> int:
-        """The seconds that a statement may take. Without keepalives, only this limit ends the wait for a lost host."""
+    def statement_timeout_s(self) -> int:
+        """The seconds that a statement may take. With some drivers, only this limit ends the wait for a lost host."""
         return 2 if self.short_timeouts else 30
 
     @property
-    def silence_timeout(self) -> int:
-        """Seconds after which the kernel gives up a host that acknowledges nothing, also while it connects."""
+    def tcp_user_timeout_s(self) -> int:
+        """The seconds after which the kernel gives up on a host that acknowledges no packet, also during a connect."""
         return 1 if self.short_timeouts else 5
 
     @property
@@ -75,7 +75,7 @@ def _libpq_options(destination: Destination) -> dict[str, object]:
     """
     timeouts = {
         "connect_timeout": max(2, destination.connect_timeout),
-        "tcp_user_timeout": destination.silence_timeout * 1000,
+        "tcp_user_timeout": destination.tcp_user_timeout_s * 1000,
         "keepalives_idle": 1 if destination.short_timeouts else 2,
         "keepalives_interval": 1,
         "keepalives_count": 3,
@@ -83,8 +83,11 @@ def _libpq_options(destination: Destination) -> dict[str, object]:
     return _without_empty(_basic_libpq_options(destination) | timeouts)
 
 
-def _host_lists(destination: Destination) -> dict[str, object]:
-    """Returns libpq's `host` and `port`. Frameworks refuse a URL with several hosts, but pass these two on unread."""
+def _host_and_port_lists(destination: Destination) -> dict[str, object]:
+    """Returns libpq's `host` and `port`.
+
+    Frameworks refuse a URL with several hosts, but pass these two comma-separated lists to libpq unchanged.
+    """
     return {
         "host": ",".join(host for host, _ in destination.endpoints),
         "port": ",".join(str(port) for _, port in destination.endpoints),
@@ -93,7 +96,7 @@ def _host_lists(destination: Destination) -> dict[str, object]:
 
 def _django(destination: Destination) -> str:
     """Returns the lines for settings.py. Django's cursors outlive their transaction, which the pooler does not allow."""
-    host_lists = _host_lists(destination)
+    host_lists = _host_and_port_lists(destination)
     settings = {
         "ENGINE": "django.db.backends.postgresql",
         "NAME": destination.database,
@@ -103,22 +106,31 @@ def _django(destination: Destination) -> str:
         "PORT": host_lists["port"],
         "DISABLE_SERVER_SIDE_CURSORS": destination.pooled,
     }
-    lines = [f"        {name!r}: {value!r}," for name, value in _without_empty(settings).items()]
-    options = [f"            {name!r}: {value!r}," for name, value in _libpq_options(destination).items()]
-    return "\n".join(
-        ("DATABASES = {", "    'default': {", *lines, "        'OPTIONS': {", *options, "        },", "    }", "}")
+    setting_lines = [f"        {name!r}: {value!r}," for name, value in _without_empty(settings).items()]
+    option_lines = [f"            {name!r}: {value!r}," for name, value in _libpq_options(destination).items()]
+    lines = (
+        "DATABASES = {",
+        "    'default': {",
+        *setting_lines,
+        "        'OPTIONS': {",
+        *option_lines,
+        "        },",
+        "    }",
+        "}",
     )
+    return "\n".join(lines)
 
 
 def _sqlalchemy(destination: Destination) -> str:
     """Returns the URL. A database name that needs encoding goes into the query, as only SQLAlchemy 2.1 decodes the path."""
     options = _libpq_options(destination)
-    if quote(destination.database, safe="") != destination.database:
+    database_needs_encoding = quote(destination.database, safe="") != destination.database
+    if database_needs_encoding:
         options = {"dbname": destination.database} | options
         destination = destination._replace(database="")
     # SQLAlchemy refuses several hosts before the path, so they go into the query too.
     if len(destination.endpoints) > 1:
-        options = _host_lists(destination) | options
+        options = _host_and_port_lists(destination) | options
         destination = destination._replace(endpoints=())
     return _uri(destination, options)
 
@@ -134,8 +146,8 @@ def _rails(destination: Destination) -> str:
         "username": destination.username,
         "password": destination.password,
     }
-    settings = _without_empty(login) | _host_lists(destination) | _libpq_options(destination)
-    wait_for_lost_hosts = destination.silence_timeout * (len(destination.endpoints) - 1)
+    settings = _without_empty(login) | _host_and_port_lists(destination) | _libpq_options(destination)
+    wait_for_lost_hosts = destination.tcp_user_timeout_s * (len(destination.endpoints) - 1)
     settings["connect_timeout"] = max(2, destination.connect_timeout) + wait_for_lost_hosts
     if destination.pooled:
         settings["prepared_statements"] = False
@@ -145,10 +157,10 @@ def _rails(destination: Destination) -> str:
 
 
 def _pdo(destination: Destination) -> str:
-    """Returns the DSN for PHP. PDO turns each semicolon into a blank, and adds a connect_timeout of its own for libpq."""
+    """Returns the DSN for PHP. Raises UsageError for a value with a semicolon, which PDO would turn into a blank."""
     login = {"dbname": destination.database, "user": destination.username, "password": destination.password}
-    options = _host_lists(destination) | _without_empty(login) | _libpq_options(destination)
-    # PDO's own value would override this one.
+    options = _host_and_port_lists(destination) | _without_empty(login) | _libpq_options(destination)
+    # PDO adds a connect_timeout of its own, which would override this one.
     del options["connect_timeout"]
     for name, value in options.items():
         if ";" in str(value):
@@ -169,11 +181,14 @@ def _quote_for_libpq(text: str) -> str:
 
 def _asyncpg(destination: Destination) -> str:
     """Returns a URL without libpq's timeouts and keepalive options, which asyncpg would send to the server as settings."""
-    return _uri(destination, _basic_libpq_options(destination) | {"connect_timeout": None})
+    options = _basic_libpq_options(destination)
+    del options["connect_timeout"]
+    return _uri(destination, options)
 
 
 def _pgx(destination: Destination) -> str:
     """Returns a URL without libpq's keepalive options, which pgx would send to the server. Go's own keepalives are on."""
+    # By default pgx keeps prepared statements, which do not survive a transaction pooler.
     exec_mode = "exec" if destination.pooled else ""
     return _uri(destination, _basic_libpq_options(destination) | {"default_query_exec_mode": exec_mode})
 
@@ -196,14 +211,17 @@ def _node(destination: Destination) -> str:
             hint="`pgctl setup --virtual-address ADDRESS` gives it one. With --proxy, name your load balancer by --host.",
         )
     sslmode = "no-verify" if destination.sslmode == "require" else destination.sslmode
-    host = destination.endpoints[0][0] if destination.has_ipv6 else ""  # some versions keep the brackets of a URL's host
+    # Some versions take the brackets around an IPv6 address for a part of it. So the address is repeated as an option.
+    ipv6_host = ""
+    if destination.has_ipv6:
+        ipv6_host, _port = destination.endpoints[0]
     return _uri(
         destination,
         {
-            "host": host,
+            "host": ipv6_host,
             "sslmode": sslmode,
             "sslrootcert": destination.ca_file,
-            "query_timeout": destination.answer_timeout * 1000,
+            "query_timeout": destination.statement_timeout_s * 1000,
         },
     )
 
@@ -211,7 +229,8 @@ def _node(destination: Destination) -> str:
 def _jdbc(destination: Destination) -> str:
     """Returns the URL for pgJDBC.
 
-    pgJDBC looks for an IPv6 address, with its brackets, among a certificate's names. So with IPv6 it can verify only the CA.
+    pgJDBC compares an IPv6 address with a certificate's names without removing its brackets, which never matches. So with
+    IPv6 it can verify only the CA.
     """
     options = {
         "user": destination.username,
@@ -221,7 +240,7 @@ def _jdbc(destination: Destination) -> str:
         "sslmode": "verify-ca" if destination.ca_file and destination.has_ipv6 else destination.sslmode,
         "sslrootcert": destination.ca_file,
         "connectTimeout": destination.connect_timeout,
-        "socketTimeout": destination.answer_timeout,
+        "socketTimeout": destination.statement_timeout_s,
         "tcpKeepAlive": "true",
         "prepareThreshold": "0" if destination.pooled else "",
     }
@@ -243,7 +262,7 @@ def _npgsql(destination: Destination) -> str:
         "SSL Mode": {"require": "Require", "verify-full": "VerifyFull"}.get(destination.sslmode),
         "Root Certificate": destination.ca_file,
         "Timeout": destination.connect_timeout,
-        "Command Timeout": destination.answer_timeout if destination.short_timeouts else None,
+        "Command Timeout": destination.statement_timeout_s if destination.short_timeouts else None,
         "Cancellation Timeout": -1 if destination.short_timeouts else None,  # a lost host answers no cancel request either
         "Tcp Keepalive": "true",
         "Tcp Keepalive Time": 2,
@@ -259,6 +278,7 @@ def _quote_for_dotnet(text: str) -> str:
 
 
 def _uri(destination: Destination, options: Mapping[str, object]) -> str:
+    """Returns `postgresql://user:password@host:port,host:port/database?options`. Empty options are left out."""
     login = ":".join(quote(part, safe="") for part in (destination.username, destination.password) if part)
     query = urlencode(_without_empty(options), safe="/,", quote_via=quote)
     login_prefix = f"{login}@" if login else ""
@@ -287,9 +307,9 @@ DRIVERS: Mapping[str, Callable[[Destination], str]] = {
     "pdo": _pdo,
     "asyncpg": _asyncpg,
 }
-"""This is the function that builds each driver's string. It raises UsageError if the driver cannot reach the destination."""
+"""Each function builds its driver's string, or raises UsageError if the driver cannot reach the destination."""
 
-_OPTIONS_OUTSIDE_STRING = {
+_ADVICE_ON_FURTHER_OPTIONS = {
     "node": "Beside the string set connectionTimeoutMillis: 10000, keepAlive: true, keepAliveInitialDelayMillis: 2000.",
     "asyncpg": "Beside the string set command_timeout: only that ends the wait for a lost host.",
 }
@@ -311,12 +331,12 @@ _COSTS_OF_SHORT_TIMEOUTS = {
 
 def remarks(driver: str, destination: Destination) -> Iterator[str]:
     """Yields advice for the user of a driver's string: the options that it cannot hold, and what its timeouts cost."""
-    timeout_s = destination.answer_timeout
+    timeout_s = destination.statement_timeout_s
     timeout_options = {"jdbc": f"socketTimeout={timeout_s}", "node": f"query_timeout={timeout_s}000"}
     if driver in timeout_options:
         yield f"{timeout_options[driver]} ends the wait for a lost host, but also a longer statement."
-    if driver in _OPTIONS_OUTSIDE_STRING:
-        yield _OPTIONS_OUTSIDE_STRING[driver]
+    if driver in _ADVICE_ON_FURTHER_OPTIONS:
+        yield _ADVICE_ON_FURTHER_OPTIONS[driver]
     if driver == "asyncpg" and len(destination.endpoints) > 1:
         yield _ASYNCPG_WITH_SEVERAL_HOSTS
     if destination.short_timeouts and driver in _COSTS_OF_SHORT_TIMEOUTS:

@@ -2,8 +2,9 @@
 
 The configuration and the DCS connections are opened on first use, and closed at the end of the run.
 
-A cluster's *scope* is its name in the DCS. A *budget* is the time that one request may take. A user with an *access file*
-has no access to the DCS, and reads it through the agents (`relayed_store`).
+A cluster's *scope* is its name in the DCS, and the *namespace* holds the keys of all clusters. A *store* is a connection to
+the DCS. A *budget* is the time that one request may take. An *access file* is the configuration of a user who may not
+connect to the DCS. The agents then *relay* its keys to that user (`relayed_store`).
 """
 
 import pwd
@@ -38,12 +39,13 @@ if TYPE_CHECKING:
 
 DEFAULT_TIMEOUT = Seconds(10.0)
 """The time limit for the DCS and for short answers of members, unless --timeout is given."""
+_SHORTEST_ATTEMPT_S = 0.05
 
 EMPTY_DCS = "The DCS answers and holds no cluster at all: no agent has started yet, or it is another DCS."
 
 
 class GlobalOptions(NamedTuple):
-    """Options given before the command."""
+    """These are the options that stand before the command's name."""
 
     config_file: str | None = None
     dcs_url: str | None = None
@@ -58,16 +60,16 @@ class NoSuchCluster(PgctlError):
 
 
 class _StoreChanged(Exception):
-    """Raised inside a watch to end it."""
+    """The callback of a watch raises this to end the watch before its time is up."""
 
 
 class CommandContext:
     """This is what every command is given: one run's options, and its access to the DCS, the members and the output."""
 
     quiet: bool = False
-    """Suppresses progress messages, because cron mails all output."""
+    """Whether progress messages are suppressed. That is for cron, which mails all output."""
     show_value: Callable[[object], str] | None = None
-    """Formats a value from a database in place of `query`'s own format."""
+    """If a subclass sets this function, `pgctl query` formats each value of its result with it."""
     is_patronictl: bool = False
     """Whether the program was called as `patronictl`. Tables, questions and checks are then as its scripts expect."""
     dsn_lists_all_servers: bool = True
@@ -77,16 +79,17 @@ class CommandContext:
         self.clock = clock or SystemClock()
         self.options = GlobalOptions()
         self.output_format = Format.PRETTY
+        # A command keeps the next four up to date, and `invocation` makes the message after Ctrl-C from them.
         self.sent_requests: list[str] = []
-        """Descriptions of the requests that Ctrl-C can no longer cancel."""
+        """Descriptions of the requests that the members carry out even after Ctrl-C, such as "restart of db2"."""
         self.withdrawal_hint = ""
         """The sentence that tells the user after Ctrl-C how the last request can still be withdrawn."""
         self.not_begun = ""
-        """The part of a request for several members that Ctrl-C would leave undone."""
+        """A description of the requests that are yet to be sent, such as "restart of db3, db1"."""
         self.hint_if_interrupted = ""
         """What to do after Ctrl-C, once a command has begun changes that it does not undo."""
         self.excluded_patterns: tuple[str, ...] = ()
-        """The patterns of --exclude."""
+        """The patterns of --exclude, which name the clusters that a command for several clusters leaves out."""
         self.relayed_store: RelayedStore | None = None
         """If an access file is in use, this is the store that was last opened to read the DCS through the agents."""
         self._has_printed_result = False
@@ -116,11 +119,11 @@ class CommandContext:
         return Instant(self.clock.now() + timeout)
 
     def time_left(self, deadline: Instant, longest: float = DEFAULT_TIMEOUT) -> Seconds:
-        """Returns the seconds until `deadline`, at most `longest`, and always enough for one attempt."""
-        return Seconds(max(0.05, min(longest, deadline - self.clock.now())))
+        """Returns the seconds until `deadline`, at most `longest`. Even after the deadline it allows one short attempt."""
+        return Seconds(max(_SHORTEST_ATTEMPT_S, min(longest, deadline - self.clock.now())))
 
     def budget(self, timeout: float = DEFAULT_TIMEOUT) -> Seconds:
-        """Returns the seconds that one request may take."""
+        """Returns the seconds that one request may take: `timeout`, or less if --timeout ends sooner."""
         return self.time_left(self.deadline(timeout), timeout)
 
     # --- members ------------------------------------------------------------------------------------------------------
@@ -131,7 +134,7 @@ class CommandContext:
         return self._open_client()
 
     def _open_client(self) -> "MemberClient":
-        from pgctl.rest.client import MemberClient  # noqa: PLC0415 - `list` asks the DCS alone
+        from pgctl.rest.client import MemberClient  # noqa: PLC0415 - so `list` starts faster
 
         return MemberClient(self.configuration().ctl, clock=self.clock, requester=local_user())
 
@@ -151,20 +154,20 @@ class CommandContext:
         """Returns `name`, else the name of the configured cluster. Raises ConfigError when there is neither."""
         scope = name or self.configuration().scope
         if not scope:
-            self._require_configuration()  # its errors are more precise than the next one
+            self._raise_if_unconfigured()  # a missing or unreadable file is the more precise explanation
             raise ConfigError("no cluster is named", hint="Name it after the command, or set `scope` in the configuration.")
         return scope
 
     def store(self, scope: str) -> ClusterStore:
-        """Returns the DCS of one cluster, which is opened on the first call. Raises ConfigError."""
+        """Returns the store for one cluster's keys, which is opened on the first call. Raises ConfigError."""
         if scope not in self._stores:
             self._stores[scope] = ClusterStore(self._open_store(scope), scope, author=local_user)
         return self._stores[scope]
 
     def _open_store(self, scope: str) -> Store:
         if not self.configuration().is_relayed:
-            return factory.open_store(self._store_section()._replace(scope=scope), self.clock)
-        from pgctl.cli.relayed_store import RelayedStore  # noqa: PLC0415 - it imports the client
+            return factory.open_store(self._require_store_section()._replace(scope=scope), self.clock)
+        from pgctl.cli.relayed_store import RelayedStore  # noqa: PLC0415 - slow, as it imports the REST client
 
         self.relayed_store = RelayedStore(self.configuration().ctl.agents, scope, self.client, self.clock)
         return self.relayed_store
@@ -178,7 +181,7 @@ class CommandContext:
                 hint="Run it on a member.",
             )
 
-    def _require_configuration(self) -> None:
+    def _raise_if_unconfigured(self) -> None:
         """Raises ConfigError if there is no configuration at all, or none that this user may read."""
         is_from_file = self.configuration().source not in ("", "environment")
         if is_from_file:
@@ -200,10 +203,10 @@ class CommandContext:
                 "file for this host, and `pgctl setup` makes a new cluster.",
             )
 
-    def _store_section(self) -> StoreSection:
+    def _require_store_section(self) -> StoreSection:
         section = self.configuration().store
         if section is None:
-            self._require_configuration()  # its errors are more precise than the next one
+            self._raise_if_unconfigured()  # a missing or unreadable file is the more precise explanation
             raise ConfigError(
                 "no DCS is configured",
                 hint="Name a configuration file with -c, or the DCS with -d.",
@@ -226,13 +229,14 @@ class CommandContext:
         from are asked: the leader, and the member in its tag `replicatefrom`.
         """
         cluster = self.read_keys(name, event_history=event_history)
-        upstreams = {member.tags.replicatefrom for member in cluster.members if membership.omits_stream(member)}
-        if not upstreams:
+        upstream_names = {member.tags.replicatefrom for member in cluster.members if membership.omits_stream(member)}
+        if not upstream_names:
             return cluster
         members_to_ask = [
-            member for member in cluster.members if member.name in upstreams or member.name == cluster.leader_name
+            member for member in cluster.members if member.name in upstream_names or member.name == cluster.leader_name
         ]
-        return pictures.draw(cluster, self.client.status(members_to_ask, budget=self.budget(1.0))).cluster
+        statuses = self.client.status(members_to_ask, budget=self.budget(1.0))
+        return pictures.draw(cluster, statuses).cluster  # a picture merges the members' answers into the keys
 
     def read_keys(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
         """Reads the cluster called `name`, else the configured one, from the DCS alone. `event_history` includes its events.
@@ -243,7 +247,7 @@ class CommandContext:
         cluster = self.store(scope).read(budget=self.budget(), event_history=event_history)
         # Each key that was read has a revision, so a cluster without revisions has no keys.
         if not cluster.revisions:
-            raise self._no_such_cluster(scope)
+            raise self._no_such_cluster_error(scope)
         return cluster
 
     def with_alarms(self, cluster: Cluster) -> Cluster:
@@ -267,7 +271,7 @@ class CommandContext:
         """Opens the DCS for the keys of all clusters. Raises ConfigError."""
         return closing(self._open_store(""))  # the empty scope stands for the whole namespace
 
-    def _no_such_cluster(self, scope: str) -> NoSuchCluster:
+    def _no_such_cluster_error(self, scope: str) -> NoSuchCluster:
         """Returns the error for a name under which nothing is stored. Its hint says what the user may have meant."""
         configured_scope = self.configuration().scope
         try:
@@ -307,10 +311,10 @@ class CommandContext:
         """
         store = self.store(cluster.scope)
         try:
-            store.watch(store.revision, partial(_end_watch, key), budget=Seconds(longest))
+            store.watch(store.revision, partial(_end_watch_if_key_changed, key), budget=Seconds(longest))
         except _StoreChanged:
             return True
-        except StoreUnreachable:  # the pause keeps a caller's loop from spinning during an outage
+        except StoreUnreachable:  # the sleep keeps a caller's loop from spinning during an outage
             self.clock.sleep(Seconds(min(longest, 1.0)))
         return False
 
@@ -359,7 +363,7 @@ class CommandContext:
         expects_document = not self.is_patronictl and self.output_format in (Format.JSON, Format.YAML)
         if not expects_document or self._has_printed_result or isinstance(error, StoreUnreachable):
             return
-        value = {"result": _failure_result(error), "error": error.message, "detail": error.detail, "hint": error.hint}
+        value = {"result": _result_field(error), "error": error.message, "detail": error.detail, "hint": error.hint}
         with suppress(OSError):  # stderr has the error, and a failed write must not replace its exit code
             self.print_text(formats.format_output(CommandOutput(value=value), self.output_format))
 
@@ -394,14 +398,15 @@ def local_user() -> str:
     return f"{user}@{socket.gethostname()}"
 
 
-def _failure_result(error: PgctlError) -> str:
+def _result_field(error: PgctlError) -> str:
     """Returns the field `result` of an error's JSON or YAML document."""
     if error.exit_code is ExitCode.UNKNOWN:
         return "outcome unknown"
     return "refused" if isinstance(error, (RequestRefused, UsageError, Declined)) else "failed"
 
 
-def _end_watch(awaited_key: str | None, changed_keys: frozenset[str]) -> None:
-    """Ends a watch, unless only other keys than the awaited one have changed. The empty set stands for any key."""
-    if awaited_key is None or awaited_key in changed_keys or not changed_keys:
+def _end_watch_if_key_changed(awaited_key: str | None, changed_keys: frozenset[str]) -> None:
+    """Raises _StoreChanged if the awaited key may have changed. Without an awaited key, every change counts."""
+    is_unknown_change = not changed_keys  # the DCS has not said which keys have changed
+    if awaited_key is None or awaited_key in changed_keys or is_unknown_change:
         raise _StoreChanged

@@ -15,7 +15,7 @@ _DISK_FULL_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
 
 
 def new_context(program_name: str) -> CommandContext:
-    """Returns the context for a program of that name."""
+    """Returns a new context. If the program was called as `patronictl`, the context imitates that tool."""
     if program_name != "patronictl":
         return CommandContext()
     from pgctl.cli.patronictl import PatronictlContext
@@ -24,7 +24,10 @@ def new_context(program_name: str) -> CommandContext:
 
 
 def report(error: Exception, context: CommandContext, *, debug: bool) -> ExitCode:
-    """Prints the error in a line or two on stderr, and returns its exit code. With `debug` it raises a bug again."""
+    """Prints the error in a line or two on stderr, and returns its exit code.
+
+    With `debug`, an unforeseen exception other than an OSError is raised again, so that Python prints its traceback.
+    """
     match error:
         case click.exceptions.NoArgsIsHelpError():
             messages.write(sys.stderr, error.format_message().rstrip("\n") + "\n")
@@ -33,7 +36,7 @@ def report(error: Exception, context: CommandContext, *, debug: bool) -> ExitCod
             code = _report_click_error(error)
             context.print_failure(UsageError(error.format_message()))
             return code
-        case click.Abort():
+        case click.Abort():  # Ctrl-C
             return _report_interruption(context)
         case PgctlError():
             messages.print_error(error.message, detail=error.detail, hint=privileges.hint(error))
@@ -53,7 +56,8 @@ def _report_click_error(error: click.ClickException) -> ExitCode:
         messages.write(sys.stderr, click_context.get_usage() + "\n")
     message = error.format_message()
     hint = f"`{click_context.command_path} --help` shows how to use it." if isinstance(click_context, click.Context) else ""
-    messages.print_error(message[:1].lower() + message[1:].rstrip("."), hint=hint)
+    lowercase_phrase = message[:1].lower() + message[1:].rstrip(".")
+    messages.print_error(lowercase_phrase, hint=hint)
     return ExitCode.USAGE if isinstance(error, click.UsageError) else ExitCode.FAILED
 
 
@@ -77,8 +81,11 @@ def _report_interruption(context: CommandContext) -> ExitCode:
 
 
 def _report_full_disk(error: OSError) -> ExitCode:
-    """Reports a full disk. Drops the buffered output, or the interpreter would fail again when it exits."""
-    os.dup2(os.open(os.devnull, os.O_WRONLY), sys.__stdout__.fileno() if sys.__stdout__ else 1)
+    """Reports that the output could not be written."""
+    # Python flushes stdout when it exits, and would fail again. So the buffered output goes to /dev/null.
+    null_fd = os.open(os.devnull, os.O_WRONLY)
+    stdout_fd = sys.__stdout__.fileno() if sys.__stdout__ else 1
+    os.dup2(null_fd, stdout_fd)
     messages.print_error(
         "the output could not be written", detail=error.strerror or "", hint="Free disk space, or write it elsewhere."
     )

@@ -14,7 +14,10 @@ from pgctl.primitives import net, resolver
 _THIS_MACHINE = "this machine"
 """All addresses of the machine that runs the command have this alias, so that they count as one host."""
 _HOSTNAME_LOOPBACKS = ("127.0.0.1", "127.0.1.1", "::1")
-"""/etc/hosts gives these to the machine's own name. Other loopback addresses serve to play several hosts on one."""
+"""/etc/hosts maps the machine's own name to these addresses.
+
+Any other loopback address counts as a host of its own, because such addresses are used to imitate several hosts on one.
+"""
 
 AliasLookup = Callable[[str], frozenset[str] | None]
 """Returns the *aliases* of a host, which are the addresses that its name resolves to, or None if it cannot be resolved."""
@@ -43,7 +46,8 @@ def find(context: CommandContext, host: str) -> OnHost:
             resolved = resolver.addresses(name, context.budget(3.0))
         except (OSError, UnicodeError):
             return None
-        return frozenset((*resolved, *(_THIS_MACHINE for address in resolved if _is_local_address(address))))
+        local_addresses = [address for address in resolved if _is_local_address(address)]
+        return frozenset((*resolved, _THIS_MACHINE)) if local_addresses else frozenset(resolved)
 
     return select(context.read_all_clusters(), host, aliases)
 
@@ -55,15 +59,13 @@ def select(clusters: Sequence[Cluster], host: str, aliases: AliasLookup) -> OnHo
     """
 
     def with_aliases(names: Iterable[str]) -> set[str]:
-        return {alias for name in names for alias in (name.lower(), *(aliases(name) or ()))}
+        names_and_aliases: set[str] = set()
+        for name in names:
+            names_and_aliases.add(name.lower())
+            names_and_aliases.update(aliases(name) or ())
+        return names_and_aliases
 
-    hosts_by_member: dict[MemberOfCluster, tuple[str, ...]] = {}
-    for cluster in clusters:
-        hosts_by_name = _hosts_by_member_name(cluster)
-        # False sorts before True, so the leader comes last.
-        for name in sorted(hosts_by_name, key=lambda name: name == cluster.leader_name):
-            hosts_by_member[MemberOfCluster(cluster.scope, name)] = hosts_by_name[name]
-
+    hosts_by_member = _hosts_by_member(clusters)
     # A member that shares one address with `host` reveals the host's other addresses. Further members may use only those.
     given_aliases = with_aliases([host])
     host_aliases = set(given_aliases)
@@ -99,20 +101,31 @@ def _doubts(
     return tuple(dict.fromkeys(doubts))
 
 
+def _hosts_by_member(clusters: Sequence[Cluster]) -> dict[MemberOfCluster, tuple[str, ...]]:
+    """Returns the host names or addresses of each member of all clusters. Within each cluster the leader comes last."""
+    hosts_by_member: dict[MemberOfCluster, tuple[str, ...]] = {}
+    for cluster in clusters:
+        hosts_by_name = _hosts_by_member_name(cluster)
+        for name in sorted(hosts_by_name, key=lambda name: name == cluster.leader_name):  # False sorts before True
+            hosts_by_member[MemberOfCluster(cluster.scope, name)] = hosts_by_name[name]
+    return hosts_by_member
+
+
 def _hosts_by_member_name(cluster: Cluster) -> dict[str, tuple[str, ...]]:
-    """Returns the hosts in the URLs of each member. A drain records the host too, so that it is known while it is down."""
+    """Returns the hosts in the URLs of each member. A drained member that is down has only the host in its drain record."""
     hosts_by_name: dict[str, tuple[str, ...]] = {name: (drain.host,) for name, drain in cluster.drains.items() if drain.host}
     for member in membership.with_silent(cluster):
-        server = addresses.host_port(member.conn_url or "")
-        agent = addresses.host_port(member.api_url or "")
-        if agent is not None and agent[0] in ("localhost", *_HOSTNAME_LOOPBACKS):
-            agent = None  # that could be any host
-        if hosts := tuple(endpoint[0] for endpoint in (server, agent) if endpoint):
+        server_endpoint = addresses.host_port(member.conn_url or "")
+        agent_endpoint = addresses.host_port(member.api_url or "")
+        if agent_endpoint is not None and agent_endpoint[0] in ("localhost", *_HOSTNAME_LOOPBACKS):
+            agent_endpoint = None  # a loopback address does not say on which host the agent runs
+        if hosts := tuple(endpoint[0] for endpoint in (server_endpoint, agent_endpoint) if endpoint):
             hosts_by_name[member.name] = (*hosts, *hosts_by_name.get(member.name, ()))
     return hosts_by_name
 
 
 def _is_local_address(address: str) -> bool:
+    """Whether the address belongs to the machine that runs the command."""
     if address in _HOSTNAME_LOOPBACKS:
         return True
     return not ipaddress.ip_address(address).is_loopback and net.is_own_address(address)

@@ -1,6 +1,7 @@
-"""The program, with its global options.
+"""Defines the click group `pgctl`, with its global options.
 
-`pgctl --help` and `pgctl <TAB>` need only the table of commands. So all else is imported once a command is named.
+`pgctl --help` and `pgctl <TAB>` need only the table of commands, and must be fast. So all else is imported only once a
+command is named.
 """
 
 import os
@@ -23,6 +24,12 @@ if TYPE_CHECKING:
 
 _WIDEST_HELP = 100
 _NARROWEST_HELP = 50
+
+
+def _help_width() -> int:
+    """Returns the number of columns at which --help is wrapped."""
+    margin = 2
+    return max(min(shutil.get_terminal_size().columns, _WIDEST_HELP) - margin, _NARROWEST_HELP)
 
 
 class _LazyContext:
@@ -54,16 +61,17 @@ class Program(click.Group):
     def main(self, *args: Any, **extra: Any) -> Any:
         """Runs one command and exits. If the program is called as `patronictl`, it uses that tool's wording.
 
-        `obj` may be a `CommandContext` for the command to run in, as in the simulator.
+        The keyword argument `obj` may be a `CommandContext` for the command to run in, as in the simulator.
         """
         program_name = os.path.basename(extra.get("prog_name") or sys.argv[0])
         lazy_context = _LazyContext(program_name, extra.pop("obj", None))
         extra["standalone_mode"] = False  # click then raises errors and returns the code, and does not exit itself
-        extra["terminal_width"] = max(min(shutil.get_terminal_size().columns, _WIDEST_HELP) - 2, _NARROWEST_HELP)
+        extra["terminal_width"] = _help_width()
         try:
             code = super().main(*args, obj=lazy_context, **extra)
-        except Exception as error:  # noqa: BLE001 - also a bug becomes a message
-            code = lazy_context.report(error, debug="--debug" in (extra.get("args") or sys.argv[1:]))
+        except Exception as error:  # noqa: BLE001 - even a bug is reported as a message
+            arguments = extra.get("args") or sys.argv[1:]
+            code = lazy_context.report(error, debug="--debug" in arguments)
         finally:
             lazy_context.close()
         sys.exit(int(code or 0))
@@ -73,7 +81,7 @@ class Program(click.Group):
         try:
             code = super().invoke(ctx)
             sys.stdout.flush()
-        except KeyboardInterrupt:  # before click prints an empty line for it, also in a pipe
+        except KeyboardInterrupt:  # click's own handler would print an empty line, even into a pipe
             raise click.Abort from None
         return code
 
@@ -88,7 +96,8 @@ class Program(click.Group):
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
-        is_known = name in CORE or name in all_commands()  # the first test spares `list` the import of the features
+        # `all_commands` imports the features, which a core command such as `list` is faster without.
+        is_known = name in CORE or name in all_commands()
         # An unknown option is click's to report. Parsing is "resilient" during tab completion, which must not fail.
         if not is_known and not name.startswith("-") and not ctx.resilient_parsing:
             hint = did_you_mean(name, all_commands()) or "`pgctl --help` lists the commands."

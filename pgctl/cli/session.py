@@ -1,4 +1,4 @@
-"""Sessions on members' servers, opened as psql would. The only module of the command line that imports psycopg2."""
+"""Opens sessions on members' servers, as psql would. No other module of the command line imports psycopg2."""
 
 import os
 import select
@@ -39,7 +39,7 @@ class Login:
     options: Mapping[str, str] = field(default_factory=dict)
     """Further connection parameters of libpq, such as sslmode."""
     fallback: "Login | None" = None
-    """The login to try if this one does not get in."""
+    """The login to try if the server refuses this one."""
 
 
 def login(context: CommandContext, username: str | None, password: str | None, database: str | None) -> Login:
@@ -47,16 +47,16 @@ def login(context: CommandContext, username: str | None, password: str | None, d
 
     Unless the user names a role, a password or a service, the login of this host's agent is the fallback.
 
-    Call this before the configuration is read, because root may become another user then. This function makes libpq keep
-    root's role, password file and service file after that change.
+    Call this before the configuration is read. A process that runs as root may switch to another user when it reads the
+    configuration, and `keep_login` must first tell libpq to keep root's role, password file and service file.
     """
     privileges.keep_login()
     environment = load.environment()
-    agent = agent_login(context, database or environment.get("PGDATABASE", "postgres"))
+    fallback = agent_login(context, database or environment.get("PGDATABASE", "postgres"))
     is_chosen_by_user = username or password or environment.get("PGUSER") or environment.get("PGSERVICE")
-    if is_chosen_by_user or not agent.username:
-        return Login(username, password, database, host_certificate(context))
-    return Login(database=database, options=host_certificate(context), fallback=agent)
+    if is_chosen_by_user or not fallback.username:
+        return Login(username, password, database, options=host_certificate(context))
+    return Login(database=database, options=host_certificate(context), fallback=fallback)
 
 
 def agent_login(context: CommandContext, database: str) -> Login:
@@ -64,7 +64,7 @@ def agent_login(context: CommandContext, database: str) -> Login:
     username, password = context.configuration().superuser
     certificate, key = context.configuration().superuser_certificate
     superuser_certificate = {"sslcert": certificate, "sslkey": key} if certificate and os.access(key, os.R_OK) else {}
-    return Login(username or None, password or None, database, superuser_certificate or host_certificate(context))
+    return Login(username or None, password or None, database, options=superuser_certificate or host_certificate(context))
 
 
 def host_certificate(context: CommandContext) -> dict[str, str]:
@@ -92,7 +92,7 @@ class Session:
         """Connects, within five seconds for each login. Raises SqlError."""
         self._clock = SystemClock()
         self._host = host
-        try:  # libpq's own lookup ends neither at a deadline nor by Ctrl-C
+        try:  # the name is resolved here, because neither a deadline nor Ctrl-C can interrupt libpq's own lookup
             self._resolved_addresses = resolver.addresses_for_libpq(host, _CONNECT_TIMEOUT)
         except ServerError as error:
             raise SqlError(error.detail) from None
@@ -109,6 +109,7 @@ class Session:
         """Opens a session for pgctl's own statements, unaffected by the defaults of a database or role. Raises SqlError."""
 
         def with_fixed_settings(original: Login) -> Login:
+            # libpq's parameter `options` carries settings for the server, as PGOPTIONS does.
             options = {**original.options, "options": own_sessions.options()}
             fallback = with_fixed_settings(original.fallback) if original.fallback else None
             return replace(original, database=database, options=options, fallback=fallback)
@@ -134,7 +135,7 @@ class Session:
             )
         self._connection.autocommit = True
         self.login = replace(login, password=self._connection.info.password or None, fallback=None)
-        """The login that got in, with the password that libpq found for it."""
+        """The login that the server accepted, with the password that libpq found for it."""
 
     def __enter__(self) -> Self:
         return self
@@ -178,14 +179,16 @@ class Session:
         """
         while (state := connection.poll()) != psycopg2.extensions.POLL_OK:
             remaining_s = None if self._deadline is None else max(0.0, self._deadline - self._clock.now())
-            reading = [connection.fileno()] if state == psycopg2.extensions.POLL_READ else []
-            writing = [connection.fileno()] if state == psycopg2.extensions.POLL_WRITE else []
-            if select.select(reading, writing, [], remaining_s) == ([], [], []):
+            read_fds = [connection.fileno()] if state == psycopg2.extensions.POLL_READ else []
+            write_fds = [connection.fileno()] if state == psycopg2.extensions.POLL_WRITE else []
+            readable, writable, _ = select.select(read_fds, write_fds, [], remaining_s)
+            if not readable and not writable:
                 self._timed_out = True
                 raise psycopg2.OperationalError(_NO_ANSWER)
 
 
 def _to_sql_error(error: psycopg2.Error, host: str, resolved_addresses: tuple[str, ...]) -> SqlError:
+    """Returns psycopg2's error in one line, with the host's name in place of the addresses that it was resolved to."""
     diag = getattr(error, "diag", None)
     primary_message = getattr(diag, "message_primary", None)
     message = _without_repeated_attempts(resolver.restore_host_name(str(primary_message or error), host, resolved_addresses))
@@ -194,5 +197,5 @@ def _to_sql_error(error: psycopg2.Error, host: str, resolved_addresses: tuple[st
 
 def _without_repeated_attempts(message: str) -> str:
     """Returns libpq's message with each refusal once. After a refusal libpq tries again without TLS, and reports both."""
-    first, *later = message.strip().splitlines() or [""]
-    return "\n".join([first, *(line for line in later if not line.endswith(first))])
+    first_line, *later_lines = message.strip().splitlines() or [""]
+    return "\n".join([first_line, *(line for line in later_lines if not line.endswith(first_line))])

@@ -1,4 +1,8 @@
-"""Selects the cluster and the members that a command acts on, by name or by role."""
+"""Selects the cluster and the members that a command acts on, by name or by role.
+
+The *words* are a command's arguments, as in `pgctl restart prod db1`. The cluster may be left out if the configuration
+names one, so the first word may be a cluster or a member. A cluster's *scope* is its name in the DCS.
+"""
 
 from collections.abc import Callable, Collection, Sequence
 
@@ -9,6 +13,9 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.primitives.spelling import did_you_mean
+
+_Server = tuple[str, str, int]
+"""A member's name, and the host and port of its PostgreSQL server."""
 
 
 def member_names(cluster: Cluster) -> frozenset[str]:
@@ -25,8 +32,10 @@ def read_target(
     count as members. Raises NoSuchCluster, StoreUnreachable, ConfigError.
     """
     configured_scope = context.configuration().scope
-    if not configured_scope or not words or words[0] == configured_scope:
-        return context.read_cluster(words[0] if words else None), tuple(words[1:])
+    if not words:
+        return context.read_cluster(None), ()
+    if not configured_scope or words[0] == configured_scope:
+        return context.read_cluster(words[0]), tuple(words[1:])
     try:
         cluster = context.read_cluster(configured_scope)
     except NoSuchCluster:  # the configured cluster does not exist, so the first word cannot be one of its members
@@ -41,22 +50,22 @@ def read_target(
 
 
 def cluster_and_member(
-    context: CommandContext, first_word: str | None, second_word: str | None, option: str | None
+    context: CommandContext, first_word: str | None, second_word: str | None, member_option: str | None
 ) -> tuple[str | None, str | None]:
     """Returns the names of the cluster and the member for a command that takes `[CLUSTER] [MEMBER]`.
 
-    `option` is the value of the option that also names the member, such as --candidate. A single word is a cluster if there
-    is one of that name, because scripts rely on that. Otherwise it is a member of the configured cluster. Raises UsageError
-    if two different members are named, and the errors of `read_target`.
+    `member_option` is the value of the option that also names the member, such as --candidate. Unlike in `read_target`, a
+    single word is a cluster if there is one of that name, because scripts rely on that. Otherwise it is a member of the
+    configured cluster. Raises UsageError if two different members are named, and the errors of `read_target`.
     """
     cluster = first_word
     member = second_word
     if first_word is not None and second_word is None and _is_member_name(context, first_word):
         cluster = None
         member = first_word
-    if member is not None and option is not None and member != option:
-        raise UsageError(f'two members are named, "{member}" and "{option}"', hint="Name only one of them.")
-    return cluster, member or option
+    if member is not None and member_option is not None and member != member_option:
+        raise UsageError(f'two members are named, "{member}" and "{member_option}"', hint="Name only one of them.")
+    return cluster, member or member_option
 
 
 def _is_member_name(context: CommandContext, word: str) -> bool:
@@ -122,14 +131,15 @@ def select_members(cluster: Cluster, names: Sequence[str] = (), role: str = "any
     return tuple(member for member in selected if member.name not in with_other_role)
 
 
-def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tuple[tuple[str, str, int], ...]:
-    """Returns (member, host, port) of the member called `name`, else of all with the role, else of the leader.
+def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tuple[_Server, ...]:
+    """Returns the server of the member called `name`, else of all with the role, else of the leader.
 
     Raises PgctlError when there is no such server.
     """
     default_role = "any" if name else "leader"
-    selected = select_members(cluster, (name,) if name else (), role or default_role)
-    servers: list[tuple[str, str, int]] = []
+    names = (name,) if name else ()
+    selected = select_members(cluster, names, role or default_role)
+    servers: list[_Server] = []
     for member in selected:
         if endpoint := addresses.host_port(member.conn_url or ""):
             host, port = endpoint
@@ -143,6 +153,6 @@ def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tu
     return tuple(servers)
 
 
-def leader_first(cluster: Cluster, servers: Sequence[tuple[str, str, int]]) -> list[tuple[str, str, int]]:
+def leader_first(cluster: Cluster, servers: Sequence[_Server]) -> list[_Server]:
     """Returns the result of `server_addresses` with the leader's server moved to the front."""
     return sorted(servers, key=lambda server: server[0] != cluster.leader_name)

@@ -42,12 +42,19 @@ def is_for_people(context: CommandContext) -> bool:
 
 
 def lines_left() -> int:
-    """Returns how many more lines fit on the screen that is being drawn, below the time and above the cursor."""
+    """Returns how many more lines fit on the screen.
+
+    It is for a `Draw` function, whose output so far is in the buffers that `_Screen` has put in place of stdout and stderr.
+    """
     used_lines = sum(
         stream.getvalue().count("\n") for stream in (sys.stdout, sys.stderr) if isinstance(stream, _TerminalBuffer)
     )
-    # The time and the cursor take a line each. A terminal of unknown size is taken to have 24 lines.
-    return (messages.terminal_size().lines or 24) - 2 - used_lines
+    return _screen_height() - 2 - used_lines  # the time and the cursor take a line each
+
+
+def _screen_height() -> int:
+    """Returns the terminal's number of lines, or 24 if that is unknown."""
+    return messages.terminal_size().lines or 24
 
 
 def repeat(context: CommandContext, draw: Draw, interval: float | None) -> ExitCode:
@@ -55,7 +62,7 @@ def repeat(context: CommandContext, draw: Draw, interval: float | None) -> ExitC
     if interval is None:
         exit_code, _ = draw()
         return exit_code
-    redraw = _Screen().draw if is_on_terminal(context) else _draw_or_warn
+    redraw = _Screen().redraw if is_on_terminal(context) else _draw_or_warn
     try:
         while True:
             cluster = redraw(context, draw)
@@ -85,7 +92,7 @@ class _Screen:
         self._last_output_time = ""
         messages.write(sys.stdout, _CLEAR_SCREEN)
 
-    def draw(self, context: CommandContext, draw: Draw) -> Cluster | None:
+    def redraw(self, context: CommandContext, draw: Draw) -> Cluster | None:
         """Captures what `draw` prints, and overwrites the screen with the time, the warnings and the last output."""
         output = _TerminalBuffer()
         warnings = _TerminalBuffer()
@@ -98,7 +105,7 @@ class _Screen:
         is_outdated = self._last_output_time not in ("", now)
         age = f", the members as of {self._last_output_time}" if is_outdated else ""
         lines = [f"{now}{age}", *warnings.getvalue().splitlines(), *self._last_output.splitlines()]
-        visible_lines = lines[: max(1, (messages.terminal_size().lines or 24) - 1)]
+        visible_lines = lines[: max(1, _screen_height() - 1)]  # the cursor takes the last line
         text = "".join(f"{line}{_CLEAR_REST_OF_LINE}\n" for line in visible_lines)
         messages.write(sys.stdout, _CURSOR_HOME + text + _CLEAR_REST_OF_SCREEN)
         return cluster

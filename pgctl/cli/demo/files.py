@@ -1,4 +1,9 @@
-"""The files of a demo's directory. Only their owner can read them, and files that no demo wrote are left alone."""
+"""Reads and writes the files of a demo. Only their owner can read them, and files that no demo wrote are left alone.
+
+The demo's directory has its plan (`demo.json`), the configuration files, and `demo.lock`, which the supervisor locks while
+it runs. The *user file* is the user's own configuration of pgctl, outside that directory. The demo writes it so that
+commands find the demo without options, and recognizes a file that it wrote by the first line, `plan.MARK`.
+"""
 
 import fcntl
 import json
@@ -16,8 +21,11 @@ from pgctl.cli.demo import plan as plans
 from pgctl.cli.demo.plan import Plan
 from pgctl.primitives.errors import ConfigError, ServerError, explained
 
-_OWNER_MARK = "# of the demo in "
+_DIRECTORY_LINE_PREFIX = "# of the demo in "
 """The last line of the user's configuration file has this text, and then the directory of the demo that wrote the file."""
+_STATE_FIELD = 0
+_START_TIME_FIELD = 19
+"""These are positions in /proc/PID/stat, counted from the field after the program's name."""
 
 
 def read_plan(directory: str) -> Plan | None:
@@ -34,13 +42,13 @@ def read_plan(directory: str) -> Plan | None:
 def write_all(plan: Plan) -> None:
     """Writes the plan and every file that follows from it. Raises ServerError when that fails."""
     with explained(f'cannot write the directory "{plan.directory}"', hint="Use --dir for a directory that you can write."):
-        for part in ("dcs", *(node.name for node in plan.nodes)):
-            os.makedirs(plan.path(part), mode=0o700, exist_ok=True)
+        for subdirectory in ("dcs", *(node.name for node in plan.nodes)):
+            os.makedirs(plan.path(subdirectory), mode=0o700, exist_ok=True)
         os.chmod(plan.directory, 0o700)
         _write_private_file(plan.path("demo.json"), json.dumps({"version": plans.VERSION, **asdict(plan)}, indent=1) + "\n")
         for node in plan.nodes:
-            _write_private_file(plan.agent_file(node), _marked_yaml(plans.agent_document(plan, node)))
-        _write_private_file(plan.ctl_file, _marked_yaml(plans.ctl_document(plan)))
+            _write_private_file(plan.agent_file(node), _yaml_with_mark(plans.agent_document(plan, node)))
+        _write_private_file(plan.ctl_file, _yaml_with_mark(plans.ctl_document(plan)))
         _write_private_file(plan.path("pgpass"), plans.pgpass_text(plan))
 
 
@@ -104,9 +112,10 @@ def supervisor_pid(directory: str) -> int:
 
 
 def recorded_processes(directory: str) -> dict[str, int]:
-    """Returns name → id of the running processes of a demo that an earlier release started.
+    """Returns the ids of the processes, by name, that still run from a demo of an earlier release of pgctl.
 
-    That release lists them with their start times in `processes.json`, and its agents outlive their supervisor.
+    That release lists them in `processes.json`, and its agents outlive their supervisor. The recorded start time tells such
+    a process from another one that has got the same id since.
     """
     with suppress(OSError, ValueError, TypeError, AttributeError):
         recorded = json.loads(Path(directory, "processes.json").read_text(encoding="utf-8"))
@@ -118,9 +127,10 @@ def _process_start_time(pid: int) -> int:
     """Returns when a process started, in clock ticks since boot, or -1 if it has ended. Source: proc(5)."""
     with suppress(OSError):
         stat = Path(f"/proc/{pid}/stat").read_text(encoding="latin-1")
-        fields = stat.rpartition(")")[2].split()  # those after the program's name, which is in parentheses
-        is_zombie_or_dead = fields[0] in "ZX"
-        return -1 if is_zombie_or_dead else int(fields[19])  # the field `starttime`
+        _, _, after_program_name = stat.rpartition(")")  # the name is in parentheses, and may contain blanks
+        fields = after_program_name.split()
+        is_zombie_or_dead = fields[_STATE_FIELD] in "ZX"
+        return -1 if is_zombie_or_dead else int(fields[_START_TIME_FIELD])
     return -1
 
 
@@ -137,7 +147,9 @@ def read_demo_directory(user_file: str) -> str | None:
     """Returns the directory of the demo that wrote this configuration file, or None if no demo did."""
     with suppress(OSError, UnicodeDecodeError):
         text = Path(user_file).read_text(encoding="utf-8")
-        return text.rpartition(_OWNER_MARK)[2].rstrip("\n") if text.startswith(plans.MARK) else None
+        if text.startswith(plans.MARK):
+            _, _, directory = text.rpartition(_DIRECTORY_LINE_PREFIX)
+            return directory.rstrip("\n")
     return None
 
 
@@ -146,15 +158,17 @@ def write_user_file(plan: Plan, user_file: str) -> None:
 
     A file is left alone if no demo wrote it, or if it points to another demo that is running.
     """
-    owner_directory = read_demo_directory(user_file)
-    if owner_directory is None:
+    writer_directory = read_demo_directory(user_file)
+    if writer_directory is None:
         may_write = not os.path.exists(user_file)
     else:
-        may_write = owner_directory == plan.directory or not supervisor_pid(owner_directory)
+        may_write = writer_directory == plan.directory or not supervisor_pid(writer_directory)
     if user_file and may_write:
         with suppress(OSError):
             os.makedirs(os.path.dirname(user_file), mode=0o700, exist_ok=True)
-            _write_private_file(user_file, f"{_marked_yaml(plans.ctl_document(plan))}{_OWNER_MARK}{plan.directory}\n")
+            _write_private_file(
+                user_file, f"{_yaml_with_mark(plans.ctl_document(plan))}{_DIRECTORY_LINE_PREFIX}{plan.directory}\n"
+            )
 
 
 def remove_user_file(plan: Plan, user_file: str) -> None:
@@ -164,7 +178,7 @@ def remove_user_file(plan: Plan, user_file: str) -> None:
             os.unlink(user_file)
 
 
-def _marked_yaml(document: Mapping[str, object]) -> str:
+def _yaml_with_mark(document: Mapping[str, object]) -> str:
     return f"{plans.MARK}\n{yaml.safe_dump(document, sort_keys=False)}"
 
 

@@ -23,16 +23,18 @@ KINDS: Mapping[str, tuple[str, int]] = {"etcd3": ("etcd", 2), "etcd": ("etcd", 2
 
 @dataclass(frozen=True, slots=True)
 class StoreServer:
-    """The server of a DCS on the loopback; clients use the first port."""
+    """The etcd or Consul server that the demo starts. It listens on the loopback, and clients use the first port."""
 
     kind: str
+    """One of `KINDS`."""
     binary: str
     ports: tuple[int, ...]
 
     @property
     def name(self) -> str:
-        """Its name among the demo's processes and logs."""
-        return KINDS[self.kind][0]
+        """The name of the server's program, which also names its process and its log."""
+        program, _port_count = KINDS[self.kind]
+        return program
 
     def command(self, directory: str) -> list[str]:
         """Returns the command that starts the server with its data below `directory`."""
@@ -72,14 +74,14 @@ class Plan:
     bin_dir: str
     nodes: tuple[Node, ...]
     server: StoreServer | None = None
-    """The DCS's server; None for the embedded DCS."""
+    """The DCS's server, or None if the demo starts none: its DCS is then an SQLite file, or is `outside`."""
     scope: str = SCOPE
     passwords: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """Role → password; the roles are superuser, replication, rewind and restapi."""
+    """The passwords by purpose: superuser, replication, rewind and restapi."""
     dcs_settings: Mapping[str, object] = field(default_factory=dict)
     """Cluster-wide settings that override the demo's own, for tests and benchmarks."""
     outside: Mapping[str, dict[str, object]] = field(default_factory=dict)
-    """Tests give the configuration's section of an external DCS here, which the demo then uses and does not start."""
+    """The configuration's section for a DCS that already runs outside the demo, and is used instead. Only tests set it."""
 
     @property
     def dcs(self) -> str:
@@ -110,12 +112,13 @@ class Plan:
 
     @property
     def ctl_file(self) -> str:
+        """The configuration file of the command line."""
         return self.path("pgctl.yaml")
 
-    def commands(self, agent: list[str]) -> dict[str, list[str]]:
-        """Returns the command of each process by name, in start order. `agent` gets a configuration file appended."""
-        store = {self.server.name: self.server.command(self.path("dcs"))} if self.server else {}
-        return store | {node.name: [*agent, self.agent_file(node)] for node in self.nodes}
+    def commands(self, agent_command: list[str]) -> dict[str, list[str]]:
+        """Returns the command of each process by name, in start order. Each agent's file is added to `agent_command`."""
+        dcs_command = {self.server.name: self.server.command(self.path("dcs"))} if self.server else {}
+        return dcs_command | {node.name: [*agent_command, self.agent_file(node)] for node in self.nodes}
 
 
 def new(directory: str, member_count: int, dcs: str) -> Plan:
@@ -124,11 +127,10 @@ def new(directory: str, member_count: int, dcs: str) -> Plan:
     server = None
     if dcs in KINDS:
         program, port_count = KINDS[dcs]
-        server = StoreServer(
-            dcs, host.find(program, "Install its server, or use --dcs sqlite."), host.free_ports(port_count)
-        )
+        binary = host.find(program, hint="Install its server, or use --dcs sqlite.")
+        server = StoreServer(kind=dcs, binary=binary, ports=host.free_ports(port_count))
     nodes = tuple(Node(f"pg{number}", *host.free_ports(2)) for number in range(1, member_count + 1))
-    passwords = {role: secrets.token_urlsafe(12) for role in ("superuser", "replication", "rewind", "restapi")}
+    passwords = {purpose: secrets.token_urlsafe(12) for purpose in ("superuser", "replication", "rewind", "restapi")}
     return Plan(os.path.abspath(directory), bin_dir, nodes, server, passwords=passwords)
 
 
@@ -171,7 +173,7 @@ def store_section(plan: Plan) -> dict[str, dict[str, object]]:
 
 
 def settings(plan: Plan) -> dict[str, object]:
-    """The cluster-wide settings that the new cluster gets."""
+    """Returns the cluster-wide settings that the new cluster gets."""
     demo_settings: dict[str, object] = {
         **NEW_CLUSTER,
         "failover_on_crash": False,  # so that the quick start goes the same way on a slow machine
@@ -192,7 +194,7 @@ def settings(plan: Plan) -> dict[str, object]:
 
 
 def agent_document(plan: Plan, node: Node) -> dict[str, object]:
-    """The agent's whole configuration. Everything listens on the loopback only and asks for a password."""
+    """Returns an agent's whole configuration. Everything listens on the loopback only and asks for a password."""
     rest_address = f"127.0.0.1:{node.rest_port}"
     server_address = f"127.0.0.1:{node.port}"
     return {
@@ -203,7 +205,7 @@ def agent_document(plan: Plan, node: Node) -> dict[str, object]:
         "restapi": {
             "listen": rest_address,
             "connect_address": rest_address,
-            "authentication": _login(plan, "restapi", "pgctl"),
+            "authentication": _login(plan, "restapi", username="pgctl"),
         },
         "bootstrap": {
             "dcs": settings(plan),
@@ -217,8 +219,8 @@ def agent_document(plan: Plan, node: Node) -> dict[str, object]:
             "pgpass": plan.path(node.name, "pgpass"),
             "authentication": {
                 "superuser": _login(plan, "superuser", SUPERUSER),
-                "replication": _login(plan, "replication", "replicator"),
-                "rewind": _login(plan, "rewind", "rewinder"),
+                "replication": _login(plan, "replication", username="replicator"),
+                "rewind": _login(plan, "rewind", username="rewinder"),
             },
             "parameters": {"unix_socket_directories": ""},
             "pg_hba": ["host all all 127.0.0.1/32 scram-sha-256", "host replication replicator 127.0.0.1/32 scram-sha-256"],
@@ -226,8 +228,8 @@ def agent_document(plan: Plan, node: Node) -> dict[str, object]:
     }
 
 
-def _login(plan: Plan, role: str, username: str) -> dict[str, str]:
-    return {"username": username, "password": plan.passwords[role]}
+def _login(plan: Plan, purpose: str, username: str) -> dict[str, str]:
+    return {"username": username, "password": plan.passwords[purpose]}
 
 
 def ctl_document(plan: Plan) -> dict[str, object]:
@@ -236,11 +238,11 @@ def ctl_document(plan: Plan) -> dict[str, object]:
         "scope": plan.scope,
         **store_section(plan),
         "restapi": {"connect_address": f"127.0.0.1:{plan.nodes[0].rest_port}"},
-        "ctl": {"authentication": _login(plan, "restapi", "pgctl")},
+        "ctl": {"authentication": _login(plan, "restapi", username="pgctl")},
         "postgresql": {"authentication": {"superuser": _login(plan, "superuser", SUPERUSER)}},
     }
 
 
 def pgpass_text(plan: Plan) -> str:
-    """A libpq password file for people who want to look inside with psql."""
+    """Returns a libpq password file, for people who want to look inside with psql."""
     return f"{MARK}\n127.0.0.1:*:*:{SUPERUSER}:{plan.passwords['superuser']}\n"

@@ -22,7 +22,7 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Seconds
 
 _STOP_TIMEOUT = 40.0
-"""Seconds after which a process is killed. An agent needs them to stop its server after a checkpoint."""
+"""Seconds after which a process is killed. An agent needs that long, because its server stops after a checkpoint."""
 _MAX_START_FAILURES = 5
 _ROUNDS_UNTIL_WORKING = 20
 """A command that has run for so many rounds, of a second each, is known to work."""
@@ -65,6 +65,7 @@ def run(plan: Plan, commands: Mapping[str, list[str]], should_stop: threading.Ev
 
 
 def _start(command: list[str], log_file: str) -> Child:
+    """Starts a child that gets SIGTERM when the supervisor ends. Its own session keeps the terminal's Ctrl-C from it."""
     with open(log_file, "ab") as log:
         return subprocess.Popen(
             command,
@@ -85,12 +86,12 @@ def stop(plan: Plan, children: Mapping[str, Child]) -> None:
             children[name].wait(_STOP_TIMEOUT)
         except subprocess.TimeoutExpired:
             children[name].kill()
-    _stop_servers(plan)
+    _stop_leftover_servers(plan)
 
 
 def stop_orphans(plan: Plan, clock: Clock) -> None:
     """Stops the processes that the supervisor of an earlier release has left behind, as `stop` would. Raises OSError."""
-    orphans = files.recorded_processes(plan.directory)
+    pid_by_orphan = files.recorded_processes(plan.directory)
 
     def is_running(name: str) -> bool:
         return name in files.recorded_processes(plan.directory)
@@ -98,17 +99,17 @@ def stop_orphans(plan: Plan, clock: Clock) -> None:
     def signal_and_wait(name: str, *signals: signal.Signals) -> None:
         deadline = clock.now() + _STOP_TIMEOUT
         if is_running(name):
-            for number in signals:
+            for signal_number in signals:
                 with suppress(ProcessLookupError):
-                    os.kill(orphans[name], number)
+                    os.kill(pid_by_orphan[name], signal_number)
         while is_running(name) and clock.now() < deadline:
             clock.sleep(Seconds(0.05))
 
-    for name in _stop_order(plan, orphans):
+    for name in _stop_order(plan, pid_by_orphan):
         signal_and_wait(name, signal.SIGTERM, signal.SIGCONT)
-        signal_and_wait(name, signal.SIGKILL)
-    if orphans:
-        _stop_servers(plan)
+        signal_and_wait(name, signal.SIGKILL)  # this does nothing if the process has ended
+    if pid_by_orphan:
+        _stop_leftover_servers(plan)
 
 
 def _stop_order(plan: Plan, names: Iterable[str]) -> list[str]:
@@ -122,7 +123,7 @@ def _stop_order(plan: Plan, names: Iterable[str]) -> list[str]:
     return sorted(names, key=rank)
 
 
-def _stop_servers(plan: Plan) -> None:
+def _stop_leftover_servers(plan: Plan) -> None:
     """Stops the PostgreSQL servers that still run, because an agent that was killed leaves its server behind."""
     for node in plan.nodes:
         if Path(plan.data_dir(node), "postmaster.pid").exists():
@@ -145,8 +146,8 @@ def main(directory: str, *options: str) -> int:
         print("there is no demo here, or it runs already", flush=True)
         return 1
     should_stop = threading.Event()
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, lambda *_: should_stop.set())
+    for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(signal_number, lambda *_: should_stop.set())
     if "--detached" not in options:
         threading.Thread(target=_wait_for_end_of_stdin, args=(should_stop,), daemon=True).start()
     with lock:

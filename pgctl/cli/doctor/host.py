@@ -1,7 +1,7 @@
 """These checks report this host's configuration errors, expiring certificates and refused logins. They do no I/O.
 
 Each gets the `LocalAgent`, which has what `doctor.read` has found out about this host, and yields its findings. A `Finding`
-has the problem, its cause, the remedy and the member, and perhaps a severity that overrides that of its check.
+has the problem, the evidence for it, the remedy and the member, and perhaps a severity that overrides that of its check.
 """
 
 from collections.abc import Iterator
@@ -9,13 +9,13 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from pgctl.verdict import refusals
-from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.reading import LocalAgent, LoginProblem, Reading
 
 EXPIRY_WARNING = timedelta(days=30)
 
 
-def _configuration_problems(host: LocalAgent, reading: Reading, *, error: bool) -> Iterator[Finding]:
+def _configuration_problems(host: LocalAgent, reading: Reading, *, want_errors: bool) -> Iterator[Finding]:
     """Reports either the errors or the warnings of the configuration file.
 
     It leaves out those that the member publishes in the DCS, because another check reports them.
@@ -23,23 +23,25 @@ def _configuration_problems(host: LocalAgent, reading: Reading, *, error: bool) 
     member = reading.cluster.member(host.name) if reading.cluster else None
     published_warnings = member.warnings if member else ()
     for fault in host.faults:
-        if fault.error is error and not any(warning in fault.message for warning in published_warnings):
+        if fault.error is not want_errors:
+            continue
+        is_published = any(warning in fault.message for warning in published_warnings)
+        if not is_published:
             next_command = reading.command("reload", host.name) if host.name else "pgctl-agent --validate-config"
             remedy = f"{fault.hint or 'Correct the file.'} Then run `{next_command}`"
-            yield Finding(f"{fault.key_path} {fault.message}", host.source, remedy, host.name)
+            yield Finding(f"{fault.key_path} {fault.message}", evidence=host.source, remedy=remedy, member=host.name)
 
 
-errors = partial(_configuration_problems, error=True)
-warnings = partial(_configuration_problems, error=False)
+errors = partial(_configuration_problems, want_errors=True)
+warnings = partial(_configuration_problems, want_errors=False)
 
 
 def certificates(host: LocalAgent, reading: Reading) -> Iterator[Finding]:
+    """Reports the certificates of the configuration file and of the server that have expired, or expire soon."""
     for config_key, path, expires in host.certificates:
         yield from _expiry_finding(f"the certificate {path}", f"{config_key} in {host.source}", expires, host, reading)
-    if host.server_certificate:
-        yield from _expiry_finding(
-            "the server's certificate", "the server's ssl_cert_file", host.server_certificate, host, reading
-        )
+    if server_expiry := host.server_certificate:
+        yield from _expiry_finding("the server's certificate", "the server's ssl_cert_file", server_expiry, host, reading)
 
 
 def _expiry_finding(
@@ -53,20 +55,22 @@ def _expiry_finding(
     unit = "day" if days_left == 1 else "days"
     when = "has expired" if expired else f"expires in {days_left} {unit}"
     yield Finding(
-        f"{certificate} {when}",
-        f"it is {origin}, and is valid until {expires:%Y-%m-%d %H:%M} UTC",
-        f"renew it, and then run `{reading.command('reload', host.name)}`",
-        host.name,
-        Severity.ERROR if expired else None,
+        problem=f"{certificate} {when}",
+        evidence=f"it is {origin}, and is valid until {expires:%Y-%m-%d %H:%M} UTC",
+        remedy=f"renew it, and then run `{reading.command('reload', host.name)}`",
+        member=host.name,
+        severity=Severity.ERROR if expired else None,
     )
 
 
 def logins(host: LocalAgent, reading: Reading) -> Iterator[Finding]:
+    """Reports the logins of this host's agent that a server refuses, or accepts only with the previous password."""
     for login in host.logins:
         yield _login_finding(login, host, reading, refusals.how_to_set_password(login.role))
 
 
 def pooler_logins(host: LocalAgent, reading: Reading) -> Iterator[Finding]:
+    """Reports the logins that a connection pooler refuses, or accepts only with the previous password."""
     for login in host.pooler_logins:
         yield _login_finding(login, host, reading, "put the new password into the pooler's auth_file, and reload the pooler")
 
@@ -76,17 +80,16 @@ def _login_finding(login: LoginProblem, host: LocalAgent, reading: Reading, pass
     origin = f"{login.config_key} in {host.source}"
     if login.previous_password_works:
         problem = f"{login.server} accepts only the previous password of {login.role}"
-        return Finding(problem, origin, password_advice, host.name, Severity.WARNING)
-    purpose = login.config_key.rpartition(".")[2]  # such as "rewind" in postgresql.authentication.rewind
+        return Finding(problem, evidence=origin, remedy=password_advice, member=host.name, severity=Severity.WARNING)
+    _, _, purpose = login.config_key.rpartition(".")  # such as "rewind" in postgresql.authentication.rewind
     refusal = refusals.Refusal(login.role, login.refusal, replication=purpose == "replication")
     # The agents try the replication and rewind logins themselves, and the verdict has a check for each. `follows` hides
     # this finding if that check has one, so that the same refusal is not reported twice.
-    any_member = ""
-    follows = ((f"{purpose}-login", any_member),) if purpose in ("replication", "rewind") else ()
+    follows = ((f"{purpose}-login", ANY_MEMBER),) if purpose in ("replication", "rewind") else ()
     return Finding(
-        f"{login.server} refuses the login of {login.role}",
-        f"{login.refusal} ({origin})",
-        refusals.fix(refusal, host.name, reading, password_advice),
-        host.name,
+        problem=f"{login.server} refuses the login of {login.role}",
+        evidence=f"{login.refusal} ({origin})",
+        remedy=refusals.fix(refusal, host.name, reading, password_advice),
+        member=host.name,
         follows=follows,
     )

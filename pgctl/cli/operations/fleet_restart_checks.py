@@ -2,7 +2,10 @@
 
 A run stops at a server that does not start again. But the next run, or one that overlaps, would skip the failed cluster and
 try the same bad value on the next one. So a failed cluster *holds back* every cluster in which one of the same changes is
-pending. Where a member does not say which parameters are pending, `restarts.UNNAMED_CHANGE` stands for them.
+pending.
+
+A *change* is a parameter's name and its new value. If a member does not say which changes are pending, as with Patroni 3.0,
+`restarts.UNNAMED_CHANGE` stands for them.
 """
 
 from collections.abc import Iterable
@@ -15,7 +18,6 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 
 _Changes = frozenset[tuple[str, str]]
-"""Each is the name of a parameter and its new value."""
 _BETWEEN_ATTEMPTS = (State.STARTING, State.STOPPED, State.CRASHED)
 """A member shows one of these states while Patroni tries again and again to start its server."""
 
@@ -24,8 +26,8 @@ def outage(cluster: Cluster) -> str | None:
     """Returns why the cluster has no working leader, or None if it has one. A restarting leader counts as working."""
     leader = cluster.leader_member
     if cluster.leader_name is None and not cluster.members:
-        remove = f"pgctl remove {restarts.shell_word(cluster.scope)}"
-        return f"there is no leader, and no member. If it is retired, `{remove}` deletes its keys"
+        remove_command = f"pgctl remove {restarts.shell_word(cluster.scope)}"
+        return f"there is no leader, and no member. If it is retired, `{remove_command}` deletes its keys"
     if leader is None:
         return f"{cluster.leader_name} is unreachable" if cluster.leader_name else "there is no leader"
     if membership.is_leading(leader) or leader.state == State.RESTARTING:
@@ -54,22 +56,24 @@ def _is_between_attempts(cluster: Cluster, member: Member) -> bool:
     return is_down and agent_advice.PATRONI in agent_advice.programs(cluster, member.name)
 
 
-def why_held_back(cluster: Cluster, other: Cluster) -> str | None:
-    """Returns why a failed start in `other` forbids the pending restarts of the cluster, or None."""
-    failed = failed_members(other)
+def why_held_back(cluster: Cluster, failed_cluster: Cluster) -> str | None:
+    """Returns why a failed start in `failed_cluster` forbids the pending restarts of `cluster`, or None."""
+    failed = failed_members(failed_cluster)
     if not failed:
         return None
     pending = _pending_changes(cluster)
-    suspects = _suspect_changes(other)
+    suspects = _suspect_changes(failed_cluster)
     shared_changes = pending & suspects
     if not shared_changes:
         return None
     if restarts.UNNAMED_CHANGE in pending | suspects:
-        change = "the same change may be"
+        subject_and_verb = "the same change may be"
     else:
         names = sorted({name for name, _ in shared_changes})
-        change = f"the same value of {', '.join(names)} is"
-    return f"{failed[0].name} of {other.scope} has not started with its settings, and {change} pending here"
+        subject_and_verb = f"the same value of {', '.join(names)} is"
+    return (
+        f"{failed[0].name} of {failed_cluster.scope} has not started with its settings, and {subject_and_verb} pending here"
+    )
 
 
 def _suspect_changes(cluster: Cluster) -> _Changes:
@@ -100,12 +104,16 @@ def _pending_changes(cluster: Cluster) -> _Changes:
 
 
 def _new_values(cluster: Cluster, parameters: Iterable[PendingParameter]) -> _Changes:
-    """Returns the new values as members report them and as they are configured, because the units may differ."""
+    """Returns each parameter with the new value that its member reports, and also with its value in the settings.
+
+    The two may be in different units, and a match of either with another cluster's change is to count.
+    """
     reported = frozenset((parameter.name, parameter.new) for parameter in parameters)
     names = {name for name, _ in reported}
     return reported | {(name, value) for name, value in _configured_values(cluster) if name in names}
 
 
 def _configured_values(cluster: Cluster) -> _Changes:
+    """Returns every parameter of the cluster-wide settings, with its value."""
     parameters = json_values.fields(cluster.settings.postgresql.get("parameters"))
     return frozenset((name.lower(), str(value)) for name, value in parameters.items())

@@ -4,7 +4,8 @@ The switchover stops and starts the leader's server, so that needs no further re
 server keeps running. In a standby cluster, pgctl's agent switches over without stopping the server, so the former leader
 then has an ordinary turn.
 
-A *turn* is one member's part in a rolling restart, and a `Turn` says how it has ended.
+A *turn* is one member's part in a rolling restart, and a `Turn` says how it has ended. `seen.wait` returns a `Wait` until
+its time is up, and then None (see `procedure`).
 """
 
 from dataclasses import dataclass
@@ -26,7 +27,10 @@ from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.units import show_duration, version_number
 
 _CATCH_UP_PATIENCE = 20.0
-"""Seconds for a restarted standby to make progress. It reports that within a `loop_wait`, and the leader acts in another."""
+"""Seconds for a restarted standby to make progress.
+
+Two `loop_wait` are added: one for the standby to report its position, and one for the leader to make it synchronous.
+"""
 _DOWNTIME_RECORD_TIMEOUT = 5.0
 """Seconds for the new leader to record the write downtime."""
 
@@ -40,6 +44,7 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
         return Switchover(FailoverRequest(self.member.name))
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
+        """Returns None if the switchover may be requested now, a Wait, or the turn of a leader that is not restarted."""
         name = self.member.name
         if obstacle := super().precondition(seen) or _await_synchronous_standby(seen):
             return obstacle
@@ -53,36 +58,40 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
         return None if why is None else Turn(MemberResult(name, RequestOutcome.REFUSED, why))
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Again | Turn:
+        """Waits for the switchover to end, and turns its result into that of a restart."""
         name = self.member.name
         result = self.switchover_step.end(seen, request)
         if isinstance(result, Wait):
             return result
         if result.code is ExitCode.DONE:
-            return self._after_switchover(seen, request, result)
-        # The switchover has failed. If another run has moved the primary meanwhile, the step is chosen again.
+            return self._end_after_switchover(seen, request, result)
+        # The switchover has failed. If another `pgctl restart` has moved the primary meanwhile, the step is chosen again.
         has_other_leader = seen.keys.leader_name not in (None, name)
-        if has_other_leader and (wait := seen.wait("faster", "another run was faster", 1.0)):
+        if has_other_leader and (wait := seen.wait(subject="faster", reason="another run was faster", patience=1.0)):
             return Again(wait)
         outcome = RequestOutcome.UNKNOWN if result.code is ExitCode.UNKNOWN else RequestOutcome.FAILED
         return Turn.of(MemberResult(name, outcome, switchover.describe(seen.keys.scope, "switchover", result)))
 
-    def _after_switchover(self, seen: Observation, request: SentRequest, result: SwitchoverResult) -> Wait | Again | Turn:
+    def _end_after_switchover(
+        self, seen: Observation, request: SentRequest, result: SwitchoverResult
+    ) -> Wait | Again | Turn:
         """Returns how the turn ends after a successful switchover, once the write downtime is recorded."""
         name = self.member.name
         if name in result.late:  # the former leader does not stream from the new one
             text = f"{ApiAnswer.RESTART_FAILED}: {result.detail}"
             return Turn.of(MemberResult(name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED))
         is_standby_cluster = request.keys.settings.standby_cluster is not None
+        # In a standby cluster, only Patroni restarts the former leader's server during a switchover.
         has_kept_running = is_standby_cluster and not request.before.answer_by_name[name].patroni
-        if has_kept_running and (wait := seen.wait("standby", f"{name} is a standby now", 1.0)):
+        if has_kept_running and (wait := seen.wait(subject="standby", reason=f"{name} is a standby now", patience=1.0)):
             return Again(wait)  # the procedure now chooses an ordinary restart for it
         downtime = _write_downtime(request.keys, seen.keys)
-        is_exact = downtime.min_s == downtime.max_s  # the two bounds meet once the new leader has recorded it
-        if not is_exact:
+        is_recorded = downtime.min_s == downtime.max_s  # the two bounds meet once the new leader has recorded it
+        if not is_recorded:
             wait = seen.wait_at_most("downtime", "the downtime is not recorded yet", _DOWNTIME_RECORD_TIMEOUT)
             if wait:
                 return wait
-        return Turn.of(_restarted_as_standby(name, result, downtime.max_s), request.keys)
+        return Turn.of(_success_result(name, result, downtime.max_s), before=request.keys)
 
 
 def blocker(seen: Observation) -> str | None:
@@ -99,9 +108,9 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
     """Waits until a standby could take over. One that has just restarted is not synchronous until it has caught up."""
     cluster = seen.keys
     standbys = [member for member in cluster.members if member.name != cluster.leader_name and not member.tags.nofailover]
-    is_ready = any(is_streaming(member) and cluster.sync.is_standby(member.name) for member in standbys)
+    has_synchronous_standby = any(is_streaming(member) and cluster.sync.is_standby(member.name) for member in standbys)
     # Waiting cannot help without a promotable standby, without synchronous mode, or in maintenance mode.
-    if is_ready or not standbys or not cluster.synchronous or cluster.settings.pause:
+    if has_synchronous_standby or not standbys or not cluster.synchronous or cluster.settings.pause:
         return None
     eligible = [member for member in standbys if sync_eligibility.may_confirm(cluster, member)]
     lags = {
@@ -114,19 +123,19 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
     return seen.wait("synchronous standby", "no standby is synchronous", patience, distances=lags, notes=notes)
 
 
-def _write_downtime(before: Cluster, now: Cluster) -> WriteDowntime:
+def _write_downtime(before: Cluster, after: Cluster) -> WriteDowntime:
     """Returns the bounds of the switchover's write downtime, as far as the event history has them."""
     earlier_events = {(event.at, event.member) for event in before.event_history.events}
     new_switchovers = [
         event
-        for event in now.event_history.events
+        for event in after.event_history.events
         if event.what == EventKind.SWITCHOVER and (event.at, event.member) not in earlier_events
     ]
     recorded_downtime = new_switchovers[-1].refused if new_switchovers else None  # for how long writes were refused
     return recorded_downtime or WriteDowntime(min_s=0, max_s=None)
 
 
-def _restarted_as_standby(name: str, result: SwitchoverResult, downtime: float | None) -> MemberResult:
+def _success_result(name: str, result: SwitchoverResult, downtime: float | None) -> MemberResult:
     text = f"restarted as a standby: {result.detail}"
     sentence = f"The server on {name} was restarted as a standby, and {result.detail}."
     if downtime is not None:

@@ -4,6 +4,9 @@ A procedure is a pure function that chooses the next `Step`, from an `Observatio
 step has a precondition, a request and an end condition. A condition returns a result, or a `Wait` if it does not hold yet.
 The `runner` reads, sends, waits and prints. `preview` calls the same function without sending anything, for --dry-run and
 for the confirmation prompt.
+
+No condition blocks. One that has to wait returns what `Observation.wait` gives it, and is called again with the next
+observation. `Observation.wait` gives None once the time is up, and the condition then returns a result, usually a failure.
 """
 
 import math
@@ -26,6 +29,7 @@ from pgctl.rest.client import PendingCall
 from pgctl.verdict.reading import Reading
 
 R = TypeVar("R")
+"""The type of a step's result."""
 
 
 class Detail(Enum):
@@ -42,17 +46,19 @@ class Detail(Enum):
 
 
 class Sources(NamedTuple):
-    """This says what the runner reads for a condition. The `explained` members are also asked what they are doing."""
+    """This says what the runner reads for a condition."""
 
     detail: Detail = Detail.STATUSES
     explained: Sequence[Member] = ()
+    """These members are also asked what they are doing, as by `pgctl explain`."""
 
 
 class Progress(NamedTuple):
-    """This records when a wait began or last made progress (`at`), and the `reading` of that moment."""
+    """This is the moment at which a wait began or last made progress. The wait's time limit counts from it."""
 
     at: Instant
     reading: Reading
+    """What was read of the cluster at that moment."""
     distances: Mapping[str, int]
     """The smallest distance from the goal that each member has had so far, such as the bytes of WAL to replay."""
 
@@ -76,10 +82,11 @@ class Again(NamedTuple):
 
 
 class SentRequest(NamedTuple):
-    """A step's request was sent `at` that time. `before` is the last reading before it."""
+    """This is a step's request after it was sent."""
 
     at: Instant
     before: Reading
+    """The last reading of the cluster before the request was sent."""
     answers: Sequence[MemberResult]
     """This is empty until the answer has come."""
     was_answered_at_once: bool
@@ -99,7 +106,7 @@ class Observation:
     reading: Reading
     now: Instant
     time_limit: Instant | None = None
-    """The end of --timeout, if that is given."""
+    """The moment at which --timeout expires, if that option is given."""
     store_error: StoreUnreachable | None = None
     """Why the DCS could not be read. `keys` is then from the last successful read."""
     explanations: Mapping[str, Explanation] = field(default_factory=dict)
@@ -107,7 +114,7 @@ class Observation:
     restarted: frozenset[str] = frozenset()
     """These members were seen restarting on somebody else's request."""
     waits: Mapping[str, Progress] = field(default_factory=dict)
-    """The waits since the last result, by subject."""
+    """The progress of each wait that has begun since the last step ended, by `Wait.subject`."""
 
     @property
     def keys(self) -> Cluster:
@@ -140,7 +147,9 @@ class Observation:
     ) -> Wait | None:
         """Returns a Wait, or None once there was no progress for `patience` seconds. --timeout replaces that limit.
 
-        It is progress if one of the `distances` is smaller than ever before, or if an agent says that it `is_at_work`.
+        `distances` says how far each member is from the goal, such as the bytes of WAL to replay. It is progress if one of
+        them is smaller than ever before, or if the caller passes `is_at_work` because an agent reports ongoing work.
+        `subject`, `reason` and `notes` become the fields of the Wait.
         """
         progress = self.since(subject)
         shorter_distances = {
@@ -164,7 +173,7 @@ class Observation:
     ) -> Wait | None:
         """Returns a Wait for something that the procedure can do without, or None after `longest` seconds of no progress.
 
-        Unlike with `wait`, a long --timeout does not prolong that.
+        A short --timeout ends this wait early, but unlike with `wait`, a long one does not prolong it.
         """
         wait = self.wait(subject, reason, longest, distances=distances, notes=notes)
         return wait if wait is not None and self.now < wait.progress.at + longest else None
@@ -179,7 +188,10 @@ class Step(ABC, Generic[R]):
 
     @abstractmethod
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
-        """Sends the request. Returns the answers, or the call if its effect is to be followed before its answer."""
+        """Sends the request. Returns the answers.
+
+        A step that watches the cluster while its request is still under way returns the pending call instead.
+        """
 
     @abstractmethod
     def end(self, seen: Observation, request: SentRequest) -> Wait | Again | R:
@@ -190,7 +202,10 @@ class Step(ABC, Generic[R]):
         return Sources()
 
     def phases(self, seen: Observation, request: SentRequest) -> Mapping[str, str]:
-        """Returns a sentence for each phase that has been reached. Each key is printed once, with the seconds so far."""
+        """Returns a sentence for each phase that the request has reached, by the phase's name.
+
+        The runner prints each phase's sentence once, with the seconds since the request.
+        """
         return {}
 
     def titles(self) -> tuple[str, str]:

@@ -1,7 +1,8 @@
 """This module has the `procedure` that restarts the servers of one cluster, one after another.
 
 Each member has a *turn* (`restart_turn`), usually the standbys first. A *limit* is a parameter such as max_connections,
-which a standby can lower only after its primary has. So a standby may need a second turn after the leader's.
+which a standby can lower only after its primary has. So a standby may need a second turn after the leader's. Any other
+pending change is *testable*: a standby restarts with it before the leader, which shows whether a server starts with it.
 """
 
 from collections.abc import Collection, Sequence
@@ -23,14 +24,14 @@ from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 
 _PATRONI_RELOAD_TIMEOUT = 2.0
 """Seconds for Patroni to find out whether settings that it has read need a restart."""
-_STILL_PENDING = (
+_STILL_PENDING_TEXT = (
     "a restart is still pending. A standby gets a lowered limit, such as max_connections, only after its primary has "
     "restarted with it, and it has replayed that"
 )
 
 
 def select_members(cluster: Cluster, members: Sequence[Member], options: RestartOptions) -> tuple[Member, ...]:
-    """Returns the members in the order of their restarts. A standby may have two: see `restarts.restart_order`.
+    """Returns the members in the order of their restarts. A standby may be listed twice: see `restarts.restart_order`.
 
     Raises UsageError for --scheduled in maintenance mode or with --switchover. Raises RequestRefused if a parameter requires
     the leader to restart without a switchover.
@@ -39,7 +40,7 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
         raise UsageError("--switchover and --scheduled exclude each other", hint="Schedule a `pgctl switchover`.")
     if options.scheduled_at is not None and cluster.settings.pause:
         raise UsageError("a restart cannot be scheduled in maintenance mode", hint="Use `pgctl resume` first.")
-    # at a later time the agent itself checks whether a restart is pending
+    # For a scheduled restart, the agent itself checks at that time whether a restart is pending.
     ignores_pending = not options.pending or options.scheduled_at is not None
     ordered = restarts.restart_order(
         cluster, [member for member in members if ignores_pending or restarts.is_due(cluster, member)]
@@ -48,9 +49,9 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
         ordered = tuple({member.name: member for member in ordered}.values())
     selected = ordered[:1] if options.any_one else ordered
     leader = cluster.leader_member
-    if options.switchover and leader in selected and (names := restarts.limits_lowered_by_leader(leader)):
+    if options.switchover and leader in selected and (lowered_limits := restarts.limits_lowered_by_leader(leader)):
         raise RequestRefused(
-            f"{', '.join(names)} shrinks, and no standby may have less of it than the leader",
+            f"{', '.join(lowered_limits)} shrinks, and no standby may have less of it than the leader",
             hint=f"Restart {leader.name} in its place, without --switchover.",
         )
     return selected
@@ -83,15 +84,15 @@ class RollingRestart:
     before: Cluster
     members: Sequence[Member]
     options: RestartOptions
-    broken: Collection[str]
-    """These standbys ran without streaming."""
+    not_streaming: Collection[str]
+    """These standbys did not stream before the first turn, so no turn waits for them to stream."""
 
     @classmethod
     def of(cls, seen: Observation, chosen: Sequence[Member], options: RestartOptions) -> "RollingRestart":
         """Returns the turns of those among the chosen members that are to restart. Raises as `select_members` does."""
         cluster = current_cluster(seen)
-        broken = [standby.name for standby in seen.picture.standbys if standby.lacks_stream]
-        return cls(cluster, select_members(cluster, chosen, options), options, broken)
+        not_streaming = [standby.name for standby in seen.picture.standbys if standby.lacks_stream]
+        return cls(cluster, select_members(cluster, chosen, options), options, not_streaming)
 
     def next_step(self, seen: Observation, turns: Sequence[Turn]) -> RestartServer | None:
         """Returns the step of the member whose turn it is, or None after the last one."""
@@ -99,21 +100,21 @@ class RollingRestart:
         if not remaining:
             return None
         # A standby that has become the leader meanwhile goes last.
-        member, *others = sorted(remaining, key=lambda candidate: self._has_become_leader(seen, candidate))
-        later = [candidate.name for candidate in others]
+        member, *later_members = sorted(remaining, key=lambda candidate: self._has_become_leader(seen, candidate))
+        later_names = [candidate.name for candidate in later_members]
         options = self.options
         if any(turn.result.member == member.name for turn in turns):  # a second turn is only for what is still pending
             options = replace(options, pending=True, version=None)
         if options.scheduled_at is not None:
-            return ScheduleRestart(member, options, turns, later)
-        if self._has_become_leader(seen, member) and not self._may_pause_writes(turns):
-            return SpareNewLeader(member, options, turns, later)
+            return ScheduleRestart(member, options, turns, later_names)
+        if self._has_become_leader(seen, member) and not self._may_still_restart_leader(turns):
+            return SpareNewLeader(member, options, turns, later_names)
         step_class = RestartBySwitchover if options.switchover and member.name == seen.keys.leader_name else RestartServer
-        return step_class(member, options, turns, later, broken=self.broken)
+        return step_class(member, options, turns, later_names, broken=self.not_streaming)
 
     @property
     def may_restart_twice(self) -> list[str]:
-        """The standbys that `_second_turns` may yet add."""
+        """The standbys that may need a second turn after the leader's, because they do not name their pending changes."""
         ends_with_leader = bool(self.members) and self.members[-1].name == self.before.leader_name
         standbys = self.members[:-1] if ends_with_leader and not self.options.scheduled_at else ()
         return [standby.name for standby in standbys if restarts.UNNAMED_CHANGE in restarts.testable_changes(standby)]
@@ -126,12 +127,13 @@ class RollingRestart:
         return remaining
 
     def _has_become_leader(self, seen: Observation, member: Member) -> bool:
+        """Returns whether the member was a standby when the user agreed, and is the leader now."""
         is_leader = member.name == seen.keys.leader_name
         was_standby = self.before.leader is not None and member.name != self.before.leader_name
         return is_leader and was_standby
 
-    def _may_pause_writes(self, turns: Sequence[Turn]) -> bool:
-        """Returns whether one restart of a leader was announced, and is still to come."""
+    def _may_still_restart_leader(self, turns: Sequence[Turn]) -> bool:
+        """Returns whether the user has agreed to the write downtime of a leader's restart, and none was restarted yet."""
         return self.before.leader_member in self.members and not any(turn.was_leader for turn in turns)
 
     def _second_turns(self, seen: Observation, turns: Sequence[Turn]) -> list[Member]:
@@ -139,14 +141,17 @@ class RollingRestart:
 
         Patroni 3.0 does not say which parameters are pending, so its standbys go first even for a lowered limit.
         """
-        last_result = turns[len(self.members) - 1].result if self.members else None
-        if last_result is None or last_result.member != self.before.leader_name or last_result.outcome not in SUCCESSFUL:
+        if not self.members:
             return []
-        pending = _still_pending(seen, turns)
+        planned_count = len(self.members)
+        last_planned = turns[planned_count - 1].result
+        if last_planned.member != self.before.leader_name or last_planned.outcome not in SUCCESSFUL:
+            return []
+        pending = _pending_after_restart(seen, turns)
         # The leader itself has kept its former limit, so the standbys cannot lower theirs.
         if any(member.name == self.before.leader_name for member in pending):
             return []
-        had_second_turn = {turn.result.member for turn in turns[len(self.members) :]}
+        had_second_turn = {turn.result.member for turn in turns[planned_count:]}
         standbys = (member for member in pending if member.name != seen.keys.leader_name)
         return [
             member for member in standbys if member.name not in had_second_turn and not may_be_delayed(seen, member.name)
@@ -162,11 +167,11 @@ class RollingRestart:
                 context.print_message(member_operations.describe(turn.result))
 
         turns = runner.run(self.next_step, report, Detail.KEYS if self.options.scheduled_at else Detail.STATUSES)
-        return _verified_results(runner.seen, turns) if self.options.pending else [turn.result for turn in turns]
+        return _fail_if_still_pending(runner.seen, turns) if self.options.pending else [turn.result for turn in turns]
 
 
 def await_late_members(seen: Observation, options: RestartOptions) -> Wait | None:
-    """Waits one cycle for a member of Patroni that should go first, and may not have read the changed settings yet.
+    """Waits one cycle for a member that runs Patroni, should restart first, and may not have read the new settings yet.
 
     Each member reads the settings in its own cycle. Until then it reports no pending restart, as if it had the change.
     """
@@ -182,7 +187,7 @@ def await_late_members(seen: Observation, options: RestartOptions) -> Wait | Non
 
 
 def _first_to_restart(cluster: Cluster, leader: Member) -> list[Member]:
-    """Returns the members that must have a change before those on which it is pending."""
+    """Returns the members that should restart before those that already report a pending restart, if there are any."""
     standbys = [member for member in cluster.members if member.name != leader.name]
     # A change of the cluster's settings is tried on a standby first. A lowered limit comes to the leader first.
     if restarts.awaits_shared_change(cluster, leader):
@@ -192,8 +197,11 @@ def _first_to_restart(cluster: Cluster, leader: Member) -> list[Member]:
     return [leader] if standby_awaits_leader else []
 
 
-def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:
-    """Returns the members of Patroni that may have kept a former limit. Such a restart succeeds, and stays pending."""
+def _pending_after_restart(seen: Observation, turns: Sequence[Turn]) -> list[Member]:
+    """Returns the members that run Patroni, were restarted, and may still have a limit to lower.
+
+    Patroni reports such a restart as a success, although the server has kept its former limit.
+    """
     outcomes = {turn.result.member: turn.result.outcome for turn in turns}
     restarted = (member for member in current_cluster(seen).members if outcomes.get(member.name) is RequestOutcome.DONE)
     answering = (
@@ -202,26 +210,27 @@ def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:
     return sorted(filter(restarts.may_lower_limits, answering), key=lambda member: member.name)
 
 
-def _verified_results(seen: Observation, turns: Sequence[Turn]) -> list[MemberResult]:
+def _fail_if_still_pending(seen: Observation, turns: Sequence[Turn]) -> list[MemberResult]:
     """Returns the results, with a failure for each member whose restart is still pending, except a delayed standby."""
     results = [turn.result for turn in turns]
     last_index_by_member = {result.member: index for index, result in enumerate(results)}
-    for member in _still_pending(seen, turns):
+    for member in _pending_after_restart(seen, turns):
         index = last_index_by_member[member.name]
-        sentence = f"The server on {member.name} was restarted, but {_STILL_PENDING}."
+        sentence = f"The server on {member.name} was restarted, but {_STILL_PENDING_TEXT}."
         if may_be_delayed(seen, member.name):  # a later run restarts it, once it has replayed the change
             results[index] = results[index]._replace(sentence=sentence)
         else:
-            results[index] = MemberResult(member.name, RequestOutcome.FAILED, _STILL_PENDING, sentence=sentence)
+            results[index] = MemberResult(member.name, RequestOutcome.FAILED, _STILL_PENDING_TEXT, sentence=sentence)
     return results
 
 
 def await_service(context: CommandContext, before: Cluster, results: Sequence[MemberResult]) -> ExitCode:
     """Waits until the cluster serves again, unless it was down before and only standbys were restarted."""
-    names = {result.member for result in results if result.outcome is RequestOutcome.DONE}
-    restarted = [member for member in before.members if member.name in names]
+    restarted_names = {result.member for result in results if result.outcome is RequestOutcome.DONE}
+    restarted = [member for member in before.members if member.name in restarted_names]
     leader = before.leader_member
     had_leader = leader is not None and (is_leading(leader) or leader.state == State.RESTARTING)
     if not had_leader and not any(member == leader or member.role == Role.PRIMARY for member in restarted):
         return ExitCode.DONE
-    return outcome.confirm(context, before, [member.name for member in restarted if member.state != State.RUNNING])
+    were_down = [member.name for member in restarted if member.state != State.RUNNING]
+    return outcome.confirm(context, before, were_down)

@@ -22,10 +22,12 @@ from pgctl.rest import operations
 
 _REPORT_TIMEOUT = 5.0
 """Seconds for an agent that has read new parameters to check them, reload its server, and report."""
+_STATUSES_OF_KNOWN_REQUEST = (200, 403, 503)
+"""An agent that knows the requests for pause and resume answers them with one of these HTTP statuses."""
 
 Restarts = Mapping[str, tuple[str, ...] | None]
 """For each member, the changed parameters that need a restart of its server. It is None if the member did not say."""
-Overridden = Mapping[OverriddenSetting, Sequence[str]]
+MembersByOverride = Mapping[OverriddenSetting, Sequence[str]]
 """For each value that does not take effect as it is written, the members on which that is so."""
 
 
@@ -34,27 +36,28 @@ class ParameterCheck(NamedTuple):
 
     rejected: tuple[str, ...]
     restarts: Restarts
-    overridden: Overridden = MappingProxyType({})
+    overridden: MembersByOverride = MappingProxyType({})
 
 
 def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], action: str) -> str:
-    """Merges `patch` into the settings. Returns a remark when it was written to the DCS itself.
+    """Merges `patch` into the settings. Returns "" if an agent did that, or a remark if it was written to the DCS itself.
 
-    `action` is what Ctrl-C reports as requested. Raises PgctlError, OutcomeUnknown, StoreUnreachable.
+    `action` names the change in the message after Ctrl-C, such as "a change of pg_hba".
+    Raises PgctlError, OutcomeUnknown, StoreUnreachable.
     """
     context.sent_requests.append(action)
     result = member_operations.send_to_any(context, cluster, operations.PATCH_SETTINGS, patch)
     if result is not None and result.status == 403 and patch.keys() == {"pause"}:
-        # An operator's account may not change settings, but may pause and resume by operations of their own.
+        # An account with an operator's rights may not change settings. But it may use the requests for pause and resume.
         operation = operations.PAUSE if patch["pause"] else operations.RESUME
         operator_result = member_operations.send_to_any(context, cluster, operation, None)
-        if operator_result is not None and operator_result.status in (200, 403, 503):  # the agent knows that operation
+        if operator_result is not None and operator_result.status in _STATUSES_OF_KNOWN_REQUEST:
             result = operator_result
     if result is None:
-        return write(context, cluster, patch, "no agent answered")
+        return write(context, cluster, patch, why="no agent answered")
     # An agent without a login refuses dangerous settings from other hosts. Whoever can write to the DCS may still set them.
     if result.answer is ApiAnswer.ASKS_NO_LOGIN:
-        return write(context, cluster, patch, f"{result.member} has no restapi.authentication")
+        return write(context, cluster, patch, why=f"{result.member} has no restapi.authentication")
     if result.outcome is not RequestOutcome.DONE:
         raise PgctlError(f"{result.member} refused", detail=result.text)
     return ""
@@ -66,37 +69,40 @@ def check_parameters(
     """Asks all members what the changed parameters would do to their servers. Warns if no agent checks the new values."""
     old_section = json_values.fields(stored.get("postgresql"))
     new_section = json_values.fields(changed.get("postgresql"))
+    # `new_values` has what a server could reject: added or changed parameters, and lines of pg_hba.conf.
     new_values = postgresql_section.changed_parameters(old_section, new_section)
     new_values = new_values | postgresql_section.changed_rules(old_section, new_section)
-    parameters = postgresql_section.parameter_patch(old_section, new_section)
+    # `parameter_patch` has what could need a restart, and so includes the parameters that are removed.
+    parameter_patch = postgresql_section.parameter_patch(old_section, new_section)
     # The agents get only what has changed in the section `postgresql`, and say what that would do to their servers.
-    patch = postgresql_section.changed_keys(old_section, new_section) | new_values | parameters
+    patch = postgresql_section.changed_keys(old_section, new_section) | new_values | parameter_patch
     if not patch:
-        return ParameterCheck((), {})
+        return ParameterCheck(rejected=(), restarts={})
     results = member_operations.send(context, cluster.members, operations.CHECK_SETTINGS, {"postgresql": patch}, timeout=5.0)
     checks = {result.member: check for result in results if (check := result.read(operations.CHECK_SETTINGS))}
     needs_restart = {name: check.needs_restart for name, check in checks.items()}
-    restarts = {name: needs_restart.get(name) for name in sorted(target.member_names(cluster))} if parameters else {}
+    restarts = {name: needs_restart.get(name) for name in sorted(target.member_names(cluster))} if parameter_patch else {}
     overridden: dict[OverriddenSetting, list[str]] = {}
     for name, check in sorted(checks.items()):
         for setting in check.overridden:
             overridden.setdefault(setting, []).append(name)
-    return ParameterCheck(_rejections(context, results) if new_values else (), restarts, overridden)
+    rejected = _describe_rejections(context, results) if new_values else ()
+    return ParameterCheck(rejected, restarts, overridden)
 
 
 def await_pending_restarts(context: CommandContext, cluster: Cluster, restarts: Restarts) -> None:
     """Waits until the members report the restarts that a stored change needs, and warns of those that do not.
 
-    `pgctl restart --pending` goes by these reports, so in a script's next line it would silently leave a member out.
+    `pgctl restart --pending` relies on these reports. If a script ran it at once, it would skip a member that is late.
     """
     awaited = {name for name, parameters in restarts.items() if parameters}
     if not awaited:
         return
 
-    def have_all_reported(now: Cluster) -> bool:
+    def have_all_reported(current: Cluster) -> bool:
         """Removes the members that have reported from `awaited`, and returns whether none is left."""
         awaited.difference_update(
-            member.name for member in now.members if _has_pending_restart_for(member, restarts.get(member.name) or ())
+            member.name for member in current.members if _has_pending_restart_for(member, restarts.get(member.name) or ())
         )
         return not awaited
 
@@ -113,7 +119,7 @@ def _has_pending_restart_for(member: Member, parameters: Sequence[str]) -> bool:
     return member.pending_restart and (not reasons or reasons.issuperset(map(str.lower, parameters)))
 
 
-def _rejections(context: CommandContext, results: Sequence[MemberResult]) -> tuple[str, ...]:
+def _describe_rejections(context: CommandContext, results: Sequence[MemberResult]) -> tuple[str, ...]:
     """Returns a sentence for each parameter that a member's server would reject. Warns if no agent has checked them."""
     members_by_rejection: dict[RejectedParameter, list[str]] = {}
     answer_count = 0
@@ -130,15 +136,19 @@ def _rejections(context: CommandContext, results: Sequence[MemberResult]) -> tup
         consequence = f"; if it is stored, {rejection.consequence}" if rejection.used else ""
         sentences.append(f"{rejection}{where}{consequence}")
     if not answer_count:
-        runs_patroni = any(result.status == 501 for result in results)  # its answer to an unknown request
-        refusals = [result.text for result in results if result.status]
-        why = "they run Patroni" if runs_patroni else next(iter(refusals), "no agent answered")
-        context.warn(f"the members did not check whether their servers can take these parameters: {why}")
+        _warn_of_unchecked_parameters(context, results)
     return tuple(sentences)
 
 
+def _warn_of_unchecked_parameters(context: CommandContext, results: Sequence[MemberResult]) -> None:
+    runs_patroni = any(result.status == 501 for result in results)  # Patroni's answer to an unknown request
+    refusals = [result.text for result in results if result.status]
+    why = "they run Patroni" if runs_patroni else next(iter(refusals), "no agent answered")
+    context.warn(f"the members did not check whether their servers can take these parameters: {why}")
+
+
 def write(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], why: str) -> str:
-    """Merges `patch` into the settings in the DCS itself. `why` says why no agent does that."""
+    """Merges `patch` into the settings in the DCS itself. Returns a remark for the user, with `why` no agent did it."""
     if cluster.config is None:  # the patch would become all settings, and replace the members' copies
         raise PgctlError(f"the DCS has no settings, and {why}", hint="Start an agent: each member keeps a copy of them.")
     document, _ = merge.patch_settings(cluster.config, dict(patch))

@@ -1,6 +1,7 @@
 """This module has the procedure of `pgctl undrain`, which puts a drained member back into service.
 
-It removes the drain's *mark* from the DCS, and then checks that the member serves. Each step may be repeated.
+The *mark* is the record in the DCS which says that the member is drained. The procedure removes the mark, and then checks
+that the member serves. Each step may be repeated.
 """
 
 from collections.abc import Sequence
@@ -25,16 +26,17 @@ class Stage(Enum):
 
 @dataclass(frozen=True)
 class Undraining:
-    """This is the end of one member's drain. Unless it `waits`, it only removes the mark."""
+    """This is the procedure for one member."""
 
     name: str
     was_drained: bool
-    waits: bool
+    should_wait: bool
+    """Whether it waits for the host to be back and for the member to serve. Otherwise it only removes the mark."""
 
     def next_step(self, _seen: Observation, stages: Sequence[Stage]) -> Step[Stage] | None:
         if self.was_drained and not stages:
             return _RemoveMark(self)
-        return _CheckService(self) if self.waits and Stage.IN_SERVICE not in stages else None
+        return _CheckService(self) if self.should_wait and Stage.IN_SERVICE not in stages else None
 
     def describe(self, scope: str) -> str:
         return f"{self.name} of {scope} is {'no longer' if self.was_drained else 'not'} drained"
@@ -42,11 +44,13 @@ class Undraining:
 
 @dataclass(frozen=True)
 class _RemoveMark(Step[Stage]):
+    """This step removes the mark. It is repeated if another write to the DCS came between."""
+
     undraining: Undraining
 
     def precondition(self, seen: Observation) -> Wait | None:
         """Waits until the host is back, because one that still boots must get no readers, and raise no alert."""
-        if not self.undraining.waits:
+        if not self.undraining.should_wait:
             return None
         name = self.undraining.name
         hint = f"{name} stays drained. Try again, or end the drain at once with --no-wait."
@@ -94,8 +98,8 @@ class _CheckService(Step[Stage]):
     def end(self, seen: Observation, request: SentRequest) -> Again | Stage:
         if request.answers[0].status == 200:
             return Stage.IN_SERVICE
-        missing = f"{self.undraining.name} does not pass the health check for reads"
-        return Again(conditions.wait_or_raise(seen, "reads", missing, self._hint(seen)))
+        problem = f"{self.undraining.name} does not pass the health check for reads"
+        return Again(conditions.wait_or_raise(seen, "reads", problem, self._hint(seen)))
 
     def _hint(self, seen: Observation) -> str:
         return f"{self.undraining.describe(seen.keys.scope)}. `pgctl status` says more."
@@ -107,13 +111,13 @@ def undrain(context: CommandContext, scope: str, name: str, *, wait: bool) -> st
     Raises PgctlError.
     """
     cluster = context.read_cluster(scope)
-    undraining = Undraining(name, was_drained=name in cluster.drains, waits=wait)
+    undraining = Undraining(name, was_drained=name in cluster.drains, should_wait=wait)
     runner = Runner(context, cluster)
     runner.run(undraining.next_step, detail=Detail.DCS_SERVERS if wait else Detail.KEYS)
-    result = undraining.describe(scope)
+    description = undraining.describe(scope)
     leader = runner.seen.keys.leader_name
     if not wait:
-        return f"{result}."
+        return f"{description}."
     if leader is None:
-        return f"{result}. The cluster has no leader: `{runner.seen.reading.command('status')}` says how it gets one."
-    return f"{result}, and is {'the leader' if leader == name else 'in service'}."
+        return f"{description}. The cluster has no leader: `{runner.seen.reading.command('status')}` says how it gets one."
+    return f"{description}, and is {'the leader' if leader == name else 'in service'}."

@@ -10,6 +10,7 @@ from typing import TextIO
 from pgctl.config import load
 from pgctl.primitives.escapes import escape_lines
 
+_CLEAR_REST_OF_LINE = "\x1b[K"
 _TABLE_OR_DIFF_MARKS = "|+-"
 _COMMAND_IN_BACKQUOTES = r"`[^`]*`"
 _UNBREAKABLE_SPACE = "\0"
@@ -30,6 +31,7 @@ class _StatusLine:
     """This remembers the status line: the terminal's last line, which says what a command waits for."""
 
     shown = ""
+    """The text that the line shows now, or "" if there is none."""
 
 
 def write(stream: TextIO, text: str) -> None:
@@ -41,18 +43,20 @@ def write(stream: TextIO, text: str) -> None:
 
 
 def show_status(text: str) -> None:
-    """Shows a status line if stderr is a terminal. The next output replaces it."""
+    """Shows a status line if stderr is a terminal. The next output replaces it, and an empty text erases it."""
     if text == _StatusLine.shown:
         return
     if not (sys.stderr and sys.stderr.isatty() and can_redraw()):
         return
     _StatusLine.shown = text
-    line = escape_lines(text)[: max(0, (terminal_size().columns or 80) - 1)]
-    print(f"\r{line}\x1b[K", end="", file=sys.stderr, flush=True)
+    escaped_text = escape_lines(text)
+    width = terminal_size().columns or 80
+    line = escaped_text[: max(0, width - 1)]  # a line that wrapped could not be overwritten
+    print(f"\r{line}{_CLEAR_REST_OF_LINE}", end="", file=sys.stderr, flush=True)
 
 
 def end_line() -> None:
-    """Ends the line on which the terminal has echoed ^C."""
+    """Ends the line on which the terminal has echoed ^C. If that is the status line, it is erased instead."""
     write(sys.stderr, "\n" if sys.stderr.isatty() and not _StatusLine.shown else "")
     show_status("")
 

@@ -1,4 +1,4 @@
-"""Questions before a command acts.
+"""Asks the user for a confirmation, a password or another answer.
 
 On a terminal there is no time limit. Otherwise the answer must be there already, as in `yes | pgctl ...`.
 """
@@ -23,11 +23,11 @@ from pgctl.primitives.units import Seconds
 
 YES = "pgctl.yes"
 """The key under which click's context notes `--yes`."""
-_PIPE_WAIT = 0.2
+_PIPED_ANSWER_TIMEOUT = 0.2
 """Seconds that the other end of a pipe has to write an answer."""
-_READER_PAUSE = Seconds(0.1)
-_READER_POLLS = 20
-"""A question waits for at most so many pauses until a pipe on stdout has been read."""
+_STDOUT_POLL_INTERVAL = Seconds(0.1)
+_MAX_STDOUT_POLLS = 20
+"""If stdout is a pipe, a question checks at most so many times whether the earlier output has been read."""
 
 
 class Declined(PgctlError):
@@ -90,16 +90,16 @@ def ask_password() -> str:
 def _await_reader_of_stdout() -> None:
     """Waits until a program such as `tee` has read stdout, so that the question appears after the earlier output.
 
-    Linux has no event for a pipe that has become empty, so this polls. The last pause gives the reader time to write.
+    Linux has no event for a pipe that has become empty, so this polls. The last sleep gives the reader time to write.
     """
     with suppress(OSError, ValueError):
         if not stat.S_ISFIFO(os.fstat(sys.stdout.fileno()).st_mode):
             return
-        for _ in range(_READER_POLLS):
-            # FIONREAD fills the four bytes with the number of bytes in the pipe, so any that is not zero means some.
-            has_unread_bytes = any(fcntl.ioctl(sys.stdout, termios.FIONREAD, bytes(4)))
-            SystemClock().sleep(_READER_PAUSE)
-            if not has_unread_bytes:
+        for _ in range(_MAX_STDOUT_POLLS):
+            # FIONREAD returns the number of bytes in the pipe, as a C integer.
+            unread_bytes = int.from_bytes(fcntl.ioctl(sys.stdout, termios.FIONREAD, bytes(4)), sys.byteorder)
+            SystemClock().sleep(_STDOUT_POLL_INTERVAL)
+            if not unread_bytes:
                 return
 
 
@@ -108,7 +108,7 @@ def _can_read() -> bool:
     if sys.stdin is None or sys.stdin.closed:
         return False
     try:
-        return sys.stdin.isatty() or bool(select.select([sys.stdin.fileno()], [], [], _PIPE_WAIT)[0])
+        return sys.stdin.isatty() or bool(select.select([sys.stdin.fileno()], [], [], _PIPED_ANSWER_TIMEOUT)[0])
     except (OSError, ValueError, io.UnsupportedOperation):
         return True  # a stream in memory: reading it cannot block
 

@@ -1,4 +1,8 @@
-"""Finds the time zones that a word in a time can mean, and the moments at which their clocks show a given time."""
+"""Finds the time zones that a user may mean by a word such as `CET`, `+01:00` or `Europe/Berlin` after a time of day.
+
+A *wall clock* time is a date and time without a zone. A *moment* is a point in time. Around a change of summer time, one
+wall clock time may stand for two moments, or for none.
+"""
 
 import re
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
@@ -11,6 +15,8 @@ OFFSET = r"(?:utc|gmt)?([+-])(\d{1,2}):?([0-5]\d)?(?::([0-5]\d))?"
 
 `UTC+1` is an hour ahead of UTC, as people mean it. POSIX has the opposite sign.
 """
+_HOST_ZONE = None
+"""`datetime` takes None for the time zone of this host."""
 
 
 class Zone(NamedTuple):
@@ -57,23 +63,25 @@ def possible_zones(word: str | None, year: int) -> list[Zone]:
     No word means this host's zone, and so does an abbreviation that this host uses.
     """
     if word is None:
-        return [Zone(None)]
+        return [Zone(_HOST_ZONE)]
     upper_word = word.upper()
     if upper_word in ("Z", "UTC", "GMT"):
         return [Zone(UTC)]
-    if offset := re.fullmatch(OFFSET, word, re.IGNORECASE):
-        sign, hours, minutes, seconds = offset.groups("0")
-        distance = timedelta(hours=int(hours), minutes=int(minutes), seconds=int(seconds))
-        return [Zone(timezone(-distance if sign == "-" else distance))]
-    if upper_word in _abbreviations(None, year):
-        return [Zone(None, upper_word)]
+    if match := re.fullmatch(OFFSET, word, re.IGNORECASE):
+        sign, hours, minutes, seconds = match.groups(default="0")
+        utc_offset = timedelta(hours=int(hours), minutes=int(minutes), seconds=int(seconds))
+        return [Zone(timezone(-utc_offset if sign == "-" else utc_offset))]
+    if upper_word in _abbreviations(_HOST_ZONE, year):
+        return [Zone(_HOST_ZONE, abbreviation=upper_word)]
     zone_names = _known_zones()
     zones_by_name = [Zone(ZoneInfo(zone_names[upper_word]))] if upper_word in zone_names else []
     # A name such as Europe/Berlin is no abbreviation, so the other zones need not be loaded.
     if "/" in word:
         return zones_by_name
-    # CET is both an abbreviation and the name of a zone with summer time. In summer they differ, and the time is refused.
-    return [*zones_by_name, *(Zone(rules, upper_word) for rules in _zones_by_abbreviation(year).get(upper_word, ()))]
+    # CET is both an abbreviation and the name of a zone with summer time, so both meanings are returned. In summer they
+    # differ, and the caller refuses the time as ambiguous.
+    abbreviated_zones = [Zone(rules, abbreviation=upper_word) for rules in _zones_by_abbreviation(year).get(upper_word, ())]
+    return [*zones_by_name, *abbreviated_zones]
 
 
 @cache

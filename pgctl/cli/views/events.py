@@ -7,6 +7,7 @@ In an event, `source` is the former leader, `target` the new one, and `refused` 
 import textwrap
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput, NarrowLayout, Table
@@ -42,6 +43,14 @@ _WRAP_LOSS_BELOW = 150
 _WRAPPED_LOSS_WIDTH = 15
 
 
+class SummaryRow(NamedTuple):
+    """This is one change of leader, in each format of the output."""
+
+    pretty_cells: tuple[str, ...]
+    tsv_cells: tuple[str, ...]
+    document: dict[str, object]
+
+
 def render(event_history: EventHistory, since: datetime | None, limit: int | None) -> CommandOutput:
     """Returns the newest `limit` events from `since` on, the newest last."""
     selected = [event for event in sorted(event_history.events, key=time_of) if since is None or time_of(event) >= since]
@@ -51,7 +60,7 @@ def render(event_history: EventHistory, since: datetime | None, limit: int | Non
     elif not selected:
         lines = [f"No event is recorded since {show_moment(since)}." if since else "No event is recorded."]
     else:
-        lines = [_line(event_history, event) for event in selected]
+        lines = [_event_line(event_history, event) for event in selected]
     table = Table(COLUMNS, tuple(tsv_row(event) for event in selected))
     return CommandOutput(tuple(lines), table, [event_text.document(event_history, event) for event in selected])
 
@@ -60,26 +69,30 @@ def leader_changes(history: History, event_history: EventHistory) -> list[Event]
     """Returns each change of leader, the oldest first: its event, or else what `/history` says of it."""
     changes = _leader_change_events(event_history)
     timelines_with_event = {event.timeline for event in changes if not event.standby_cluster}
-    for line, timeline in history.promotions:
+    for promotion, timeline in history.promotions:
         # A promotion without an event belongs before the first change to its own or a later timeline.
         position = next((index for index, event in enumerate(changes) if (event.timeline or 0) >= timeline), len(changes))
-        # A point-in-time recovery opens a timeline of its own, which has no leader and ends with the promotion.
-        is_of_recovery = not line.leader and position < len(changes) and bool(changes[position].restored_to)
-        if timeline not in timelines_with_event and not is_of_recovery:
-            changes.insert(position, Event(line.timestamp, EventKind.PROMOTION, target=line.leader, timeline=timeline))
+        # A point-in-time recovery adds a timeline on which no member was the leader. The event that follows it has
+        # `restored_to`, and stands for the whole recovery.
+        belongs_to_recovery = not promotion.leader and position < len(changes) and bool(changes[position].restored_to)
+        if timeline not in timelines_with_event and not belongs_to_recovery:
+            changes.insert(
+                position, Event(promotion.timestamp, EventKind.PROMOTION, target=promotion.leader, timeline=timeline)
+            )
     return changes
 
 
 def _leader_change_events(event_history: EventHistory) -> list[Event]:
     """Returns the events that changed the leader, the oldest first.
 
-    In a standby cluster, the kind of such an event is derived from the request that caused it, if there was one.
+    A standby cluster changes its leader without a promotion. Such an event is relabelled: with the kind of the request that
+    caused it, such as a switchover, or else as a failover.
     """
     changes: list[Event] = []
     for event in sorted(event_history.events, key=time_of):
         has_other_leader = event.source not in ("", event.target)
         if event.standby_cluster and has_other_leader:
-            # If an agent has only noticed the new leader, it is unknown whether that came by a failover.
+            # If an agent has only noticed the new leader, the cause is unknown, and the event gets the neutral kind LEAD.
             unrequested_kind = EventKind.LEAD if event.noticed else EventKind.FAILOVER
             changes.append(event._replace(what=EventKind(event.request or unrequested_kind)))
         elif event.what in leader_change.INTERRUPTS_WRITES and event.timeline and not event.failed:
@@ -90,24 +103,23 @@ def _leader_change_events(event_history: EventHistory) -> list[Event]:
 def summary(changes: Sequence[Event], event_history: EventHistory) -> CommandOutput:
     """Returns a row for each change of leader, with its cause and what it cost."""
     rows = [summary_row(event_history, event) for event in changes]
-    table = Table(
-        SUMMARY, tuple(for_people for for_people, _, _ in rows), right=frozenset({0}), narrow=NarrowLayout(wrapped_column=2)
-    )
-    tsv = Table(SUMMARY_TSV, tuple(for_tsv for _, for_tsv, _ in rows))
-    return CommandOutput((table if rows else NO_CHANGE,), tsv, [document for _, _, document in rows])
+    pretty_rows = tuple(row.pretty_cells for row in rows)
+    table = Table(SUMMARY, pretty_rows, right=frozenset({0}), narrow=NarrowLayout(wrapped_column=2))
+    tsv_table = Table(SUMMARY_TSV, tuple(row.tsv_cells for row in rows))
+    return CommandOutput(pretty=(table if rows else NO_CHANGE,), rows=tsv_table, value=[row.document for row in rows])
 
 
-def summary_row(event_history: EventHistory, event: Event) -> tuple[tuple[str, ...], tuple[str, ...], dict[str, object]]:
-    """Returns a change of leader as cells for people, as cells for TSV, and as a document."""
+def summary_row(event_history: EventHistory, event: Event) -> SummaryRow:
     cause = leader_change.cause(event_history, event)
-    story = f"{event.what} {_members_involved(event)}".strip() + (f": {cause}" if cause else "")
+    how = f"{event.what} {_members_involved(event)}".strip() + (f": {cause}" if cause else "")
     downtime = "none" if event.standby_cluster else leader_change.show_downtime(event.refused)
     lost = leader_change.show_loss(event)
-    began = _wrap_if_narrow(event_text.show_time(event), len("00:00:00 UTC"), below=_WRAP_TIME_BELOW)
-    return (
-        (str(event.timeline), began, story, downtime, _wrap_if_narrow(lost, _WRAPPED_LOSS_WIDTH, below=_WRAP_LOSS_BELOW)),
-        (str(event.timeline), _utc_minute(event), story, downtime, lost),
-        events.to_mapping(event) | {"cause": cause, "downtime": downtime, "lost": lost},
+    wrapped_time = _wrap_if_narrow(event_text.show_time(event), len("00:00:00 UTC"), below=_WRAP_TIME_BELOW)
+    wrapped_loss = _wrap_if_narrow(lost, _WRAPPED_LOSS_WIDTH, below=_WRAP_LOSS_BELOW)
+    return SummaryRow(
+        pretty_cells=(str(event.timeline), wrapped_time, how, downtime, wrapped_loss),
+        tsv_cells=(str(event.timeline), _utc_minute(event), how, downtime, lost),
+        document=events.to_mapping(event) | {"cause": cause, "downtime": downtime, "lost": lost},
     )
 
 
@@ -133,7 +145,7 @@ def tsv_row(event: Event) -> tuple[str, ...]:
     return tuple("" if cell is None else str(cell) for cell in cells)
 
 
-def _line(event_history: EventHistory, event: Event) -> str:
+def _event_line(event_history: EventHistory, event: Event) -> str:
     return f"{event_text.show_time(event)}  {event.what:<12} {event_text.describe(event_history, event)}"
 
 

@@ -23,7 +23,10 @@ class Answer(NamedTuple):
 
     @property
     def is_explained(self) -> bool:
-        """Whether an agent of pgctl has answered. Before its first cycle it reports null as its rule."""
+        """Whether an agent of pgctl has answered.
+
+        The document tells that, and `explanation.rule` does not: before its first cycle an agent reports null as its rule.
+        """
         return "rule" in self.document
 
     @property
@@ -46,13 +49,14 @@ def summary(answers: Sequence[Answer]) -> tuple[str, ...]:
         names = ", ".join(explanation.name for explanation in without_dcs)
         lines.append(f"{names}: the agent cannot read the DCS ({without_dcs[0].dcs_problem}).")
     elif explained and all(answer.sees_no_leader for answer in answers if answer.is_explained):
-        lines += _without_leader([answer.explanation for answer in answers])
+        lines += _leaderless_lines([answer.explanation for answer in answers])
     return tuple(lines)
 
 
-def _without_leader(explanations: Sequence[Explanation]) -> list[str]:
-    longest = max(explanation.leaderless_s or 0.0 for explanation in explanations)
-    since = f", for {show_duration(longest)}" if longest else ""
+def _leaderless_lines(explanations: Sequence[Explanation]) -> list[str]:
+    """Returns the lines that say since when there is no leader, and why each member is not promoted."""
+    leaderless_s = max(explanation.leaderless_s or 0.0 for explanation in explanations)
+    since = f", for {show_duration(leaderless_s)}" if leaderless_s else ""
     former_leaders = {explanation.former_leader for explanation in explanations if explanation.former_leader}
     unreachable = sorted(former_leaders - {explanation.name for explanation in explanations})
     lost_leader_note = "".join(f" {name} was the last leader, and is unreachable." for name in unreachable)
@@ -69,6 +73,7 @@ def reason(explanation: Explanation) -> str:
 
 
 def duration(seconds: float | None, *, compact: bool = False) -> str:
+    """Formats a duration. An unknown one is empty."""
     return "" if seconds is None else show_duration(seconds, compact=compact)
 
 
@@ -86,10 +91,10 @@ def notes(explanation: Explanation) -> tuple[str, ...]:
     return tuple(lines)
 
 
-def member_details(answer: Answer, *, earlier: bool) -> tuple[str, ...]:
+def member_details(answer: Answer, *, verbose: bool) -> tuple[str, ...]:
     """Returns one member's explanation: its rule, since when it applies, and why.
 
-    With `earlier` it adds the member's tasks, and the rules that were tried before this one.
+    With `verbose` it adds the member's tasks, and the rules that were tried before this one.
     """
     explanation = answer.explanation
     if not answer.is_explained:
@@ -97,32 +102,34 @@ def member_details(answer: Answer, *, earlier: bool) -> tuple[str, ...]:
     timeline = f"timeline {explanation.timeline}" if explanation.timeline else ""
     next_poll = duration(explanation.next_look_s)
     since = duration(explanation.since_s)
-    parts = {
+    text_by_label = {
         "rule": f"{explanation.rule or ''}  {explanation.sentence}",
         "reason": explanation.reason,
         "because": ", ".join(explanation.facts).replace("_", " "),
         "since": f"{since} ago" if since else "",
         "server": ", ".join(filter(None, (explanation.server, timeline, explanation.problem))),
-        "data": _data(explanation.data),
-        "leader": _leader(answer),
+        "data": _describe_data(explanation.data),
+        "leader": _describe_leader(answer),
         "lease": f"{duration(explanation.lease_left_s)} left" if explanation.lease_left_s else "",
         "own file": f"overrides the cluster's {', '.join(explanation.overrides)}" if explanation.overrides else "",
         "next": f"polls again in {next_poll}, or when something changes" if next_poll else "",
     }
     return (
         f"{explanation.name}  {explanation.role}, {explanation.state}",
-        *(f"  {label:<7} {value}" for label, value in parts.items() if value),
+        *(f"  {label:<7} {value}" for label, value in text_by_label.items() if value),
         *(f"  {line}" for line in notes(explanation)),
-        *(_tasks(explanation.tasks) if earlier else ()),
-        *(_earlier_rules(explanation.passed_over) if earlier else ()),
+        *(_task_lines(explanation.tasks) if verbose else ()),
+        *(_skipped_rule_lines(explanation.passed_over) if verbose else ()),
     )
 
 
-def _data(data: DataVerdict) -> str:
+def _describe_data(data: DataVerdict) -> str:
+    """Returns what the agent has concluded about its data directory, and from which evidence."""
     return f"{data.verdict}: it {data.evidence}" if data.evidence else data.verdict
 
 
-def _tasks(tasks: Sequence[TaskReport]) -> list[str]:
+def _task_lines(tasks: Sequence[TaskReport]) -> list[str]:
+    """Returns a line for each of the agent's background tasks: how its last run ended, and when it runs next."""
     lines = ["  Tasks:"] if tasks else []
     for task in tasks:
         times = []
@@ -132,8 +139,8 @@ def _tasks(tasks: Sequence[TaskReport]) -> list[str]:
             times.append(f"{_task_outcome(task)} {duration(task.ended_ago_s)} ago")
         if task.next_s is not None:
             times.append(f"next in {duration(task.next_s)}")
-        reason = task.error or task.postponed
-        why = f": {reason}" if reason else ""
+        obstacle = task.error or task.postponed
+        why = f": {obstacle}" if obstacle else ""
         lines.append(f"    {task.name:<18} {', '.join(times) or 'not needed'}{why}")
     return lines
 
@@ -144,15 +151,16 @@ def _task_outcome(task: TaskReport) -> str:
     return "postponed" if task.postponed else "ran"
 
 
-def _earlier_rules(rules: Sequence[SkippedRule]) -> list[str]:
+def _skipped_rule_lines(rules: Sequence[SkippedRule]) -> list[str]:
     lines = ["  Earlier rules, and why each did not apply:"] if rules else []
     for rule in rules:
         lines.append(f"    {rule.rule}  {rule.sentence}".rstrip())
-        lines.append(f"      {rule.because or 'it does not hold: ' + rule.failed}")
+        why_skipped = rule.because or "it does not hold: " + rule.failed  # `failed` names the unmet condition
+        lines.append(f"      {why_skipped}")
     return lines
 
 
-def _leader(answer: Answer) -> str:
+def _describe_leader(answer: Answer) -> str:
     explanation = answer.explanation
     if explanation.dcs_problem:
         return f"not known: the DCS cannot be read ({explanation.dcs_problem})"

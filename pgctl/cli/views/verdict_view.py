@@ -38,51 +38,56 @@ def members(reading: Reading) -> tuple[MemberLine, ...]:
     lines = []
     for row in sorted(cluster_view.rows(reading.picture, for_people=True), key=lambda row: not row.leader):
         member_picture = reading.picture.members[row.name]
-        lag = member_picture.lag.replay
+        lag_bytes = member_picture.lag.replay
+        # Only a standby's own answer has its lag in seconds, as a series of samples with the newest last.
         lag_samples = reading.answer_by_name[row.name].report.lag if member_picture.source is Source.ANSWER else None
-        # Only a standby's own answer has its lag in seconds, in the newest of its samples. Without lag in bytes there is
-        # none.
-        if lag == 0:
-            seconds: float | None = 0.0
-        else:
-            seconds = lag_samples[-1].seconds if lag and lag_samples else None
+        lag_seconds: float | None = None
+        if lag_bytes == 0:
+            lag_seconds = 0.0
+        elif lag_bytes and lag_samples:
+            lag_seconds = lag_samples[-1].seconds
         state = "unreachable" if member_picture.source is Source.NONE else row.state
-        lines.append(MemberLine(row.name, row.role, state, lag_bytes=lag, lag_seconds=seconds))
+        lines.append(MemberLine(row.name, row.role, state, lag_bytes=lag_bytes, lag_seconds=lag_seconds))
     return tuple(lines)
 
 
-def _document(line: MemberLine, member_picture: MemberPicture) -> dict[str, object]:
+def _member_document(line: MemberLine, member_picture: MemberPicture) -> dict[str, object]:
     site = {"site": member_picture.member.site} if member_picture.member.site else {}
     return line._asdict() | site | {"source": member_picture.source, "age_s": member_picture.age}
 
 
-def _sources(picture: Picture) -> list[str]:
-    """Returns a line that names the members whose rows are not their own answers, if there are any."""
+def _note_on_stale_rows(picture: Picture) -> list[str]:
+    """Returns a line that names the members whose state is known only from their keys in the DCS, if there are any."""
     names = sorted(member.name for member in picture.members.values() if member.source is Source.DCS)
-    age = show_duration(picture.cluster.settings.ttl)
-    return [f"The state of {show_list(names)} is from the DCS, and up to {age} old."] if names else []
+    max_age = show_duration(picture.cluster.settings.ttl)
+    return [f"The state of {show_list(names)} is from the DCS, and up to {max_age} old."] if names else []
 
 
 def render(reading: Reading, verdict: Verdict) -> CommandOutput:
     """Returns the verdict, the members, and the most urgent findings."""
-    lines = members(reading)
+    member_lines = members(reading)
     pretty: list[Table | str] = [verdict.headline]
     for label, text in (("Failover", verdict.failover.text), *verdict.lines):
         pretty.append(f"{label + ':':<10} {text}")
-    if lines:
+    if member_lines:
         known_members = reading.known_cluster.members if reading.known_cluster else ()
-        pretty.append(_table(lines, {str(member.name): member.site for member in known_members if member.site}))
-    pretty += _sources(reading.picture)
+        site_by_member = {str(member.name): member.site for member in known_members if member.site}
+        pretty.append(_member_table(member_lines, site_by_member))
+    pretty += _note_on_stale_rows(reading.picture)
     pretty += _urgent_findings(reading, verdict)
 
-    tsv_rows = tuple((verdict.scope, verdict.level, *("" if cell is None else str(cell) for cell in line)) for line in lines)
-    documents = [_document(line, reading.picture.members[line.name]) for line in lines]
+    tsv_rows = tuple((verdict.scope, verdict.level, *_tsv_cells(line)) for line in member_lines)
+    documents = [_member_document(line, reading.picture.members[line.name]) for line in member_lines]
     return CommandOutput(
-        tuple(pretty),
-        Table(("cluster", "level", *MemberLine._fields), tsv_rows),
-        judge.document(verdict) | {"members": documents},
+        pretty=tuple(pretty),
+        rows=Table(("cluster", "level", *MemberLine._fields), tsv_rows),
+        value=judge.document(verdict) | {"members": documents},
         code=_exit_code(reading, verdict),
     )
+
+
+def _tsv_cells(line: MemberLine) -> list[str]:
+    return ["" if cell is None else str(cell) for cell in line]
 
 
 def _urgent_findings(reading: Reading, verdict: Verdict) -> list[str]:
@@ -100,10 +105,10 @@ def _exit_code(reading: Reading, verdict: Verdict) -> ExitCode:
     return ExitCode.DONE if verdict.level is Level.HEALTHY else ExitCode.FAILED
 
 
-def _table(lines: Iterable[MemberLine], site_by_member: Mapping[str, str]) -> Table:
+def _member_table(lines: Iterable[MemberLine], site_by_member: Mapping[str, str]) -> Table:
     """Returns the table of members. It begins with their sites if any member has one."""
     headings = ("Member", "Role", "State", "Lag")
-    rows = {line.name: (line.name, line.role, line.state, _lag(line)) for line in lines}
+    rows = {line.name: (line.name, line.role, line.state, _format_lag(line)) for line in lines}
     if not site_by_member:
         return Table(headings, tuple(rows.values()), right=frozenset({3}))
     with_sites = tuple((escape(site_by_member.get(name, "")), *row) for name, row in rows.items())
@@ -115,7 +120,7 @@ def finding_lines(findings: Iterable[Finding]) -> list[str]:
     return [line for finding in findings for line in finding.summary]
 
 
-def _lag(line: MemberLine) -> str:
+def _format_lag(line: MemberLine) -> str:
     if not line.lag_bytes:
         return "" if line.lag_bytes is None else "0"
     return show_bytes(line.lag_bytes) + (f", {show_duration(line.lag_seconds)}" if line.lag_seconds else "")
@@ -128,4 +133,5 @@ def nagios(level: Level, text: str, lines: Iterable[MemberLine] = ()) -> str:
     """
     lags = [line.lag_bytes for line in lines if line.lag_bytes is not None]
     performance_data = f" | standbys={len(lags)} lag={max(lags)}B" if lags else ""
-    return f"{_NAGIOS_STATES[level.number]} - {' '.join(text.replace('|', '/').split())}{performance_data}"
+    single_line = " ".join(text.replace("|", "/").split())
+    return f"{_NAGIOS_STATES[level.number]} - {single_line}{performance_data}"

@@ -25,7 +25,7 @@ from pgctl.verdict import judge
 from pgctl.verdict.reading import Reading
 
 BUDGET = Seconds(2.0)
-"""The time limit for the agent, and again for the members, as the DCS has used up --timeout by now."""
+"""The time limit for each request. It is independent of --timeout, which the wait for the DCS has used up by now."""
 
 
 def fetch_from_local_agent(context: CommandContext, scope: str, path: str = schema.CLUSTER) -> str | None:
@@ -37,7 +37,8 @@ def fetch_from_local_agent(context: CommandContext, scope: str, path: str = sche
     if not api_url or scope != context.configuration().scope:
         return None
     try:
-        answer = context.client.get(Member.from_addresses(scope, "", api_url), path, budget=BUDGET)
+        local_agent = Member.from_addresses(scope, "", api_url)  # only the address of its REST API matters
+        answer = context.client.get(local_agent, path, budget=BUDGET)
     except PgctlError:
         return None
     return answer.text if answer.status in (200, 503) and json_values.load(answer.text) is not None else None
@@ -50,12 +51,16 @@ def _fetch_last_cluster(context: CommandContext, scope: str) -> Mapping[str, obj
 
 
 def read(context: CommandContext, scope: str, error: StoreUnreachable) -> Reading:
-    """Asks the members that this host's agent knows. There are none if it does not answer, or serves another cluster."""
+    """Returns a reading of the cluster from the answers of the members that this host's agent knows.
+
+    If that agent does not answer, or serves another cluster, the reading has no members and no `earlier_cluster`.
+    """
     document = _fetch_last_cluster(context, scope)
     now = datetime.fromtimestamp(context.clock.wall(), UTC)
-    earlier_cluster = None if document is None else _with_timing(context, documents.read_cluster(scope, document))
+    earlier_cluster = None if document is None else _with_timing_settings(context, documents.read_cluster(scope, document))
     members = earlier_cluster.members if earlier_cluster else ()
     answers = context.client.status(members, budget=BUDGET, path=schema.DETAILED)
+    # A server may still accept connections although its agent does not answer.
     listening_servers = listening(context.client, members, answers)
     return Reading(
         scope,
@@ -69,8 +74,11 @@ def read(context: CommandContext, scope: str, error: StoreUnreachable) -> Readin
     )
 
 
-def _with_timing(context: CommandContext, cluster: Cluster) -> Cluster:
-    """Adds the settings that say how old a member's answer may be."""
+def _with_timing_settings(context: CommandContext, cluster: Cluster) -> Cluster:
+    """Returns the cluster with `ttl`, `loop_wait` and `retry_timeout` as this host's agent knows them.
+
+    `GET /cluster` lacks these settings, which decide how old a member's answer may be.
+    """
     config = json_values.mapping(json_values.load(fetch_from_local_agent(context, cluster.scope, schema.CONFIG) or ""))
     stored, _ = settings_document.read(config)
     settings = cluster.settings._replace(ttl=stored.ttl, loop_wait=stored.loop_wait, retry_timeout=stored.retry_timeout)
@@ -104,11 +112,10 @@ def report_error(context: CommandContext, error: StoreUnreachable, *warnings: st
 def describe_sources(statuses: Sequence[PeerStatus]) -> tuple[str, ...]:
     """Returns warnings that say which members answered."""
     answered = ", ".join(status.name for status in statuses if status.answered)
-    return (
-        f"members asked directly: {answered}" if answered else "members were asked directly, and none answers",
-        *(
-            f"{status.name} is unreachable ({status.problem}): its row may be out of date"
-            for status in statuses
-            if not status.answered
-        ),
-    )
+    summary = f"members asked directly: {answered}" if answered else "members were asked directly, and none answers"
+    unreachable_warnings = [
+        f"{status.name} is unreachable ({status.problem}): its row may be out of date"
+        for status in statuses
+        if not status.answered
+    ]
+    return (summary, *unreachable_warnings)

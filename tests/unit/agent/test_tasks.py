@@ -39,7 +39,7 @@ class Timed(SteppedTasks):
     def explained(self):
         snapshot = replace(snapshots.snapshot(snapshots.primary(), snapshots.cluster()), tasks=self.states)
         body = explanation_document.write(api_explain.explain(snapshot, self._clock.now()))
-        lines = explain.member_details(explain.Answer.of(body), earlier=True)
+        lines = explain.member_details(explain.Answer.of(body), verbose=True)
         return " ".join(lines[lines.index("  Tasks:") + 1].split())
 
 

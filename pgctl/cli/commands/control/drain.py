@@ -1,6 +1,6 @@
 """`pgctl drain` and `pgctl undrain`: take a member out of service for work on its host, and put it back."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import click
 
@@ -63,41 +63,52 @@ def drain(
     drain_options = {
         member: DrainOptions(member.name, seconds, grace, has_own_etcd=bool(context.own_etcd)) for member in members
     }
-    needing_switchover = []
-    # All members are checked before any is drained, so that no cluster switches over for a host that cannot be freed.
-    for index, member in enumerate(members):
-        drained_earlier = tuple(earlier.name for earlier in members[:index] if earlier.scope == member.scope)
-        # The preview raises if the cluster cannot spare the member, with the earlier ones counted as drained.
-        stages = drain_operations.preview(context, member.scope, drain_options[member], drained_earlier)
-        if Stage.MOVED in stages:  # the leader's role has to move to another member
-            needing_switchover.append(member)
+    needing_switchover = _preview_drains(context, members, drain_options)
 
     def describe_forecast(member: MemberOfCluster) -> str:
         switchover_note = ", by a switchover" if member in needing_switchover else ""
         return f"{member.name} of {member.scope} can be drained{switchover_note}. Nothing was changed."
 
     if dry_run:
-        return _act_on_each(context, members, "possible", describe_forecast)
+        return _act_on_each(context, members, describe_forecast, success_label="possible")
     if needing_switchover and not force and prompt.is_interactive():
         prompt.confirm(
             f"Writes pause for a switchover of {', '.join(member.scope for member in needing_switchover)}. Continue?"
         )
-    code = _act_on_each(
-        context, members, "drained", lambda member: drain_operations.drain(context, member.scope, drain_options[member])
-    )
+
+    def drain_member(member: MemberOfCluster) -> str:
+        return drain_operations.drain(context, member.scope, drain_options[member])
+
+    code = _act_on_each(context, members, drain_member, success_label="drained")
     if host is None:
         return code
-    return _report_on_host(context, host, OnHost(members, doubts), code)
+    return _report_whether_host_is_free(context, host, OnHost(members, doubts), code)
 
 
-def _report_on_host(context: CommandContext, host: str, on_host: OnHost, code: ExitCode) -> ExitCode:
+def _preview_drains(
+    context: CommandContext, members: Sequence[MemberOfCluster], drain_options: Mapping[MemberOfCluster, DrainOptions]
+) -> list[MemberOfCluster]:
+    """Returns the members whose drain needs a switchover. Raises PgctlError if a cluster cannot spare its members.
+
+    All members are checked before any is drained, so that no cluster switches over for a host that cannot be freed.
+    """
+    needing_switchover = []
+    for index, member in enumerate(members):
+        drained_earlier = tuple(earlier.name for earlier in members[:index] if earlier.scope == member.scope)
+        stages = drain_operations.preview(context, member.scope, drain_options[member], drained_earlier)
+        if Stage.MOVED in stages:  # the leader's role has to move to another member
+            needing_switchover.append(member)
+    return needing_switchover
+
+
+def _report_whether_host_is_free(context: CommandContext, host: str, on_host: OnHost, code: ExitCode) -> ExitCode:
     """Says whether the host may go down after its members' drains have ended with `code`. Returns the exit code."""
     if code is not ExitCode.DONE:
         context.print_message(f"{host} must stay up.")
     elif on_host.doubts:  # the host may have further members, which were not drained
         context.print_message(f"It is not known whether {host} may go down. Give --host its address, or drain by name.")
         return ExitCode.UNKNOWN
-    elif context.relayed_store is not None:  # the user reads the DCS through one cluster's agents
+    elif context.relayed_store is not None:  # with an access file, only one cluster's members could be found
         context.print_message(f"{on_host.members[0].scope} no longer needs {host}. An access file shows no other cluster.")
     else:
         context.print_message(f"{host} may go down now.")
@@ -120,15 +131,16 @@ def undrain(context: CommandContext, words: tuple[str, ...], host: str | None, n
     def undrain_member(member: MemberOfCluster) -> str:
         return undrain_operations.undrain(context, member.scope, member.name, wait=not no_wait)
 
-    return _act_on_each(context, members, "undrained", undrain_member)
+    return _act_on_each(context, members, undrain_member, success_label="undrained")
 
 
 def _act_on_each(
-    context: CommandContext, members: Sequence[MemberOfCluster], success_result: str, act: Callable[[MemberOfCluster], str]
+    context: CommandContext, members: Sequence[MemberOfCluster], act: Callable[[MemberOfCluster], str], *, success_label: str
 ) -> ExitCode:
     """Calls `act` for one member after another, prints the sentence that it returns, and returns the exit code.
 
-    If there are several members, a failure of one is a warning, and the others still have their turn.
+    If there are several members, a failure of one is a warning, and the others still have their turn. In the output for
+    programs, `success_label` is the `result` of each member that did not fail.
     """
     rows = []
     code = ExitCode.DONE
@@ -139,15 +151,16 @@ def _act_on_each(
             if len(members) == 1:
                 raise
             context.warn(f"{member.scope}: {error.with_hint}")
-            rows.append((*member, "outcome unknown" if error.exit_code is ExitCode.UNKNOWN else "failed", str(error)))
+            failure_label = "outcome unknown" if error.exit_code is ExitCode.UNKNOWN else "failed"
+            rows.append((member.scope, member.name, failure_label, str(error)))
             if code is ExitCode.DONE:  # the first failure gives the exit code
                 code = error.exit_code
         else:
             context.print_message(sentence)
-            rows.append((*member, success_result, sentence))
+            rows.append((member.scope, member.name, success_label, sentence))
     fields = ("cluster", "member", "result", "detail")
-    value = [dict(zip(fields, row, strict=True)) for row in rows]
-    return context.print_output(CommandOutput((), Table(fields, tuple(rows)), value, code=code))
+    documents = [dict(zip(fields, row, strict=True)) for row in rows]
+    return context.print_output(CommandOutput(rows=Table(fields, tuple(rows)), value=documents, code=code))
 
 
 def _select_members(context: CommandContext, words: Sequence[str], host: str | None) -> OnHost:

@@ -1,8 +1,10 @@
 """`pgctl stop` and `pgctl start`: all servers of a cluster, without a failover.
 
 A stopped cluster is one in maintenance mode whose servers are down. So it stays stopped when hosts reboot, and the rules
-of a pause decide which server may start as the primary.
+for maintenance mode decide which server may start as the primary.
 """
+
+from itertools import chain
 
 from pgctl.cli import options, other_site
 from pgctl.cli.context import CommandContext
@@ -30,15 +32,16 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
     context.require_dcs()
     current = context.read_cluster(cluster)
     _check_can_stop(context, current)
-    if current.settings.pair is not None:
+    if current.settings.pair is not None:  # the cluster has a partner at a second site
         other_site.roles().warn_of_waiting_restart(context, current)
     if not force:
         forecast.confirm(context, current, f"Stop all servers of {current.scope}? Applications lose their connections.")
     context.hint_if_interrupted = stop_and_start.AFTER_PARTIAL_STOP
     runner = Runner(context, current)
+    results_by_step = runner.run(stop_and_start.next_stop)
     # A server that is started meanwhile is stopped again, so a member may have several results. Its last one counts.
-    last_results = {result.member: result for step in runner.run(stop_and_start.next_stop) for result in step}
-    results = list(last_results.values())
+    last_result_by_member = {result.member: result for result in chain.from_iterable(results_by_step)}
+    results = list(last_result_by_member.values())
     if member_operations.exit_code(results) is not ExitCode.DONE:
         context.warn(f"{current.scope} is in maintenance mode. {context.hint_if_interrupted}")
     # These members have no key in the runner's last reading of the DCS, so they could not be asked to stop.
@@ -62,21 +65,28 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     current = context.read_cluster(cluster)
     context.hint_if_interrupted = stop_and_start.AFTER_PARTIAL_START
     # A cluster that is not in maintenance mode was not stopped, and its agents start their servers by themselves.
-    steps = Runner(context, current).run(stop_and_start.next_start) if current.settings.pause else ()
-    results = [result for step in steps for result in step]
+    results_by_step = Runner(context, current).run(stop_and_start.next_start) if current.settings.pause else ()
+    results = list(chain.from_iterable(results_by_step))
     code = member_operations.exit_code(results)
     if code is ExitCode.DONE:
+        # This waits until the cluster serves again.
         code = outcome.confirm(context, current, [result.member for result in results])
-    context.warn(*availability.problems(pictures.draw(context.read_cluster(current.scope))))
-    asked = {result.member for result in results}
-    not_asked = [
+    cluster_after_start = context.read_cluster(current.scope)
+    context.warn(*availability.problems(pictures.draw(cluster_after_start)))
+    output = member_operations.render([*results, *_results_of_unasked_members(current, results)])
+    return context.print_output(output._replace(code=code))
+
+
+def _results_of_unasked_members(cluster: Cluster, results: list[MemberResult]) -> list[MemberResult]:
+    """Returns a result for each member that got no request to start, and so is missing from `results`."""
+    asked_names = {result.member for result in results}
+    return [
         MemberResult(
             member.name, RequestOutcome.ALREADY, sentence=f"The server on {member.name} did not have to be started."
         )
-        for member in current.members
-        if member.name not in asked
+        for member in cluster.members
+        if member.name not in asked_names
     ]
-    return context.print_output(member_operations.render([*results, *not_asked])._replace(code=code))
 
 
 def _check_can_stop(context: CommandContext, cluster: Cluster) -> None:

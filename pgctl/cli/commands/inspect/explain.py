@@ -1,4 +1,8 @@
-"""`pgctl explain`: why each member does what it does."""
+"""`pgctl explain`: why each member does what it does.
+
+Each agent is asked for its *explanation*: the rule that it applied in its last cycle, and the reason. If something is wrong
+with the cluster, the findings of `pgctl status` are printed above the explanations.
+"""
 
 from collections.abc import Mapping, Sequence
 
@@ -23,7 +27,7 @@ from pgctl.rest.client import ApiCall, CallResult
 from pgctl.verdict import judge
 from pgctl.verdict.reading import Reading
 
-_COLUMNS = ("Member", "Role", "Rule", "Sentence", "Reason", "Since", "Facts")
+_TSV_COLUMNS = ("Member", "Role", "Rule", "Sentence", "Reason", "Since", "Facts")
 _SHORT_COLUMNS = ("Member", "Role", "Rule", "Why", "Since")
 
 
@@ -36,14 +40,14 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
     An agent acts by the first rule that applies. Without a leader, the first lines say why no member is promoted. If you
     name a member, the command shows its rule, since when that applies, and what the member waits for.
     """
-    members, reading = find_members(context, words)
+    members, reading = _find_members(context, words)
     store_error = reading.store_error
     requests = [ApiCall.for_path(member, "GET", schema.EXPLAIN) for member in members]
     budget = context.budget(3.0) if store_error is None else without_store.BUDGET
     results = context.client.call_all(requests, budget=budget)
-    answers = [Answer.of(member_document(result)) for result in results]
+    answers = [Answer.of(_answer_document(result)) for result in results]
     is_member_named = any(answer.explanation.name in words for answer in answers)
-    output = render(answers, verbose or is_member_named, earlier=verbose)
+    output = render(answers, in_full=verbose or is_member_named, verbose=verbose)
     problem_lines = _problem_lines(reading, members if is_member_named else ())
     code = context.print_output(output._replace(pretty=(*problem_lines, *output.pretty)))
     if store_error is not None:
@@ -52,7 +56,7 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
     return code
 
 
-def find_members(context: CommandContext, words: Sequence[str]) -> tuple[Sequence[Member], Reading]:
+def _find_members(context: CommandContext, words: Sequence[str]) -> tuple[Sequence[Member], Reading]:
     """Returns the members to ask, and a reading of the cluster. Without the DCS, both come from this host's agent."""
     try:
         cluster, names = target.read_target(context, words)
@@ -84,17 +88,18 @@ def _problem_lines(reading: Reading, named_members: Sequence[Member]) -> list[st
     """
     verdict = judge.judge(reading)
     names = [member.name for member in named_members]
-    # `needs_person` has the problems and the risks. A finding whose member is "" concerns the whole cluster.
-    findings = [finding for finding in verdict.needs_person if not named_members or finding.member in ("", *names)]
+    whole_cluster = ""  # a finding about the whole cluster has this as its member
+    # `needs_person` has the findings that somebody must act on: the problems and the risks.
+    findings = [finding for finding in verdict.needs_person if not names or finding.member in (whole_cluster, *names)]
     return [verdict.headline, *verdict_view.finding_lines(findings), ""] if findings else []
 
 
-def member_document(answer: CallResult) -> Mapping[str, object]:
+def _answer_document(result: CallResult) -> Mapping[str, object]:
     """Returns what `--format json` prints for a member. Without an explanation it has a `problem` and no `rule`."""
-    name = answer.call.name
-    if answer.response is None:
-        return {"name": name, "problem": answer.problem if answer.call.api_url else member_operations.NO_ADDRESS}
-    document = answer.document
+    name = result.call.name
+    if result.response is None:
+        return {"name": name, "problem": result.problem if result.call.api_url else member_operations.NO_ADDRESS}
+    document = result.document
     if "sentence" in document:  # only an explanation has the sentence of a rule
         return {"name": name, **document}
     report = report_document.read(document)
@@ -105,29 +110,32 @@ def member_document(answer: CallResult) -> Mapping[str, object]:
             "state": report.state,
             "problem": "it runs Patroni, which explains itself only in its log",
         }
-    is_refused = answer.response.status in (401, 403)
-    why = f": {member_operations.read_answer(answer).text}" if is_refused else ""
-    return {"name": name, "problem": f"answered {answer.response.status}{why}"}
+    is_refused = result.response.status in (401, 403)
+    why = f": {member_operations.read_answer(result).text}" if is_refused else ""
+    return {"name": name, "problem": f"answered {result.response.status}{why}"}
 
 
-def render(answers: Sequence[Answer], in_full: bool, *, earlier: bool = False) -> CommandOutput:
+def render(answers: Sequence[Answer], *, in_full: bool, verbose: bool) -> CommandOutput:
     """Returns the summary of the cluster, then a line or the whole explanation for each member.
 
-    `earlier` adds the tasks, and the rules that did not apply.
+    `verbose` adds the tasks, and the rules that did not apply.
     """
     explanations = [answer.explanation for answer in answers]
     rows = tuple(_tsv_row(explanation) for explanation in explanations)
     pretty: list[Table | str] = list(explain_view.summary(answers))
     if in_full:
-        pretty += [line for answer in answers for line in explain_view.member_details(answer, earlier=earlier)]
+        for answer in answers:
+            pretty += explain_view.member_details(answer, verbose=verbose)
     else:
         cells = tuple(map(_short_row, explanations))
         pretty.append(Table(_SHORT_COLUMNS, cells, narrow=NarrowLayout(wrapped_column=3)))
-        pretty += [f"{explanation.name}: {line}" for explanation in explanations for line in explain_view.notes(explanation)]
+        for explanation in explanations:
+            pretty += [f"{explanation.name}: {line}" for line in explain_view.notes(explanation)]
     unexplained = [answer.explanation.name for answer in answers if not answer.is_explained]
     warnings = (f"no explanation from {', '.join(unexplained)}",) if unexplained else ()
     code = ExitCode.FAILED if unexplained else ExitCode.DONE
-    return CommandOutput(tuple(pretty), Table(_COLUMNS, rows), [answer.document for answer in answers], warnings, code)
+    documents = [answer.document for answer in answers]
+    return CommandOutput(pretty=tuple(pretty), rows=Table(_TSV_COLUMNS, rows), value=documents, warnings=warnings, code=code)
 
 
 def _short_row(explanation: Explanation) -> tuple[str, ...]:

@@ -16,9 +16,9 @@ from pgctl.cli.session import NEEDS_PASSWORD, Login, QueryResult, Session, SqlEr
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
-_PROBE_TIMEOUT = 5.0
-_LONGEST_SQL = 32 * 1024**2
-"""Bytes. The file is sent as one query, and is in memory several times on the way."""
+_ROLE_CHECK_TIMEOUT = 5.0
+_MAX_SQL_BYTES = 32 * 1024**2
+"""The size of --file is limited, because the file is sent as one query, and is in memory several times on the way."""
 _STANDBY_ROLES = ("replica", "standby", "standby-leader")
 
 
@@ -65,54 +65,56 @@ def query(
     """
     if (command is None) == (file is None):
         raise UsageError("give either --command or --file")
-    sql = command if command is not None else options.read_file(file or "", limit=_LONGEST_SQL)
+    sql = command if command is not None else options.read_file(file or "", limit=_MAX_SQL_BYTES)
     password = prompt.ask_password() if ask_password else None
     format_value = context.show_value or _format_like_psql
     login = session.login(context, username, password, dbname)
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     timeout = context.options.timeout or statement_timeout
 
-    def draw() -> tuple[ExitCode, Cluster | None]:
+    def query_and_print() -> tuple[ExitCode, Cluster | None]:
         current = context.read_keys(cluster)
         servers = target.server_addresses(current, member, role)
-        output = render(_query_first(servers, role, login, sql, timeout), format_value)
+        result = _query_first_usable_server(servers, role, login, sql, timeout)
+        output = render(result, format_value)
         if context.output_format is Format.TSV and output.rows:  # `print_output` does not know --delimiter
             context.print_text(formats.to_tsv(output.rows, delimiter))
         else:
             context.print_output(output)
         return ExitCode.DONE, current
 
-    return watch.repeat(context, draw, interval)
+    return watch.repeat(context, query_and_print, interval)
 
 
-def _query_first(
+def _query_first_usable_server(
     servers: Sequence[tuple[str, str, int]], role: str | None, login: Login, sql: str, timeout: float
 ) -> QueryResult:
     """Runs the SQL on the first server that connects and has the role. Raises PgctlError with every server's reason."""
     problems = []
     for member, host, port in servers:
         try:
-            session = Session(host, port, login)
+            connection = Session(host, port, login)
         except SqlError as error:
             problems.append(f"{member}: {error.message}")
             continue
-        with session:
+        with connection:
             try:
-                if (wrong_role := _describe_wrong_role(session, role)) is not None:
+                if (wrong_role := _describe_wrong_role(connection, role)) is not None:
                     problems.append(f"{member}: {wrong_role}")
                     continue
-                return session.run(sql, timeout)
+                return connection.run(sql, timeout)
             except SqlError as error:
                 raise PgctlError(f"{member}: {error.message}", detail=error.detail) from None
     lacks_password = any("no password supplied" in problem for problem in problems)
     raise PgctlError("no server could be used", detail="; ".join(problems), hint=NEEDS_PASSWORD if lacks_password else "")
 
 
-def _describe_wrong_role(session: Session, role: str | None) -> str | None:
+def _describe_wrong_role(connection: Session, role: str | None) -> str | None:
     """Asks the server whether it is in recovery. Returns a phrase if that contradicts the role, else None."""
     if role not in ("primary", *_STANDBY_ROLES):
         return None
-    ((is_in_recovery,),) = session.run("SELECT pg_catalog.pg_is_in_recovery()", _PROBE_TIMEOUT).rows
+    (row,) = connection.run("SELECT pg_catalog.pg_is_in_recovery()", _ROLE_CHECK_TIMEOUT).rows
+    (is_in_recovery,) = row
     expects_recovery = role in _STANDBY_ROLES
     if is_in_recovery is expects_recovery:
         return None
@@ -130,7 +132,7 @@ def _format_like_psql(value: object) -> str:
 
 
 def to_json_value(value: object) -> object:
-    """Converts a value for JSON. A number stays one if JSON keeps its digits, and what JSON lacks becomes text."""
+    """Converts a value for JSON. A type that JSON lacks becomes text, and so does a number that would lose digits."""
     if isinstance(value, Decimal):
         # Many readers of JSON keep a number as a double, which holds whole numbers exactly only up to 2**53.
         is_exact_integer = value == value.to_integral_value() and abs(value) < 2**53
@@ -151,7 +153,9 @@ def to_json_value(value: object) -> object:
 def render(result: QueryResult, format_value: Callable[[object], str] = _format_like_psql) -> CommandOutput:
     """Returns the rows as output, or the command tag if there are none."""
     if not result.columns:
-        return CommandOutput((result.status,), Table(("Status",), ((result.status,),)), {"status": result.status})
-    value = [dict(zip(result.columns, map(to_json_value, row), strict=True)) for row in result.rows]
+        status_row = (result.status,)
+        status_table = Table(columns=("Status",), rows=(status_row,))
+        return CommandOutput(pretty=(result.status,), rows=status_table, value={"status": result.status})
+    documents = [dict(zip(result.columns, map(to_json_value, row), strict=True)) for row in result.rows]
     table = Table(result.columns, tuple(tuple(map(format_value, row)) for row in result.rows))
-    return CommandOutput((table,), table, value)
+    return CommandOutput(pretty=(table,), rows=table, value=documents)

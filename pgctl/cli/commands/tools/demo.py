@@ -34,13 +34,13 @@ _STARTUP_TIMEOUT = 120.0
 
 @dataclass(frozen=True)
 class DemoLocation:
-    """This says where a demo is, and how the user refers to it."""
+    """This is a demo's directory, and how the user refers to it."""
 
     directory: str
     command: str
     """The command line that selects this demo, for hints: `pgctl demo`, with --dir if that is needed."""
     user_file: str
-    """The user's configuration file, which is to point to the demo so that plain `pgctl list` finds it. It may be empty."""
+    """The path of the user's configuration file, or "" for none. The demo writes it, so that plain `pgctl list` works."""
 
 
 @click.command("demo")
@@ -74,7 +74,11 @@ def demo(action: str, nodes: int | None, dcs: str | None, directory: str | None,
 
 
 def _locate(directory: str | None, action: str) -> DemoLocation:
-    """Returns the demo in `directory`, else in the default one. `stop` and `status` prefer the demo in the user's file."""
+    """Returns the location of the demo in `directory`.
+
+    Without a directory, `stop` and `status` mean the demo that the user's configuration file points to. If there is none,
+    and for `start`, the default directory is used.
+    """
     environment = load.take_environment()  # the agents must not inherit this program's variables
     home = environment.get("HOME", "")
     user_file = environment.get("PGCTL_DEMO_CONFIG", f"{home}/.config/pgctl/pgctl.yaml" if home else "")
@@ -97,16 +101,7 @@ def start(location: DemoLocation, nodes: int | None, dcs: str | None, *, detach:
             hint="Run it as an ordinary user: `make demo` picks one, or use `runuser -u postgres -- pgctl demo`.",
         )
     files.check_directory(location.directory)
-    earlier_plan = files.read_plan(location.directory)
-    if earlier_plan and fresh:
-        stop(location)
-        _remove(earlier_plan)
-        earlier_plan = None
-    if earlier_plan and not _agrees_with_options(earlier_plan, nodes, dcs):
-        raise UsageError(
-            f"there is a demo in {earlier_plan.directory} with {len(earlier_plan.nodes)} members on {earlier_plan.dcs}",
-            hint="Use --fresh to begin again, or --dir for another directory.",
-        )
+    earlier_plan = _plan_to_continue(location, nodes, dcs, fresh=fresh)
     if earlier_plan and files.supervisor_pid(location.directory):
         click.echo(f"The demo in {earlier_plan.directory} runs already; `{location.command} stop` stops it.")
         files.write_user_file(earlier_plan, location.user_file)
@@ -115,10 +110,30 @@ def start(location: DemoLocation, nodes: int | None, dcs: str | None, *, detach:
         return ExitCode.DONE
     if earlier_plan:
         supervisor.stop_orphans(earlier_plan, SystemClock())
-    demo_plan = plan.refresh(earlier_plan) if earlier_plan else plan.new(location.directory, nodes or 3, dcs or "sqlite")
+        demo_plan = plan.refresh(earlier_plan)
+    else:
+        demo_plan = plan.new(location.directory, nodes or 3, dcs or "sqlite")
     click.echo(f"{'Continuing' if earlier_plan else 'Building'} {len(demo_plan.nodes)} members in {demo_plan.directory}")
     files.write_all(demo_plan)
     return _launch(demo_plan, location, detach)
+
+
+def _plan_to_continue(location: DemoLocation, nodes: int | None, dcs: str | None, *, fresh: bool) -> Plan | None:
+    """Returns the plan of the earlier demo in the directory, or None if there is none. `fresh` first deletes that demo.
+
+    Raises UsageError if the earlier demo contradicts --nodes or --dcs.
+    """
+    earlier_plan = files.read_plan(location.directory)
+    if earlier_plan and fresh:
+        stop(location)
+        _remove(earlier_plan)
+        return None
+    if earlier_plan and not _agrees_with_options(earlier_plan, nodes, dcs):
+        raise UsageError(
+            f"there is a demo in {earlier_plan.directory} with {len(earlier_plan.nodes)} members on {earlier_plan.dcs}",
+            hint="Use --fresh to begin again, or --dir for another directory.",
+        )
+    return earlier_plan
 
 
 def _agrees_with_options(demo_plan: Plan, nodes: int | None, dcs: str | None) -> bool:
@@ -127,16 +142,19 @@ def _agrees_with_options(demo_plan: Plan, nodes: int | None, dcs: str | None) ->
 
 
 def _launch(demo_plan: Plan, location: DemoLocation, detach: bool) -> ExitCode:
-    """Starts the supervisor. In the foreground it reads a pipe from this process, and stops the cluster when that closes."""
+    """Starts the supervisor, waits for the cluster and, unless detached, shows it until Ctrl-C stops it.
+
+    Unless detached, the supervisor reads a pipe from this process. So it stops the cluster even if this process is killed.
+    """
     command = [sys.executable, "-m", supervisor.__name__, demo_plan.directory]
     if detach:
         command.append("--detached")
     with open(demo_plan.path("demo.log"), "ab") as log:
         stdin = subprocess.DEVNULL if detach else subprocess.PIPE
-        child = subprocess.Popen(command, stdin=stdin, stdout=log, stderr=log, start_new_session=True)
+        supervisor_process = subprocess.Popen(command, stdin=stdin, stdout=log, stderr=log, start_new_session=True)
     try:
         files.write_user_file(demo_plan, location.user_file)
-        _wait_until_up(demo_plan, child)
+        _wait_until_all_stream(demo_plan, supervisor_process)
         if not detach:
             _watch(demo_plan, location, "Ctrl-C stops everything.")
             return stop(location)
@@ -144,7 +162,7 @@ def _launch(demo_plan: Plan, location: DemoLocation, detach: bool) -> ExitCode:
         click.echo(f"The cluster runs in the background; `{location.command} stop` stops it.")
         return ExitCode.DONE
     except KeyboardInterrupt:
-        child.terminate()  # `stop` would miss a supervisor that has not taken its lock yet
+        supervisor_process.terminate()  # `stop` would miss a supervisor that has not taken its lock yet
         return stop(location)
     except ServerError:
         if not detach:
@@ -152,11 +170,11 @@ def _launch(demo_plan: Plan, location: DemoLocation, detach: bool) -> ExitCode:
         raise
 
 
-def _wait_until_up(demo_plan: Plan, child: "subprocess.Popen[bytes]") -> None:
+def _wait_until_all_stream(demo_plan: Plan, supervisor_process: "subprocess.Popen[bytes]") -> None:
     """Shows what each member is doing until all of them work. Raises ServerError when that takes too long."""
     with closing(_open_context(demo_plan)) as context:
         deadline = context.deadline(_STARTUP_TIMEOUT)
-        while context.clock.now() < deadline and child.poll() is None:
+        while context.clock.now() < deadline and supervisor_process.poll() is None:
             with suppress(PgctlError):  # the DCS need not answer yet, nor hold the cluster
                 cluster = context.read_cluster(event_history=False)
                 for member in cluster.members:
@@ -185,7 +203,7 @@ def _watch(demo_plan: Plan, location: DemoLocation, last_line: str) -> None:
             return result
 
         if watch.is_on_terminal(context):
-            watch.repeat(context, draw, 2.0)
+            watch.repeat(context, draw, interval=2.0)
         else:
             draw()
             files.wait_for_end(demo_plan.directory)
@@ -193,6 +211,7 @@ def _watch(demo_plan: Plan, location: DemoLocation, last_line: str) -> None:
 
 
 def _open_context(demo_plan: Plan) -> CommandContext:
+    """Returns the context that a command would get with the demo's configuration file."""
     context = CommandContext()
     context.configure({"config_file": demo_plan.ctl_file})
     return context
@@ -248,7 +267,10 @@ def status(location: DemoLocation) -> ExitCode:
 
 @contextmanager
 def _acting_as_owner(location: DemoLocation) -> Iterator[None]:
-    """Makes root act as the demo's owner in the block, because that user can write any process id into its files."""
+    """Makes root act as the demo's owner in the block.
+
+    The owner can write any process id into the demo's files, and so could otherwise make root signal any process.
+    """
     existing_path = privileges.nearest_existing(location.directory)
     with explained(f"cannot control the demo in {location.directory}"), privileges.acting_for(existing_path):
         yield

@@ -21,15 +21,15 @@ from pgctl.model.values import addresses
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.escapes import escape
 
-CLIENT_FILE = "/etc/haproxy/pgctl-client.pem"
-"""HAProxy wants a certificate and its key in one file."""
+CLIENT_PEM_FILE = "/etc/haproxy/pgctl-client.pem"
+"""The health checks read pgctl's client certificate and its key from here, because HAProxy wants both in one file."""
 
-_NOT_IN_NAMES = re.compile(r"[^A-Za-z0-9_.:-]")
-_HOST = re.compile(r"[A-Za-z0-9_.:-]+")
-_PRIMARY = "primary"
+_FORBIDDEN_IN_NAMES = re.compile(r"[^A-Za-z0-9_.:-]")
+_SAFE_HOST = re.compile(r"[A-Za-z0-9_.:-]+")
+_FALLBACK_SERVER = "primary"
 """The name of the backup server through which the read listener falls back to the write listener."""
 
-_FILE = """\
+_CONFIGURATION_TEMPLATE = """\
 # Port {write_port} leads to the primary of {cluster}, port {read_port} to its standbys.
 # Append this to /etc/haproxy/haproxy.cfg, and reload HAProxy. Do so again when members come, go or move.
 {certificate}
@@ -62,7 +62,7 @@ listen {name}-read
     server {primary} 127.0.0.1:{write_port} backup
 """
 
-_COMMON = """\
+_SETTINGS_OF_BOTH_LISTENERS = """\
     default-server init-addr last,libc,none
     option redispatch 1
     mode tcp
@@ -74,9 +74,9 @@ _COMMON = """\
     option clitcpka
     option srvtcpka"""
 
-_CERTIFICATE = """\
+_CERTIFICATE_INSTRUCTIONS = """\
 # Checks show the client certificate of pgctl. Make its file on HAProxy's host, and again when it is renewed:
-#     (umask 077; cat {files} > {made})
+#     (umask 077; cat {files} > {pem_file})
 """
 
 
@@ -96,20 +96,20 @@ def haproxy(context: CommandContext, cluster: str | None, port: int) -> None:
     It is made from the members that the DCS knows now, with a listener for writing and one for reading.
     """
     current = context.read_keys(cluster)
-    section = context.configuration().ctl
-    servers = select_servers(current, section)
+    ctl_section = context.configuration().ctl
+    server_lines = _server_lines_by_member(current, ctl_section)
     for member in current.members:
-        if member.name not in servers:
+        if member.name not in server_lines:
             context.warn(f"{member.name} is left out: its server or its REST API has no address that HAProxy can use")
-    if not servers:
+    if not server_lines:
         raise PgctlError(f"{current.scope} has no member with a known address")
-    context.print_text(render(current.scope, tuple(servers.values()), port, section))
+    context.print_text(render(current.scope, tuple(server_lines.values()), port, ctl_section))
 
 
-def select_servers(cluster: Cluster, section: CtlSection) -> dict[str, str]:
+def _server_lines_by_member(cluster: Cluster, ctl_section: CtlSection) -> dict[str, str]:
     """Returns each member's `server` line. Members without a usable address are left out."""
     lines: dict[str, str] = {}
-    taken = {_PRIMARY}
+    taken_names = {_FALLBACK_SERVER}
     for member in sorted(cluster.members, key=lambda member: member.name):
         server = _safe_endpoint(member.conn_url)
         api = _safe_endpoint(member.api_url)
@@ -117,18 +117,19 @@ def select_servers(cluster: Cluster, section: CtlSection) -> dict[str, str]:
             continue
         server_host, server_port = server
         api_host, api_port = api
-        name = _unique_name(to_haproxy_name(member.name), taken)
-        taken.add(name)
+        name = _unique_name(to_haproxy_name(member.name), taken_names)
+        taken_names.add(name)
+        # Clients are sent to PostgreSQL, but the health check asks the agent's REST API.
         check_host = f"[{api_host}]" if ":" in api_host else api_host
         check_address = f" addr {check_host}" if api_host != server_host else ""
-        check = f"check{check_address} port {api_port}{_tls_check_options(member, section)}"
+        check = f"check{check_address} port {api_port}{_tls_check_options(member, ctl_section)}"
         lines[member.name] = f"server {name} {addresses.join(server_host, server_port)} {check}"
     return lines
 
 
 def to_haproxy_name(text: str) -> str:
     """Converts `text` to a valid name for HAProxy."""
-    return _NOT_IN_NAMES.sub("_", text) or "_"
+    return _FORBIDDEN_IN_NAMES.sub("_", text) or "_"
 
 
 def _unique_name(name: str, taken: set[str]) -> str:
@@ -144,33 +145,33 @@ def _unique_name(name: str, taken: set[str]) -> str:
 def _safe_endpoint(url: str | None) -> tuple[str, int] | None:
     """Returns host and port, or None if there is no host or it has characters that HAProxy would read as syntax."""
     endpoint = addresses.host_port(url or "")
-    return endpoint if endpoint and _HOST.fullmatch(endpoint[0]) else None
+    return endpoint if endpoint and _SAFE_HOST.fullmatch(endpoint[0]) else None
 
 
-def _tls_check_options(member: Member, section: CtlSection) -> str:
+def _tls_check_options(member: Member, ctl_section: CtlSection) -> str:
     """Returns the options of a health check over TLS, with the CA and client certificate that pgctl itself uses."""
     if urlsplit(member.api_url or "").scheme != "https":
         return ""
-    ca_file = shlex.quote(section.cacert) if section.cacert else "@system-ca"
-    trust = "verify none" if section.insecure else f"verify required ca-file {ca_file}"
-    return f" check-ssl {trust}" + (f" crt {CLIENT_FILE}" if section.certfile else "")
+    ca_file = shlex.quote(ctl_section.cacert) if ctl_section.cacert else "@system-ca"
+    trust = "verify none" if ctl_section.insecure else f"verify required ca-file {ca_file}"
+    return f" check-ssl {trust}" + (f" crt {CLIENT_PEM_FILE}" if ctl_section.certfile else "")
 
 
-def render(scope: str, servers: Sequence[str], port: int, section: CtlSection) -> str:
+def render(scope: str, server_lines: Sequence[str], port: int, ctl_section: CtlSection) -> str:
     """Returns the text of the configuration file."""
     certificate = ""
-    if any(CLIENT_FILE in server for server in servers):
-        files = " ".join(shlex.quote(file) for file in (section.certfile, section.keyfile) if file)
-        certificate = _CERTIFICATE.format(files=files, made=CLIENT_FILE)
-    return _FILE.format(
+    if any(CLIENT_PEM_FILE in line for line in server_lines):
+        files = " ".join(shlex.quote(file) for file in (ctl_section.certfile, ctl_section.keyfile) if file)
+        certificate = _CERTIFICATE_INSTRUCTIONS.format(files=files, pem_file=CLIENT_PEM_FILE)
+    return _CONFIGURATION_TEMPLATE.format(
         cluster=escape(scope),
         name=to_haproxy_name(scope),
         write_port=port,
         read_port=port + 1,
         certificate=certificate,
-        common=_COMMON,
+        common=_SETTINGS_OF_BOTH_LISTENERS,
         read_balance=READ_BALANCE,
         read_check=READ_CHECK,
-        servers="\n".join(f"    {server}" for server in servers),
-        primary=_PRIMARY,
+        servers="\n".join(f"    {line}" for line in server_lines),
+        primary=_FALLBACK_SERVER,
     )
