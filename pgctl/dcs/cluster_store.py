@@ -71,23 +71,23 @@ class ClusterStore:
 
     def parse_snapshot(self, snapshot: Snapshot, *, event_history: bool = True) -> Cluster:
         """Returns the cluster as `read` does, from a snapshot of the caller's. It updates `revision` and `notes` too."""
-        cache_key = (dict(snapshot.items), event_history)
-        cached_key, cluster = self._last_parsed or (None, None)
-        if cluster is None or cached_key != cache_key:
+        parser_input = (dict(snapshot.items), event_history)
+        last_input, cluster = self._last_parsed or (None, None)
+        if cluster is None or last_input != parser_input:
             cluster = self._parse(snapshot, event_history=event_history)
-        self._last_parsed = cache_key, cluster
+        self._last_parsed = parser_input, cluster
         self.revision = snapshot.revision
         return cluster._replace(pod_namespace=self._store.pod_namespace)
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
-        """See `Store.snapshot`. Unlike `read`, any thread may call it."""
+        """Reads the cluster's keys without parsing them. Unlike `read`, any thread may call it."""
         return self._store.snapshot(budget=budget)
 
     def _parse(self, snapshot: Snapshot, *, event_history: bool) -> Cluster:
-        """Returns the cluster in a snapshot, and notes its settings and errors."""
+        """Returns the cluster in a snapshot. It remembers the settings for the next reading, and updates `notes`."""
         text = _value(snapshot, keys.CONFIG)
         config = None if text is None else cluster_documents.read_config(text)
-        self._settings, notes = settings_document.read(config, self._settings, _settings_kept_by_leader(snapshot))
+        self._settings, notes = settings_document.read(config, self._settings, _leaders_substitute_settings(snapshot))
         if text is not None and config is None:
             notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
         self.notes = (*notes, *malformed_documents(snapshot))
@@ -104,28 +104,28 @@ class ClusterStore:
         return cluster
 
     def servers(self, *, budget: Seconds) -> DcsServers:
-        """See `Store.servers`. If the DCS does not list them, they are unknown."""
+        """Returns the DCS's voting servers with their health, or the reason why they could not be listed."""
         try:
             return self._store.servers(budget=budget)
         except StoreUnreachable as error:
             return DcsServers(unknown=str(error))
 
     def leader_lease_until(self, *, budget: Seconds) -> Instant | None:
-        """See `Store.leader_lease_until`. Returns None, too, if the DCS does not answer."""
+        """Returns the earliest time at which the leader's lease can expire; None if the DCS cannot say or is unreachable."""
         with suppress(StoreUnreachable):
             return self._store.leader_lease_until(budget=budget)
         return None
 
     def services(self, *, budget: Seconds) -> Mapping[str, tuple[str, int]]:
-        """See `Store.services`."""
+        """Returns the host and port of the Kubernetes Service for each role that has one."""
         return self._store.services(budget=budget)
 
     def removed_members(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
-        """See `Store.removed_members`."""
+        """Returns those of `names` whose pods Kubernetes has removed by scaling down."""
         return self._store.removed_members(names, budget=budget)
 
     def log_in_with(self, section: StoreSection) -> bool:
-        """See `Store.log_in_with`."""
+        """Uses the credentials of `section` from the next request on. Returns False if this kind of DCS cannot do that."""
         return self._store.log_in_with(section)
 
     # --- the lease ---
@@ -158,7 +158,7 @@ class ClusterStore:
         return self._store.put(keys.STATUS, cluster_documents.write_status(status), budget=budget)
 
     def write_claim(self, claim: TimelineClaim, *, expect: Revision, budget: Seconds) -> WriteResult:
-        """Claims a timeline. The comparison makes the claim exclusive."""
+        """Reserves a timeline for a promotion. The comparison keeps two members from claiming the same timeline."""
         return self._store.put(keys.PROMOTION, cluster_documents.write_timeline_claim(claim), expect=expect, budget=budget)
 
     def write_history(self, history: History, *, budget: Seconds) -> WriteResult:
@@ -176,15 +176,16 @@ class ClusterStore:
     ) -> WriteResult:
         """Replaces `/config`, unless it has changed since `cluster` was read.
 
-        The event history records `by` as the author, or else this object's `author`. Raises RequestRefused if this kind of
-        `change` may not alter one of the keys (see `config_owners`), and ConfigError.
+        The event history records `by` as the author, or else this object's `author`. Some settings may be altered only by
+        certain commands (see `config_owners`), and `change` says which kind of command this is. Raises RequestRefused if it
+        may not alter one of the settings, and ConfigError.
         """
         document = config_owners.permitted_document(cluster.config, new_config, change)
         timestamp = events.stamp(self._store.clock.wall())
         deadline = Instant(self._store.clock.now() + budget)
         outcome = self.write_config(document, expect=cluster.revision("config"), budget=budget)
         if isinstance(outcome, Applied):
-            with suppress(PgctlError):  # the change stands, and the leader records it without its author
+            with suppress(PgctlError):  # the settings are written; if this fails, the leader records them without an author
                 stored_config = cluster_documents.read_config(self.config_text(document)) or {}
                 author = by or self._author()
                 self._update_event_history(
@@ -195,16 +196,16 @@ class ClusterStore:
                 )
         return outcome
 
-    def _update_event_history(self, change: Callable[[EventHistory], EventHistory], deadline: Instant) -> None:
-        """Applies `change` to the event history, and retries until `deadline` while the leader's writes get in between."""
+    def _update_event_history(self, update: Callable[[EventHistory], EventHistory], deadline: Instant) -> None:
+        """Reads the event history, applies `update`, and writes it. If the leader wrote first, retries until `deadline`."""
         clock = self._store.clock
         while (remaining_s := deadline - clock.now()) > 0:
             request_budget = Seconds(remaining_s / 2)
             item = self._store.snapshot(budget=request_budget).items.get(keys.EVENTS)
-            if item is None:  # an event history is only added to here, never begun
+            if item is None:  # this method only adds to an existing event history
                 return
             event_history = events.read(item.value)
-            new_history = change(event_history)
+            new_history = update(event_history)
             if new_history == event_history:
                 return
             outcome = self.write_event_history(new_history, expect=item.revision, budget=request_budget)
@@ -256,7 +257,10 @@ class ClusterStore:
         return self._store.put(keys.JOIN_TOKENS, join_tokens.write_tokens(tokens), expect=expect, budget=budget)
 
     def read_grants(self, *, budget: Seconds) -> tuple[tuple[Grant, ...], Revision]:
-        """Returns the grants of the access files, and the revision to expect when writing them. Raises StoreUnreachable."""
+        """Returns the grants, and the revision to compare when writing them. Raises StoreUnreachable.
+
+        A grant lets the holder of an access file (`pgctl access new`) call the agents' REST API.
+        """
         item = self._store.snapshot(budget=budget).items.get(keys.ACCESS)
         return ((), ABSENT) if item is None else (access_grants.read(item.value), item.revision)
 
@@ -270,7 +274,7 @@ class ClusterStore:
         return (BackupState(), ABSENT) if item is None else (backups.read(item.value), item.revision)
 
     def write_backup(self, state: BackupState, *, expect: Revision, budget: Seconds) -> WriteResult:
-        """Writes the state of the backups. The comparison ensures that only one member begins each run."""
+        """Writes the state of the backups. The comparison ensures that only one member begins each backup or test."""
         return self._store.put(keys.BACKUP, json_values.dump(backups.to_mapping(state)), expect=expect, budget=budget)
 
     def change_drain(
@@ -286,10 +290,9 @@ class ClusterStore:
         deadline = Instant(self._store.clock.now() + budget)
         outcome = self._store.put(keys.DRAINS, drains.write(marks), expect=cluster.revision(keys.DRAINS), budget=budget)
         if isinstance(outcome, Applied) and marks.keys() != cluster.drains.keys():
-            event = Event(
-                timestamp, EventKind.UNDRAIN if drain is None else EventKind.DRAIN, target=name, by=by or self._author()
-            )
-            with suppress(PgctlError):  # the change stands
+            kind = EventKind.UNDRAIN if drain is None else EventKind.DRAIN
+            event = Event(timestamp, kind, target=name, by=by or self._author())
+            with suppress(PgctlError):  # the mark is written, even if its event is lost
                 self._update_event_history(lambda event_history: events.with_event(event_history, event), deadline)
         return outcome
 
@@ -313,12 +316,13 @@ class ClusterStore:
         nested_clusters = namespace.split(items)
         nested_keys = {f"{scope}/{key}" for scope, nested_items in nested_clusters.items() for key in nested_items}
         cluster_keys = items.keys() - nested_keys
-        for key in sorted(cluster_keys, key=lambda key: (key == keys.INITIALIZE, key)):
+        keys_with_initialize_last = sorted(cluster_keys, key=lambda key: (key == keys.INITIALIZE, key))
+        for key in keys_with_initialize_last:
             self._store.delete(key, budget=budget)
         return len(cluster_keys)
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        """See `Store.watch`."""
+        """Calls `changed` with the keys that change after the revision `since`, until the budget ends (`Store.watch`)."""
         self._store.watch(since, changed, budget=budget)
 
     def close(self) -> None:
@@ -361,7 +365,7 @@ def build_cluster(
 def read_clusters(store: Store, *, budget: Seconds, warn: Callable[[str], None] = lambda _: None) -> tuple[Cluster, ...]:
     """Reads all clusters of a namespace, sorted by name and without event histories. `store` must have no scope.
 
-    It calls `warn` if there may be more. Raises StoreUnreachable.
+    It calls `warn` if the DCS has hidden keys from this login, so that clusters may be missing. Raises StoreUnreachable.
     """
     snapshot = store.snapshot(budget=budget)
     if snapshot.is_filtered:
@@ -403,7 +407,7 @@ def _value(snapshot: Snapshot, key: str) -> str | None:
     return None if item is None else item.value
 
 
-def _settings_kept_by_leader(snapshot: Snapshot) -> Mapping[str, object]:
+def _leaders_substitute_settings(snapshot: Snapshot) -> Mapping[str, object]:
     """Returns the values that the leader keeps in effect in place of invalid settings, as its member key reports."""
     name = _value(snapshot, keys.LEADER)
     text = _value(snapshot, keys.member(name)) if name else None

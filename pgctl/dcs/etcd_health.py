@@ -26,7 +26,7 @@ _ACTIVE_PEER_METRIC = r'\netcd_network_active_peers\{[^}]*Remote="(\w+)"[^}]*\} 
 
 
 class ListedMember(NamedTuple):
-    """A member as etcd lists it. Its `id` is hexadecimal, and it has no name until it has started once."""
+    """A member as etcd lists it. Its `id` is hexadecimal, and stands in for its name until it has started once."""
 
     id: str
     name: str
@@ -47,12 +47,15 @@ def listed_member(member_id: str, row: Mapping[str, object]) -> ListedMember:
     """Parses a row of etcd's list of members. The caller passes the id, the only field that differs between the APIs."""
     client_urls = tuple(url.rstrip("/") for url in json_values.texts(row.get("clientURLs")))
     return ListedMember(
-        member_id, json_values.text(row.get("name")) or member_id, client_urls, json_values.texts(row.get("peerURLs"))
+        id=member_id,
+        name=json_values.text(row.get("name")) or member_id,
+        client_urls=client_urls,
+        peer_urls=json_values.texts(row.get("peerURLs")),
     )
 
 
 def poll(
-    members: Sequence[ListedMember], known_urls: Collection[str], access: EtcdOptions, http: Http, timeout: Seconds
+    members: Sequence[ListedMember], known_urls: Collection[str], options: EtcdOptions, http: Http, timeout: Seconds
 ) -> DcsServers:
     """Fetches the metrics of all members at once, and returns the voting members with their health.
 
@@ -62,7 +65,7 @@ def poll(
     if not members:
         return DcsServers(PRODUCT, unknown="etcd does not list its members for this login")
     urls = set(known_urls)
-    if not access.uses_proxies:
+    if not options.uses_proxies:
         urls.update(member.client_urls[0] for member in members if member.client_urls)
     answers = threads.as_completed(partial(_fetch_metrics, http, timeout), urls, "etcd member", max_parallel=len(urls) + 1)
     return judge(members, [metrics for metrics in answers if metrics is not None], known_urls)
@@ -92,18 +95,29 @@ def judge(
     members: Sequence[ListedMember], all_metrics: Collection[MemberMetrics], known_urls: Collection[str]
 ) -> DcsServers:
     """Returns the voting members with their health. Metrics from any other etcd cluster are ignored. Pure."""
-    metrics_by_id = {metrics.id: metrics for metrics in all_metrics if any(metrics.id == member.id for member in members)}
+    member_ids = {member.id for member in members}
+    metrics_by_id = {metrics.id: metrics for metrics in all_metrics if metrics.id in member_ids}
     servers = []
     for member in sorted(members, key=lambda member: member.name):
-        if member.id in metrics_by_id and metrics_by_id[member.id].is_learner:  # the v2 API lists it like any other
+        is_learner = member.id in metrics_by_id and metrics_by_id[member.id].is_learner
+        if is_learner:  # it does not vote, but the v2 API lists it like any other member
             continue
         urls = (*member.client_urls, *member.peer_urls)
-        hosts = tuple(host for host, _ in filter(None, map(addresses.host_port, urls)))
-        health, why = _judge_member(
-            member, metrics_by_id, is_expected_to_answer=any(url in known_urls for url in member.client_urls)
-        )
+        hosts = _hosts_in_urls(urls)
+        is_used_by_client = any(url in known_urls for url in member.client_urls)
+        health, why = _judge_member(member, metrics_by_id, is_expected_to_answer=is_used_by_client)
         servers.append(DcsServer(member.name, address=urls[0] if urls else "", health=health, why=why, hosts=hosts))
     return DcsServers(PRODUCT, tuple(servers))
+
+
+def _hosts_in_urls(urls: Sequence[str]) -> tuple[str, ...]:
+    """Returns the host of each URL that can be parsed."""
+    hosts = []
+    for url in urls:
+        if address := addresses.host_port(url):
+            host, _ = address
+            hosts.append(host)
+    return tuple(hosts)
 
 
 def _judge_member(

@@ -33,12 +33,13 @@ class RelayedReading(NamedTuple):
     snapshot: Snapshot
     alarms: tuple[Alarm, ...] = ()
     etcd_members: tuple[EtcdStatus, ...] = ()
+    """The members of the etcd that `pgctl setup` runs; empty for any other DCS."""
     etcd_age: float = 0.0
-    """The agent has polled `etcd_members` so many seconds ago."""
+    """Seconds since the agent polled the DCS's servers, whether they are in `etcd_members` or in `dcs`."""
     has_drains: bool = True
     """Whether the agent relays the key `drains`. An earlier release leaves it out."""
     dcs: DcsServers = NOT_REPLICATED
-    """The servers of a DCS that `pgctl setup` does not run. They are as old as `etcd_age` says."""
+    """The servers of a DCS that `pgctl setup` does not run."""
 
 
 def write(reading: RelayedReading) -> str:
@@ -95,7 +96,7 @@ def _read_dcs_servers(fields: Mapping[str, object]) -> DcsServers:
         DcsServer(
             name=str(row.get("name")),
             address=str(row.get("address")),
-            health=next((health for health in Health if health == row.get("health")), Health.UNCHECKED),
+            health=_read_health(row.get("health")),
             why=str(row.get("why")),
             hosts=json_values.texts(row.get("hosts")),
             members=json_values.texts(row.get("members")),
@@ -103,6 +104,11 @@ def _read_dcs_servers(fields: Mapping[str, object]) -> DcsServers:
         for row in json_values.rows(fields.get("servers"))
     )
     return DcsServers(str(fields.get("product")), tuple(servers), json_values.text(fields.get("unknown")))
+
+
+def _read_health(value: object) -> Health:
+    """Returns the health of that name, or UNCHECKED for a name that this release does not know."""
+    return next((health for health in Health if health == value), Health.UNCHECKED)
 
 
 def _public_value(key: str, value: str) -> str | None:
@@ -113,8 +119,7 @@ def _public_value(key: str, value: str) -> str | None:
             return "unreadable"  # not JSON either, so the client sees the fault, but no secret that the text may hold
         return cluster_documents.write_config(secret_settings.for_access_files(config))
     if key == keys.BACKUP:
-        repositories = (repository._replace(configuration="", proposed="") for repository in backups.read(value))
-        return json_values.dump(backups.to_mapping(backups.BackupState(*repositories)))
+        return _public_backups(value)
     if key == keys.EVENTS:
         return _public_events(value)
     if name := keys.member_name(key):
@@ -122,11 +127,19 @@ def _public_value(key: str, value: str) -> str | None:
     return value if key in _PUBLIC_KEYS else None
 
 
+def _public_backups(text: str) -> str:
+    """Returns the state of the backups without the hashes of each repository's options and secrets."""
+    repositories = (repository._replace(configuration="", proposed="") for repository in backups.read(text))
+    return json_values.dump(backups.to_mapping(backups.BackupState(*repositories)))
+
+
 def _public_events(text: str) -> str:
     """Returns the event history without its hash of the settings, which would let a client test guesses at a password."""
     document = json_values.fields(json_values.load(text))
-    seen = json_values.fields(document.get("seen"))
-    return json_values.dump({**document, "seen": {**seen, "config": ""}}) if seen else text
+    last_seen_state = json_values.fields(document.get("seen"))
+    if not last_seen_state:
+        return text
+    return json_values.dump({**document, "seen": {**last_seen_state, "config": ""}})
 
 
 def _public_member(name: str, text: str) -> str:
@@ -135,5 +148,9 @@ def _public_member(name: str, text: str) -> str:
     Patroni and earlier releases write those values in plain text. Parsing the document hides them.
     """
     field = "pending_restart_reason"
-    reasons = member_document.to_mapping(member_document.read_member(name, text)).get(field)
-    return json_values.dump({**json_values.fields(json_values.load(text)), field: reasons}) if reasons else text
+    member = member_document.read_member(name, text)
+    redacted_reasons = member_document.to_mapping(member).get(field)
+    if not redacted_reasons:
+        return text
+    document = json_values.fields(json_values.load(text))
+    return json_values.dump({**document, field: redacted_reasons})

@@ -129,7 +129,7 @@ class Store(ABC):
     largest_value = 1000 * 1024
     """The most bytes in one value. ZooKeeper allows one MB for the whole request."""
     renews_cheaply_after_read = False
-    """Whether a renewal takes one request right after a reading, and two at any other time."""
+    """Whether a renewal is cheaper right after a reading of the cluster: one request, against two at any other time."""
     pod_namespace = ""
     """The Kubernetes namespace, if the members are pods."""
 
@@ -232,7 +232,7 @@ class Store(ABC):
         return frozenset()
 
     def check_members_rights(self, member: str, *, budget: Seconds) -> None:
-        """Raises StoreUnreachable if the DCS says that this login could not do that member's writes. Changes nothing."""
+        """Raises StoreUnreachable if this login lacks a permission that the agent of `member` needs. Changes nothing."""
         return
 
     def log_in_with(self, section: StoreSection) -> bool:

@@ -33,10 +33,10 @@ class OpenedStream(NamedTuple):
 
 
 class Streams:
-    """The streams of one DCS; `store` is its name in messages. `close` ends them permanently, from any thread."""
+    """The watch streams of one DCS. `close` ends them permanently, from any thread."""
 
-    def __init__(self, store: str, clock: Clock) -> None:
-        self._dcs_name = store
+    def __init__(self, dcs_name: str, clock: Clock) -> None:
+        self._dcs_name = dcs_name
         self._clock = clock
         self._open_streams: set[Stream] = set()
         self.closed = threading.Event()
@@ -70,9 +70,10 @@ class Streams:
                     url, stream, revision = open_stream(revision, OPEN_WITHIN)
                     self._open_streams.add(stream)
                     try:
-                        if self.closed.is_set():  # `close` may have missed this stream
+                        if self.closed.is_set():  # `close` may have run before this stream was added
                             return
-                        for line in islice(stream.lines(Seconds(min(remaining_s, _MAX_STREAM_AGE))), max_lines):
+                        lifetime = Seconds(min(remaining_s, _MAX_STREAM_AGE))
+                        for line in islice(stream.lines(lifetime), max_lines):
                             revision = handle_line(line, revision)
                             if revision == START_OVER:
                                 break

@@ -3,9 +3,9 @@
 python-consul builds the requests and parses the answers. Version 1.1 cannot do the following, so it is done here:
 
 - Its transport has no timeout, so a frozen agent would block a renewal for ever. It also cannot tell whether a failed write
-  was sent, cannot interrupt a blocking query, and puts the token into URLs. `_Agent` sends through `net.Http` instead.
+  was sent, cannot interrupt a blocking query, and puts the token into URLs. `_Transport` sends through `net.Http` instead.
 - Its `Consul` class lets CONSUL_HTTP_ADDR and CONSUL_HTTP_TOKEN override the configuration, and sends transactions without
-  the datacenter. So the endpoint classes are used without it.
+  the datacenter. So its classes for each part of the API, such as `Consul.KV`, are used directly.
 - `Session.create` rejects a ttl below ten seconds, even if the agent allows it, and `Catalog.register` has no NodeMeta.
   These two requests are built here.
 """
@@ -20,7 +20,7 @@ from consul import base
 
 from pgctl.dcs.client_errors import LeaseGone
 from pgctl.dcs.consul import messages
-from pgctl.dcs.consul.messages import Listing, Operation
+from pgctl.dcs.consul.messages import Listing, Operation, RollbackReasons
 from pgctl.dcs.consul.options import ConsulOptions
 from pgctl.dcs.endpoints import Endpoints
 from pgctl.model.stored.cluster import Revision
@@ -43,26 +43,26 @@ class ConsulClient:
     All methods raise StoreUnreachable, such as Refusal. Those that change something also raise OutcomeUnknown.
     """
 
-    def __init__(self, access: ConsulOptions, clock: Clock) -> None:
+    def __init__(self, options: ConsulOptions, clock: Clock) -> None:
         """Raises ConfigError for unusable TLS files."""
-        self._access = access
+        self._options = options
         self._clock = clock
-        self._http = Http(access.tls, clock=clock)
-        self._watch_http = Http(access.tls, clock=clock)
+        self._http = Http(options.tls, clock=clock)
+        self._watch_http = Http(options.tls, clock=clock)
         """Only for blocking queries, so that they can be interrupted."""
-        self._endpoints = Endpoints("Consul", [access.url], clock)
+        self._endpoints = Endpoints("Consul", [options.url], clock)
         self._closed = False
 
     @property
     def token(self) -> str:
-        return self._access.token
+        return self._options.token
 
-    def log_in_with(self, access: ConsulOptions) -> None:
+    def log_in_with(self, options: ConsulOptions) -> None:
         """Uses this token and these certificates from the next request on. Raises ConfigError for unusable TLS files."""
         old_http = self._http
-        self._http = Http(access.tls, clock=self._clock)
-        self._watch_http = Http(access.tls, clock=self._clock)
-        self._access = access
+        self._http = Http(options.tls, clock=self._clock)
+        self._watch_http = Http(options.tls, clock=self._clock)
+        self._options = options
         old_http.close()
 
     def read_prefix(self, prefix: str, *, end: Instant) -> tuple[Listing, bool]:
@@ -72,13 +72,13 @@ class ConsulClient:
         empty, one key is read by name, which Consul refuses with an error.
         """
 
-        def read(agent: _Agent) -> tuple[Listing, bool]:
-            return base.Consul.KV(agent).get(prefix, recurse=True, consistency="consistent"), agent.is_filtered
+        def read(transport: _Transport) -> tuple[Listing, bool]:
+            return base.Consul.KV(transport).get(prefix, recurse=True, consistency="consistent"), transport.is_filtered
 
-        listing, is_filtered = self._ask(read, end)
+        listing, is_filtered = self._request(read, end)
         _, entries = listing
         if not entries:
-            self.exists(prefix, end=end)  # called only for that error
+            self.exists(prefix, end=end)  # raises if the token may not read here; the result does not matter
         return listing, is_filtered
 
     def exists(self, key: str, *, end: Instant) -> bool:
@@ -91,30 +91,31 @@ class ConsulClient:
         wait_s = budget * 16 / 17  # Consul adds up to a sixteenth to the wait, and the sum must fit the budget
         wait = f"{max(1, int(wait_s * 1000))}ms"
         end = Instant(self._clock.now() + budget + _ANSWER_MARGIN)
-        consistency = self._access.consistency
+        consistency = self._options.consistency
         return self._read(prefix, end, self._watch_http, index=since, recurse=True, wait=wait, consistency=consistency)
 
-    def transact(self, operations: Sequence[Operation], *, end: Instant) -> Revision | tuple[str, ...]:
+    def transact(self, operations: Sequence[Operation], *, end: Instant) -> Revision | RollbackReasons:
         """Runs a transaction, and returns the new revision of the last key that it wrote. Raises LeaseGone.
 
         If Consul rolls the transaction back, as after a failed comparison, the result is a tuple of its reasons instead.
         """
-        answer: Revision | tuple[str, ...] = self._ask(
-            lambda agent: _run_transaction(agent, operations), end, repeatable=False
+        answer: Revision | RollbackReasons = self._request(
+            lambda transport: _run_transaction(transport, operations), end, repeatable=False
         )
         if not isinstance(answer, tuple):
             return answer
         reasons = answer
         if any(reason.startswith("invalid session") for reason in reasons):
             raise LeaseGone("Consul", reasons[0])
-        if denial := messages.denial("; ".join(dict.fromkeys(reasons))):
+        distinct_reasons = dict.fromkeys(reasons)
+        if denial := messages.denial("; ".join(distinct_reasons)):
             raise denial  # Consul reports a missing permission as a rollback too
         return reasons
 
     def register_node(self, name: str, *, end: Instant) -> None:
         """Adds a node without an agent to the catalog, unless it is there. Its NodeMeta tells operators what it is for."""
         meta = {"purpose": "PostgreSQL's leaders keep their locks here: do not deregister"}
-        node = {"Node": name, "Address": "127.0.0.1", "NodeMeta": meta, "Datacenter": self._access.dc}
+        node = {"Node": name, "Address": "127.0.0.1", "NodeMeta": meta, "Datacenter": self._options.dc}
         self._put("/v1/catalog/register", node, end)
 
     def create_session(self, body: Mapping[str, object], *, end: Instant) -> str:
@@ -124,52 +125,60 @@ class ConsulClient:
     def may_write(self, resource: str, name: str, *, end: Instant) -> bool | None:
         """Returns whether the token may write the resource (`key`, `node`, `session`, `service`) of that name.
 
-        It asks as Consul's own web UI does. Returns None if Consul does not say.
+        It uses the internal API by which Consul's web UI checks permissions. Returns None if Consul does not say.
         """
         question = json.dumps([{"Resource": resource, "Segment": name, "Access": "write"}])
-        text = self._ask(lambda agent: agent.post(lambda answer: answer.body, _AUTHORIZE_PATH, data=question), end)
-        return next((row.get("Allow") is True for row in json_values.rows(json_values.load(str(text)))), None)
+        text = self._request(
+            lambda transport: transport.post(lambda answer: answer.body, _AUTHORIZE_PATH, data=question), end
+        )
+        verdicts = json_values.rows(json_values.load(str(text)))
+        return next((verdict.get("Allow") is True for verdict in verdicts), None)
 
     def read_json(self, path: str, *, end: Instant) -> object:
-        """Returns the answer to a GET. Consul sends a report of bad health with the status 429."""
+        """Returns the parsed answer to a GET. Status 429 is accepted too, because Consul reports bad health with it."""
 
         def parse(answer: Any) -> object:
             if answer.code not in (200, 429):
                 raise base.ConsulException(answer.body)
             return json.loads(answer.body)
 
-        return self._ask(lambda agent: agent.get(parse, path), end)
+        return self._request(lambda transport: transport.get(parse, path), end)
 
     def read_holder(self, key: str, *, end: Instant) -> Mapping[str, object]:
-        """Returns the session that holds the key. It is empty if there is none, or if the token may not read it."""
+        """Returns the fields of the session that holds the key; empty if there is none, or the token may not read it."""
         _, entry = self._read(key, end)
         session = json_values.text(json_values.fields(entry).get("Session"))
         if session is None:
             return {}
-        return json_values.fields(self._ask(lambda agent: base.Consul.Session(agent).info(session)[1], end))
+
+        def read_session(transport: _Transport) -> object:
+            _, session_info = base.Consul.Session(transport).info(session)
+            return session_info
+
+        return json_values.fields(self._request(read_session, end))
 
     def renew_session(self, session: str, *, end: Instant) -> None:
         """Restarts the session's timer. Raises LeaseGone if the session has ended."""
-        self._ask(lambda agent: messages.check_renewed(base.Consul.Session(agent).renew(session), session), end)
+        self._request(lambda transport: messages.check_renewed(base.Consul.Session(transport).renew(session), session), end)
 
     def prove_leader(self, session: str, *, end: Instant) -> None:
         """Makes a consistent read, which Consul's leader answers only after a quorum has confirmed that it is the leader."""
-        self._ask(lambda agent: base.Consul.Session(agent).info(session, consistency="consistent"), end)
+        self._request(lambda transport: base.Consul.Session(transport).info(session, consistency="consistent"), end)
 
     def destroy_session(self, session: str, *, end: Instant) -> None:
-        self._ask(lambda agent: base.Consul.Session(agent).destroy(session), end)
+        self._request(lambda transport: base.Consul.Session(transport).destroy(session), end)
 
     def register(self, service: Mapping[str, object], *, end: Instant) -> None:
         """Registers a service with the agent; `service` holds the arguments of python-consul's `register`."""
-        self._ask(lambda agent: base.Consul.Agent.Service(agent).register(**service), end)
+        self._request(lambda transport: base.Consul.Agent.Service(transport).register(**service), end)
 
     def has_service(self, service: str, *, end: Instant) -> bool:
         """Returns whether the agent has the service of that id."""
-        return bool(self._ask(lambda agent: service in base.Consul.Agent(agent).services(), end))
+        return bool(self._request(lambda transport: service in base.Consul.Agent(transport).services(), end))
 
     def deregister(self, service: str, *, end: Instant) -> None:
         """Removes the service. A missing service is not an error."""
-        self._ask(lambda agent: base.Consul.Agent.Service(agent).deregister(service), end)
+        self._request(lambda transport: base.Consul.Agent.Service(transport).deregister(service), end)
 
     def close(self) -> None:
         """Ends blocking queries at once."""
@@ -178,57 +187,60 @@ class ConsulClient:
         self._http.close()
 
     def _read(self, key: str, end: Instant, http: Http | None = None, **parameters: object) -> Listing:
+        """Reads a key, consistently unless `parameters` say otherwise. They are those of python-consul's `KV.get`."""
         parameters = {"consistency": "consistent", **parameters}
-        listing: Listing = self._ask(lambda agent: base.Consul.KV(agent).get(key, **parameters), end, http=http)
+        listing: Listing = self._request(lambda transport: base.Consul.KV(transport).get(key, **parameters), end, http=http)
         return listing
 
     def _put(self, path: str, body: Mapping[str, object], end: Instant, callback: Any = base.CB.bool()) -> Any:
-        return self._ask(lambda agent: agent.put(callback, path, data=json.dumps(body)), end)
+        """Sends a PUT, and returns what `callback` makes of the answer: by default, whether the request succeeded."""
+        return self._request(lambda transport: transport.put(callback, path, data=json.dumps(body)), end)
 
-    def _ask(
-        self, ask: "Callable[[_Agent], Any]", end: Instant, *, repeatable: bool = True, http: Http | None = None
+    def _request(
+        self, call: "Callable[[_Transport], Any]", end: Instant, *, repeatable: bool = True, http: Http | None = None
     ) -> Any:
-        """Runs `ask` with retries, and returns python-consul's result. Raises Refusal."""
+        """Runs `call`, which makes one request, with retries until `end`. Returns its result. Raises Refusal."""
 
         def attempt(url: str, timeout: Seconds) -> Any:
             if self._closed:
                 raise StoreUnreachable("the DCS client was closed")
-            agent = _Agent(http or self._http, url, self._access, timeout)
+            transport = _Transport(http or self._http, url, self._options, timeout)
             try:
-                return ask(agent)
+                return call(transport)
             except base.ConsulException as error:
-                raise messages.refusal(agent.status, agent.text) from error
+                raise messages.refusal(transport.status, transport.text) from error
             except (ValueError, KeyError, TypeError, AttributeError) as error:
-                raise NoReply(f"{url} gave an answer that is not Consul's", detail=f"status {agent.status}") from error
+                raise NoReply(f"{url} gave an answer that is not Consul's", detail=f"status {transport.status}") from error
 
         return self._endpoints.until_answered(attempt, end, repeatable=repeatable)
 
 
-def _run_transaction(agent: "_Agent", operations: Sequence[Operation]) -> Revision | tuple[str, ...]:
+def _run_transaction(transport: "_Transport", operations: Sequence[Operation]) -> Revision | RollbackReasons:
     """Runs a transaction. A rollback (status 409) returns its reasons, and is not an error."""
     try:
-        return messages.written_revision(base.Consul.Txn(agent).put(list(operations)))
+        return messages.written_revision(base.Consul.Txn(transport).put(list(operations)))
     except base.ClientError:
-        if agent.status != 409:
+        if transport.status != 409:
             raise
-        return messages.failure_reasons(agent.text)
+        return messages.failure_reasons(transport.text)
 
 
-class _Agent:
-    """The client object that python-consul's endpoints need. It sends through `net.Http`, with the token in a header.
+class _Transport:
+    """Stands in for python-consul's `Consul` object for one request. It sends through `net.Http`, the token in a header.
 
     Afterwards `status`, `text` and `is_filtered` describe the last answer, which python-consul does not pass on in full.
     """
 
+    # python-consul reads these defaults. `_send` adds the token and the datacenter itself.
     token = None
     dc = None
     consistency = "default"
 
-    def __init__(self, http: Http, url: str, access: ConsulOptions, timeout: Seconds) -> None:
-        self.http = self  # python-consul calls `agent.http.get`, `.put` and `.post`
+    def __init__(self, http: Http, url: str, options: ConsulOptions, timeout: Seconds) -> None:
+        self.http = self  # python-consul calls `.http.get`, `.http.put` and `.http.post`
         self._pool = http
         self._url = url
-        self._access = access
+        self._options = options
         self._timeout = timeout
         self.status = 0
         self.text = ""
@@ -242,17 +254,18 @@ class _Agent:
         params: Iterable[tuple[str, object]] | None = None,
         data: str = "",
     ) -> T:
-        pairs = list(params or ())
-        if self._access.dc:
-            pairs.append(("dc", self._access.dc))
-        url = self._url + quote(path, safe="/") + (f"?{urlencode(pairs)}" if pairs else "")
-        headers = {"x-consul-token": self._access.token} if self._access.token else {}
+        """Sends one request, and returns the answer as python-consul's `callback` parses it."""
+        query = list(params or ())
+        if self._options.dc:
+            query.append(("dc", self._options.dc))
+        url = self._url + quote(path, safe="/") + (f"?{urlencode(query)}" if query else "")
+        headers = {"x-consul-token": self._options.token} if self._options.token else {}
         body = data.encode() if data else None
         response = self._pool.request(method, url, body=body, headers=headers, timeout=self._timeout)
         self.status = response.status
         self.text = response.body.decode("utf-8", "replace")
         self.is_filtered = response.headers.get("x-consul-results-filtered-by-acls") == "true"
-        if self.status >= 300 and self.status < 400:
+        if 300 <= self.status < 400:
             raise ValueError("a redirect")
         # Consul answers every read with an index, even if it finds nothing. A 404 without one is not Consul's.
         index = response.headers.get("x-consul-index")

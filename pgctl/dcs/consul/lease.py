@@ -33,10 +33,17 @@ _LONGEST_DELAY = Seconds(60.0)
 
 
 class Sessions(NamedTuple):
-    """The sessions of one lease. They differ only if the leader key has a lock delay, which a member key must not have."""
+    """The ids of the sessions that hold the leader key and the member key.
+
+    A free lease uses one session for both. A tied lease needs two, because only the leader key may have a lock delay.
+    """
 
     leader: str
     member: str
+
+    @property
+    def distinct_ids(self) -> tuple[str, ...]:
+        return (self.leader,) if self.leader == self.member else (self.leader, self.member)
 
 
 class ConsulLease(GrantedLease[Sessions]):
@@ -50,7 +57,7 @@ class ConsulLease(GrantedLease[Sessions]):
         self._ttl_bounds = messages.TtlBounds(Seconds(0.0), Seconds(86400.0))
         """The ttls that Consul allows for a session. They are assumed until a refusal names the real ones."""
         self._is_tied = bool(checks)
-        """Whether sessions end with the local Consul agent. Never reset, so `_protected_time` holds for older ones."""
+        """Whether new sessions are tied. Never reset, because `_renew` would then take a tied session for a free one."""
 
     def session_ids(self) -> frozenset[str]:
         """Returns all sessions of this process."""
@@ -85,35 +92,44 @@ class ConsulLease(GrantedLease[Sessions]):
 
         If the token may not use `NODE`, that is logged once, and all later sessions of this process are tied too.
         """
-        denial: Refusal | None = None
-        if not self._is_tied:
-            try:
-                self._client.register_node(NODE, end=end)
-            except Refusal as error:  # harmless if an agent with more rights has registered the node
-                denial = error
-            try:
-                return self._create_sessions(ttl, end, tied=False)
-            except Refusal as error:
-                if not messages.is_denial(error.detail):
-                    raise
-                denial = denial or error
+        if self._is_tied:
+            return self._create_sessions(ttl, end, tied=True)
+        registration_refusal = self._register_node(end)  # harmless if an agent with more rights has registered the node
+        try:
+            return self._create_sessions(ttl, end, tied=False)
+        except Refusal as session_refusal:
+            if not messages.is_node_denied(session_refusal.detail):
+                raise
+            first_refusal = registration_refusal or session_refusal
+        return self._fall_back_to_tied_sessions(first_refusal, ttl, end)
+
+    def _register_node(self, end: Instant) -> Refusal | None:
+        """Adds `NODE` to Consul's catalog. Returns Consul's refusal, or None after success."""
+        try:
+            self._client.register_node(NODE, end=end)
+        except Refusal as refusal:
+            return refusal
+        return None
+
+    def _fall_back_to_tied_sessions(self, refusal: Refusal, ttl: Seconds, end: Instant) -> Grant[Sessions]:
+        """Creates tied sessions after Consul has refused a free one, and warns that failovers take longer."""
         grant = self._create_sessions(ttl, end, tied=True)
-        if denial:
-            self._is_tied = True
-            _LOG.warning(
-                "Consul refused a session on the node %s (%s), so a lost leader is replaced after up to %s  hint: %s",
-                NODE,
-                denial.detail,
-                self._describe_failover_time(ttl, tied=True),
-                f'Let the policy of consul.token write node "{NODE}" and session "{NODE}", and restart this agent.',
-            )
+        self._is_tied = True
+        _LOG.warning(
+            "Consul refused a session on the node %s (%s), so a lost leader is replaced after up to %s  hint: %s",
+            NODE,
+            refusal.detail,
+            self._describe_failover_time(ttl, tied=True),
+            f'Let the policy of consul.token write node "{NODE}" and session "{NODE}", and restart this agent.',
+        )
         return grant
 
     def _create_sessions(self, ttl: Seconds, end: Instant, *, tied: bool) -> Grant[Sessions]:
         """Creates the sessions. If Consul refuses the ttl, tries again within its bounds. Raises Refusal otherwise."""
         protected_s = self._protected_time(ttl, tied=tied)
-        for _ in range(2):
+        for _ in range(2):  # the second attempt uses the bounds that the first refusal named
             sent_at = self._clock.now()
+            deadline = Instant(sent_at + protected_s)
             body = {
                 "name": self._name,
                 "checks": self._checks,
@@ -124,10 +140,10 @@ class ConsulLease(GrantedLease[Sessions]):
             try:
                 if not tied:
                     session = self._client.create_session({**body, "node": NODE}, end=end)
-                    return Grant(Sessions(session, session), ttl, Instant(sent_at + protected_s))
+                    return Grant(Sessions(leader=session, member=session), ttl, deadline)
                 leader = self._client.create_session({**body, "lockdelay": f"{protected_s}s"}, end=end)
                 member = self._client.create_session(body, end=end)
-                return Grant(Sessions(leader, member), ttl, Instant(sent_at + protected_s))
+                return Grant(Sessions(leader, member), ttl, deadline)
             except Refusal as error:
                 self._learn_ttl_bounds_or_raise(error, ttl, tied=tied)
         raise StoreUnreachable("Consul refused a session within the bounds it gave")
@@ -147,10 +163,13 @@ class ConsulLease(GrantedLease[Sessions]):
         )
 
     def _renew(self, grant: Grant[Sessions], ttl: Seconds, end: Instant) -> Seconds | None:
-        """Confirms Consul's leader first, because a replaced one may answer a renewal that has no effect."""
+        """Renews the sessions, and returns for how long they protect the leader key; None if one has ended.
+
+        A consistent read comes first, because a deposed leader of Consul may answer a renewal that has no effect.
+        """
         try:
             self._client.prove_leader(grant.id.leader, end=end)
-            for session in dict.fromkeys(grant.id):  # each once: a free lease has one session in both fields
+            for session in grant.id.distinct_ids:
                 self._client.renew_session(session, end=end)
         except LeaseGone:
             self._give_up(grant.id, end)
@@ -158,10 +177,10 @@ class ConsulLease(GrantedLease[Sessions]):
         return self._protected_time(ttl, tied=self._is_tied)
 
     def _is_renewal_in_time(self, grant: Grant[Sessions]) -> bool:
-        """Accepts only an answer before the deadline. Later, Consul may confirm a session that it is already ending."""
+        """Returns whether the deadline is still ahead. After it, Consul may confirm a session that it is already ending."""
         return self._clock.now() < grant.deadline
 
     def _give_up(self, lease: Sessions, end: Instant) -> None:
         with contextlib.suppress(PgctlError):
-            for session in dict.fromkeys(lease):
+            for session in lease.distinct_ids:
                 self._client.destroy_session(session, end=Instant(min(end, self._clock.now() + _DESTROY_WITHIN)))

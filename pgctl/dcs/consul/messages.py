@@ -20,19 +20,25 @@ from pgctl.primitives.units import Seconds
 Operation = Mapping[str, object]
 Listing = tuple[object, object]
 """What python-consul returns for a read: Consul's index, and the entries or None."""
+RollbackReasons = tuple[str, ...]
+"""Why Consul rolled a transaction back: one text for each operation that failed."""
 
 _SECONDS_PER_UNIT = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+_DURATION_PART = r"(\d+(?:\.\d*)?)(ns|us|µs|ms|s|m|h)"
+"""Matches `1m` and `30.5s` in `1m30.5s`, and captures the amount and the unit."""
 _FORWARDED = re.compile(r"^(?:rpc error making call: )+")
 """Each agent that forwards a request, such as a client agent to a server, puts this before the server's error."""
-_DENIED_TEXTS = ("permission denied", "missing node registration")
+_NODE_DENIED_TEXTS = ("permission denied", "missing node registration")
+"""Errors with which Consul refuses a session on a node."""
 _UNKNOWN_TOKEN_TEXTS = ("acl not found", "unknown token")
-_REFUSED_TEXTS = (*_DENIED_TEXTS, *_UNKNOWN_TOKEN_TEXTS, "rpc rate limit exceeded")
+_REFUSED_TEXTS = (*_NODE_DENIED_TEXTS, *_UNKNOWN_TOKEN_TEXTS, "rpc rate limit exceeded")
+"""Errors with which Consul refuses a request, and changes nothing."""
 _NOT_DONE_TEXTS = ("no cluster leader", "failed to get conn", "no known consul servers")
-"""Errors that Consul returns before it proposes anything to its log. After any other status 500 it may have."""
+"""Errors that come before Consul proposes a write to its Raft log. After any other status 500 the write may be applied."""
 
 
 class TtlBounds(NamedTuple):
-    """What a session's ttl may be."""
+    """The range of ttls that Consul allows for a session."""
 
     shortest: Seconds
     longest: Seconds
@@ -52,6 +58,7 @@ def put(key: str, value: str, flags: int) -> Operation:
 
 
 def lock(key: str, value: str, session: str, flags: int) -> Operation:
+    """Returns the operation that writes a key and gives it to `session`. It fails while another session holds the key."""
     return _kv("lock", key, Value=_b64(value), Session=session, Flags=flags)
 
 
@@ -68,7 +75,7 @@ def _b64(text: str) -> str:
 
 
 def read_snapshot(listing: Listing, prefix: str, sessions: Container[str]) -> Snapshot:
-    """Returns the keys below `prefix`; those that one of `sessions` holds are ours.
+    """Returns the keys below `prefix`; those that one of `sessions` holds are marked as `mine`.
 
     python-consul returns values as bytes, and empty ones as None. Invalid UTF-8 is replaced, so that another program's
     document cannot stop us.
@@ -97,7 +104,7 @@ def written_revision(reply: object) -> Revision:
     return Revision(number(written[-1].get("ModifyIndex"))) if written else Revision(0)
 
 
-def failure_reasons(body: str) -> tuple[str, ...]:
+def failure_reasons(body: str) -> RollbackReasons:
     """Returns why a transaction was rolled back, from the body of its status 409. Raises ValueError."""
     if not (errors := rows(fields(json.loads(body)).get("Errors"))):
         raise ValueError("no reason given")
@@ -144,9 +151,9 @@ def denial(text: str) -> Refusal | None:
     return None
 
 
-def is_denial(text: str) -> bool:
+def is_node_denied(text: str) -> bool:
     """Returns whether the refusal of a session says that the token may not use its node, or that the node is missing."""
-    return any(words in text.lower() for words in _DENIED_TEXTS)
+    return any(words in text.lower() for words in _NODE_DENIED_TEXTS)
 
 
 def read_ttl_bounds(text: str) -> TtlBounds | None:
@@ -164,7 +171,7 @@ def parse_duration(text: str) -> Seconds | None:
 
     Source: pkg.go.dev/time#ParseDuration.
     """
-    amounts = re.findall(r"(\d+(?:\.\d*)?)(ns|us|µs|ms|s|m|h)", text)
+    amounts = re.findall(_DURATION_PART, text)
     if not amounts or "".join(amount + unit for amount, unit in amounts) != text:
         return None
     return Seconds(sum(float(amount) * _SECONDS_PER_UNIT[unit] for amount, unit in amounts))

@@ -29,7 +29,7 @@ _RETRY_PAUSE = Seconds(10.0)
 """Seconds to wait after a failed registration."""
 _VERIFY_EVERY = Seconds(5.0)
 """Seconds between two checks that Consul still has the service."""
-_LONGEST_NAME = 230
+_MAX_NAME_LENGTH = 230
 
 
 class ConsulService:
@@ -40,15 +40,17 @@ class ConsulService:
         self._section = section
         self._clock = clock
         self._should_register = parse_bool(section.options.get("register_service")) if section.member else None
-        """False removes an earlier registration. None means not configured: nothing is done."""
-        self._registration: Mapping[str, object] | None = None
+        """The option `register_service`. True registers the member, False removes its service, and None does neither."""
+        self._desired_registration: Mapping[str, object] | None = None
         """The registration that Consul should have, or None if it should have none."""
-        self._is_decided = False
-        """Whether `_registration` has been set. Until then nothing is sent to Consul."""
-        self._is_pending = False
-        """Whether `_registration` has yet to be sent to Consul."""
+        self._is_desired_known = False
+        """Whether `_desired_registration` has been set. Until then nothing is sent to Consul."""
+        self._needs_sending = False
+        """Whether `_desired_registration` has yet to be sent to Consul."""
         self._retry_at = Instant(0.0)
+        """After a failed request, nothing is sent before this time."""
         self._verify_at = Instant(0.0)
+        """When to check next that Consul still has the service."""
 
     def member_written(self, member: str, text: str, ttl: Seconds, *, end: Instant) -> None:
         """Updates the registration after a member key was written, if the key is this member's. `text` is its value.
@@ -65,10 +67,10 @@ class ConsulService:
         self.catch_up(end=end)
 
     def _set_registration(self, desired: Mapping[str, object] | None) -> None:
-        if desired != self._registration or not self._is_decided:
-            self._registration = desired
-            self._is_decided = True
-            self._is_pending = True
+        if desired != self._desired_registration or not self._is_desired_known:
+            self._desired_registration = desired
+            self._is_desired_known = True
+            self._needs_sending = True
 
     @property
     def name(self) -> str | None:
@@ -78,15 +80,19 @@ class ConsulService:
     def register_again(self) -> None:
         """Makes the next reading of the DCS register the service again, with the present token.
 
-        The Consul agent updates the catalog with the token of the registration. If that is revoked, the catalog keeps the
-        last result of the check for ever, and names a dead primary as passing.
+        The Consul agent updates the catalog with the token of the registration. If that token is revoked, the catalog keeps
+        the last result of the health check for ever, and would list a dead primary as healthy.
         """
-        self._is_pending = self._is_decided
+        self._send_again_later()
         self._retry_at = Instant(0.0)
 
     def note_outage(self) -> None:
         """Notes that the Consul agent did not answer. If it restarts without its data, it has forgotten the service."""
-        self._is_pending = self._is_decided
+        self._send_again_later()
+
+    def _send_again_later(self) -> None:
+        """Makes `catch_up` send the desired registration again, if it is known yet."""
+        self._needs_sending = self._is_desired_known
 
     def catch_up(self, *, end: Instant) -> None:
         """Sends a pending change, and restores a service that has vanished, unless the last attempt failed a moment ago."""
@@ -94,18 +100,22 @@ class ConsulService:
         if now < self._retry_at:
             return
         request_end = Instant(min(end, now + _REQUEST_WITHIN))
-        if not self._is_pending and not self._has_vanished(request_end):
+        if not self._needs_sending and not self._has_vanished(request_end):
             return
-        self._is_pending = False  # before the request, so that a change meanwhile sets it again
-        desired = self._registration
+        self._send_registration(request_end)
+
+    def _send_registration(self, end: Instant) -> None:
+        """Registers or removes the service, as desired. A failure is logged, and `catch_up` retries after a pause."""
+        self._needs_sending = False  # before the request, so that a change meanwhile sets it again
+        desired = self._desired_registration
         try:
             if desired is None:
-                self._client.deregister(service_id(self._section), end=request_end)
+                self._client.deregister(service_id(self._section), end=end)
             else:
-                self._client.register(desired, end=request_end)
-            self._is_pending |= desired != self._registration  # another thread has changed it meanwhile
+                self._client.register(desired, end=end)
+            self._needs_sending |= desired != self._desired_registration  # another thread has changed it meanwhile
         except (StoreUnreachable, OutcomeUnknown) as error:
-            self._is_pending = True
+            self._needs_sending = True
             self._retry_at = Instant(self._clock.now() + _RETRY_PAUSE)
             _LOG.warning(
                 "could not register the service %s in Consul, it is tried again: %s", service_id(self._section), error
@@ -117,7 +127,7 @@ class ConsulService:
         Consul removes a service whose check has failed for long, and any other program may remove it too.
         """
         now = self._clock.now()
-        if self._registration is None or now < self._verify_at:
+        if self._desired_registration is None or now < self._verify_at:
             return False
         self._verify_at = Instant(now + _VERIFY_EVERY)
         with suppress(StoreUnreachable):
@@ -133,14 +143,15 @@ def service_id(section: StoreSection) -> str:
 
 
 def registration(section: StoreSection, member: Member, ttl: Seconds) -> Mapping[str, object] | None:
-    """Returns the arguments of python-consul's `register`; None if the member's document lacks an address. Pure."""
+    """Returns the arguments of python-consul's `register`; None if the member lacks an address or a listed role. Pure."""
     tags = _TAGS_BY_ROLE.get(member.role)
     address = addresses.host_port(member.conn_url or "")
     if tags is None or address is None or not member.api_url:
         return None
     api = urlsplit(member.api_url)
+    check_path = tags[0]
     check: dict[str, object] = {
-        "HTTP": f"{api.scheme}://{api.netloc}/{tags[0]}",
+        "HTTP": f"{api.scheme}://{api.netloc}/{check_path}",
         "Interval": str(section.options.get("service_check_interval") or "5s"),
         "DeregisterCriticalServiceAfter": f"{ttl * 5}s",  # ten times the ttl of the session, which is `ttl / 2`
     }
@@ -160,10 +171,11 @@ def registration(section: StoreSection, member: Member, ttl: Seconds) -> Mapping
 
 def service_name(scope: str) -> str:
     """Converts the cluster's name to a DNS label: `My_Prod.1` → `my-prod-1`. Pure."""
-    return "".join(map(_dns_spelling, scope.lower()))[:_LONGEST_NAME]
+    return "".join(map(_dns_spelling, scope.lower()))[:_MAX_NAME_LENGTH]
 
 
 def _dns_spelling(char: str) -> str:
+    """Returns a character as a DNS label may contain it: a separator becomes `-`, and `é` becomes `u0233`."""
     if char in "-._ ":
         return "-"
     return char if char.isascii() and char.isalnum() else f"u{ord(char):04d}"

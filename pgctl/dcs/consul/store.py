@@ -19,13 +19,14 @@ A free session has a ttl of s = `ttl / 2`, the behavior `delete`, and practicall
    agent does not allow so short a session, s is its minimum. The keys then stay longer, which costs time but not safety.
 2. *What the holder relies on.* It relies on `ttl`, counted from before it sent anything. That is more than the documented s,
    and rests on the doubling in every version of Consul so far. Relying on s alone would make our lease differ from a Patroni
-   member's, and a session of `ttl` would make all members wait twice as long. Creating a session goes through Consul's log
-   and starts the timer afterwards. Every election restarts all timers with their full time. Both only add time.
+   member's, and a session of `ttl` would make all members wait twice as long. Creating a session goes through Consul's Raft
+   log and starts the timer afterwards. Every election restarts all timers with their full time. Both only lengthen a
+   session.
 3. *Renewals.* A renewal skips Consul's log: a server that considers itself the leader resets a timer in memory. A suspended
    server that is no longer the leader may answer a renewal that has no effect. Therefore a consistent read precedes each
-   renewal; it is answered only after a majority has confirmed the leader. Suppose that read is sent at p and answered by L.
-   If L also serves the renewal, it resets the timer after p. If L is deposed first, the next leader restarts every timer,
-   also after p. So `p + ttl` is safe in both cases.
+   renewal; it is answered only after a majority has confirmed the leader. Suppose that read is sent at the time p.
+   If the leader that answers it also serves the renewal, it resets the timer after p. If that leader is deposed first, the
+   next one restarts every timer, also after p. So `p + ttl` is safe in both cases.
    The answer must also come in time. When a timer runs out, Consul forgets it first and logs the session's end afterwards. A
    renewal in between succeeds and gets a new timer, but the session still ends. No timer can run out before the last
    deadline, so only an answer before it counts. After a later answer the session counts as ended, and is destroyed to free
@@ -37,8 +38,8 @@ A free session has a ttl of s = `ttl / 2`, the behavior `delete`, and practicall
    when a holder that cannot renew starts to stop its server. With a `ttl` of 30 s the leader lock is free after 50 s. A
    member key needs no protection and must come back at once, so it is on a second session without a delay.
    Consul's leader checks the delay before it logs the lock. A lock requested while the session's end is being logged would
-   pass. So a member first reads that the key is gone, and then the leader knows of the delay. The delay is kept in memory: a
-   server that restarts from a snapshot made meanwhile does not know it.
+   pass. So a member first reads that the key is gone: once it is, Consul's leader knows of the delay.
+   Limitation: the delay is kept in memory. A server that restarts from a snapshot made during the delay does not know it.
 5. *Deletion.* A member releases a key by deleting it, which starts no delay. An operator who destroys a free session or
    deregisters its node frees the leader lock at once, as by deleting the leader key.
 6. *Clocks.* Consul's timers are monotonic, like ours. The wall clocks of its servers do not matter.
@@ -50,7 +51,7 @@ reader.
 """
 
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
@@ -58,6 +59,7 @@ from pgctl.dcs.consul import health, messages, rights
 from pgctl.dcs.consul import options as consul_options
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.consul.lease import ConsulLease, Sessions
+from pgctl.dcs.consul.messages import Operation, RollbackReasons
 from pgctl.dcs.consul.service import ConsulService
 from pgctl.dcs.leases import Grant, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Rejected, Snapshot, WriteResult
@@ -67,8 +69,8 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
-_LONGEST_QUERY = 15.0
-_SHORTEST_QUERY = 0.6
+_LONGEST_QUERY_S = 15.0
+_SHORTEST_QUERY_S = 0.6
 """With less time left, a watch sleeps instead of sending another query. The next watch misses nothing."""
 
 
@@ -80,21 +82,21 @@ class ConsulStore(LeasedStore[Sessions]):
 
     def __init__(self, section: StoreSection, clock: Clock) -> None:
         """Raises ConfigError for wrong options. Sends no request."""
-        access = consul_options.read_options(section.options)
-        self._client = ConsulClient(access, clock)
+        options = consul_options.read_options(section.options)
+        self._client = ConsulClient(options, clock)
         self._service = ConsulService(self._client, section, clock)
         base = keys.base_path(section.namespace, section.scope).lstrip("/")
-        name = f"{section.scope}-{section.member}"
-        self._sessions = ConsulLease(self._client, clock, name.strip("-"), access.checks)
+        session_name = f"{section.scope}-{section.member}".strip("-")
+        self._sessions = ConsulLease(self._client, clock, session_name, options.checks)
         super().__init__(base, self._sessions, clock)
-        self._checks = access.checks
+        self._checks = options.checks
         self._closed = threading.Event()
         self._last_snapshot: Snapshot | None = None
 
     def log_in_with(self, section: StoreSection) -> bool:
-        token = self._client.token
+        old_token = self._client.token
         self._client.log_in_with(consul_options.read_options(section.options))
-        if self._client.token != token:
+        if self._client.token != old_token:
             self._service.register_again()
         return True
 
@@ -117,34 +119,35 @@ class ConsulStore(LeasedStore[Sessions]):
     def _write_key(
         self, grant: Grant[Sessions] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
     ) -> WriteResult:
-        """Writes or deletes the key in one transaction with the checks of `expected`. A `grant` makes the write a lock.
-
-        `transact` returns the key's new revision, or a tuple of reasons if Consul has rolled the transaction back.
-        """
+        """Writes or deletes the key in one transaction with the checks of `expected`. A `grant` makes the write a lock."""
         path = self._base + key
         checks = [messages.revision_check(self._base + name, revision) for name, revision in expected.items()]
-        if grant is None or value is None:
-            change = messages.delete(path) if value is None else messages.put(path, value, self._unique_flags())
-            answer = self._client.transact([*checks, change], end=end)
+        if value is None:
+            answer = self._client.transact([*checks, messages.delete(path)], end=end)
+        elif grant is None:
+            answer = self._client.transact([*checks, messages.put(path, value, self._unique_flags())], end=end)
         else:
             # Reading first that the key is gone ensures that Consul already knows of a lock delay (point 4 at the top).
             if expected.get(key) == store.ABSENT and self._client.exists(path, end=end):
                 return store.COMPARISON_FAILED
             session = grant.id.leader if key == keys.LEADER else grant.id.member
-            lock = messages.lock(path, value, session, self._unique_flags())
-            answer = self._client.transact([*checks, lock], end=end)
-            if isinstance(answer, tuple) and messages.lock_failed(answer):
-                # The checks have passed, but another session holds the key. Deleting the key frees it for our lock.
-                answer = self._client.transact([*checks, messages.delete(path), lock], end=end)
-        if isinstance(answer, tuple):  # the reasons for a rollback
-            if messages.lock_failed(answer):
-                return Rejected(f"{key} cannot be taken yet: Consul's lock delay has not passed")
-            if not expected:  # nothing was compared, so this is no failed comparison
-                raise StoreUnreachable("Consul refused the request", detail="; ".join(answer))
-            return store.COMPARISON_FAILED
+            answer = self._lock_key(path, value, session, checks, end)
+        if isinstance(answer, tuple):  # Consul has rolled the transaction back, and these are its reasons
+            return _rejection(key, answer, has_comparisons=bool(expected))
         if grant and value and (member := keys.member_name(key)):
             self._service.member_written(member, value, grant.ttl, end=end)
         return Applied(answer)
+
+    def _lock_key(
+        self, path: str, value: str, session: str, checks: Sequence[Operation], end: Instant
+    ) -> Revision | RollbackReasons:
+        """Writes the key on `session` if `checks` pass, even if another session holds the key."""
+        lock = messages.lock(path, value, session, self._unique_flags())
+        answer = self._client.transact([*checks, lock], end=end)
+        if isinstance(answer, tuple) and messages.lock_failed(answer):
+            # The checks have passed, but another session holds the key. Deleting the key frees it for our lock.
+            return self._client.transact([*checks, messages.delete(path), lock], end=end)
+        return answer
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
         """Sends blocking queries in a loop. Each returns all keys once one has changed.
@@ -156,17 +159,18 @@ class ConsulStore(LeasedStore[Sessions]):
         end = self._end_of_budget(budget)
         while not self._closed.is_set() and (remaining_s := end - self._clock.now()) > 0:
             try:
-                listing = self._client.wait_for_change(self._base, since, Seconds(min(remaining_s, _LONGEST_QUERY)))
+                listing = self._client.wait_for_change(self._base, since, Seconds(min(remaining_s, _LONGEST_QUERY_S)))
             except StoreUnreachable:
                 if self._closed.is_set():
                     return
                 self._service.note_outage()
                 raise
-            snapshot = messages.read_snapshot(listing, self._base, ())
-            since = max(snapshot.revision, Revision(1))  # it may fall after a restore; with 0 a query would not wait
+            snapshot = messages.read_snapshot(listing, self._base, sessions=())
+            # The revision may be lower than before, after Consul was restored. A query with 0 would not wait.
+            since = max(snapshot.revision, Revision(1))
             if not self._closed.is_set():
                 reporter.report({key: item.revision for key, item in snapshot.items.items()})
-            if end - self._clock.now() < _SHORTEST_QUERY:
+            if end - self._clock.now() < _SHORTEST_QUERY_S:
                 self._closed.wait(max(0.0, end - self._clock.now()))
 
     def servers(self, *, budget: Seconds) -> DcsServers:
@@ -175,9 +179,9 @@ class ConsulStore(LeasedStore[Sessions]):
     def failover_delay(self, *, has_members_login: bool, budget: Seconds) -> FailoverDelay | None:
         if self._checks:  # with health checks the lock delay is intended, whatever the token may do
             return None
-        leader = self._base + keys.LEADER
+        leader_path = self._base + keys.LEADER
         return rights.failover_delay(
-            self._client, leader, has_members_token=has_members_login, end=self._end_of_budget(budget)
+            self._client, leader_path, has_members_token=has_members_login, end=self._end_of_budget(budget)
         )
 
     def close(self) -> None:
@@ -187,3 +191,15 @@ class ConsulStore(LeasedStore[Sessions]):
     def _unique_flags(self) -> int:
         """Returns flags that differ for each write, so that a key gets a new revision even if its value stays the same."""
         return int(self._clock.wall() * 1e6)
+
+
+def _rejection(key: str, reasons: RollbackReasons, *, has_comparisons: bool) -> Rejected:
+    """Returns the result of a write that Consul rolled back.
+
+    Raises StoreUnreachable if neither a lock delay nor a failed comparison can be the cause.
+    """
+    if messages.lock_failed(reasons):
+        return Rejected(f"{key} cannot be taken yet: Consul's lock delay has not passed")
+    if not has_comparisons:
+        raise StoreUnreachable("Consul refused the request", detail="; ".join(reasons))
+    return store.COMPARISON_FAILED

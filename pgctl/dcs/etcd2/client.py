@@ -4,7 +4,8 @@ python-etcd builds the reads and writes, and parses their answers and errors. Ve
 is done here:
 
 - Its transport repeats a write whose answer was lost, so an applied write can look like a failed comparison. Its timeout is
-  per socket operation, not per request. `_Client` sends through `net.Http` instead, and `Endpoints` chooses the server.
+  per socket operation, not per request. `_RequestClient` sends through `net.Http` instead, and `Endpoints` chooses the
+  server.
 - Its `watch` cannot be interrupted, and cannot tell a quiet cluster from a frozen server. `open_watch` opens a stream.
 - Its `machines` always uses that transport, and its `members` swallows every exception, even Ctrl-C. `_learn_members`
   asks instead.
@@ -34,6 +35,7 @@ from pgctl.primitives.units import Instant, Seconds
 
 _NO_V2_HINT = "Start etcd with --enable-v2 (3.4 and 3.5 have it), or use the section etcd3."
 _LOGIN_HINT = "Check etcd.username and etcd.password, and what that user's roles allow."
+_MAX_ERROR_LENGTH = 200
 _COMPARE_ATTEMPTS = 4
 """Attempts at a comparison: a refresh may come between the read and the write."""
 _COMPARISON_FAILED_CODES = (100, 101, 102, 105)
@@ -41,6 +43,7 @@ _COMPARISON_FAILED_CODES = (100, 101, 102, 105)
 _REFUSED_CODES = (104, 107, 108, 110, *range(200, 211))
 """Error codes after which nothing was changed. Others, such as 301 in an election, may follow an applied write."""
 _NOT_DONE_TEXTS = ("no leader", "not capable")
+"""Errors with which a server says that it has not acted, so that another one may be asked."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,30 +82,31 @@ It returns the key afterwards, or None if the condition failed and nothing was c
 class Etcd2Client:
     """Sends requests to etcd's v2 API. Thread-safe.
 
-    All methods raise StoreUnreachable; `write` and `delete` also raise OutcomeUnknown. The parameter `index` of a write is
-    its condition, and the result is the key or None, both as `ComparedWrite` describes.
+    All methods raise StoreUnreachable; `write` and `delete` also raise OutcomeUnknown. `write`, `refresh` and `delete` act
+    only if the key's last change is at `index` (0: the key is absent; None: no condition). They return the key afterwards,
+    or None if that condition failed.
     """
 
-    def __init__(self, access: EtcdOptions, clock: Clock, find: Finder | None = None) -> None:
+    def __init__(self, options: EtcdOptions, clock: Clock, find: Finder | None = None) -> None:
         """Raises ConfigError for unusable TLS files."""
-        self._access = access
+        self._options = options
         self._clock = clock
-        self._http = Http(access.tls, clock=clock)
-        self._endpoints = Endpoints("etcd", access.urls, clock, find)
-        self._learn_at = Instant(0)
+        self._http = Http(options.tls, clock=clock)
+        self._endpoints = Endpoints("etcd", options.urls, clock, find)
+        self._learn_members_at = Instant(0)
         self._cluster_id = ""
         self.index = Revision(0)
         """The highest index that etcd has reported; 0 until it has answered once."""
 
-    def log_in_with(self, access: EtcdOptions) -> None:
+    def log_in_with(self, options: EtcdOptions) -> None:
         """Uses these credentials and certificates from the next request on. Raises ConfigError for unusable TLS files."""
         old_http = self._http
-        self._http = Http(access.tls, clock=self._clock)
-        self._access = access
+        self._http = Http(options.tls, clock=self._clock)
+        self._options = options
         old_http.close()
 
     def read_tree(self, directory: str, *, end: Instant) -> Etcd2Tree:
-        """Reads all keys through etcd's log, so it sees every write acknowledged before it began."""
+        """Reads all keys below a directory with a quorum read, which sees every write acknowledged before it began."""
         answer = self._request(lambda client: client.read(directory, recursive=True, quorum=True), end, repeatable=True)
         if answer is None:  # the directory does not exist
             return Etcd2Tree((), self.index)
@@ -110,7 +114,7 @@ class Etcd2Client:
         return Etcd2Tree(leaves, Revision(answer.etcd_index))
 
     def read_node(self, key: str, *, end: Instant) -> Etcd2Node | None:
-        """Reads one key through etcd's log."""
+        """Reads one key with a quorum read. Returns None if it is missing or a directory."""
         answer = self._request(lambda client: client.read(key, quorum=True), end, repeatable=True)
         return None if answer is None or answer.dir else _parse_node(answer)
 
@@ -131,9 +135,10 @@ class Etcd2Client:
     def write_compared(
         self, key: str, index: Revision | None, write: ComparedWrite, is_unchanged: Callable[[Etcd2Node], bool], end: Instant
     ) -> Etcd2Node | None:
-        """Returns `write(index)`. If the comparison fails although the key `is_unchanged`, retries with its current index.
+        """Runs `write` on the condition `index`, and returns its result. A refresh of the key does not make it fail.
 
-        This is needed because v2 compares the index of the last change, which every refresh moves.
+        v2 compares the index of the last change, which every refresh moves. So after a failed comparison the key is read
+        again. If `is_unchanged` says that it was only refreshed, the write is repeated with the current index.
         """
         for _ in range(_COMPARE_ATTEMPTS):
             if answer := write(index):
@@ -149,12 +154,12 @@ class Etcd2Client:
         start = {"waitIndex": str(since + 1)} if since else {}
         query = urlencode({"wait": "true", "recursive": "true", **start})
 
-        def begin(url: str, timeout: Seconds) -> Stream:
+        def open_stream(url: str, timeout: Seconds) -> Stream:
             target = f"{url}/v2/keys{quote(directory)}?{query}"
-            return self._http.stream("GET", target, headers=self._headers(), timeout=timeout)
+            return self._http.stream("GET", target, headers=self._login_headers(), timeout=timeout)
 
         try:
-            return self._endpoints.open_stream(begin, budget=timeout)
+            return self._endpoints.open_stream(open_stream, budget=timeout)
         except (NotSent, NoReply) as error:
             raise StoreUnreachable("etcd cannot be watched", detail=str(error)) from error
 
@@ -162,13 +167,13 @@ class Etcd2Client:
         """Returns the members that vote, with their health."""
 
         def fetch_members(url: str, timeout: Seconds) -> str:
-            return self._http.request("GET", f"{url}/v2/members", headers=self._headers(), timeout=timeout).text
+            return self._http.request("GET", f"{url}/v2/members", headers=self._login_headers(), timeout=timeout).text
 
         text = self._endpoints.until_answered(fetch_members, end, repeatable=True)
         member_rows = rows(fields(load(text)).get("members"))
         members = [etcd_health.listed_member(str(row.get("id")), row) for row in member_rows]
         return etcd_health.poll(
-            members, self._endpoints.urls, self._access, self._http, store.health_check_timeout(end, self._clock)
+            members, self._endpoints.urls, self._options, self._http, store.health_check_timeout(end, self._clock)
         )
 
     def ask_last(self, url: str) -> None:
@@ -178,8 +183,8 @@ class Etcd2Client:
     def close(self) -> None:
         self._http.close()
 
-    def _headers(self) -> Mapping[str, str]:
-        return basic_auth_header(self._access.username, self._access.password)
+    def _login_headers(self) -> Mapping[str, str]:
+        return basic_auth_header(self._options.username, self._options.password)
 
     def _request_write(self, call: Callable[[Any], Any], end: Instant, *, repeatable: bool = False) -> Etcd2Node | None:
         answer = self._request(call, end, repeatable=repeatable)
@@ -189,7 +194,7 @@ class Etcd2Client:
         """Runs `call` with retries. Returns python-etcd's result, or None if a comparison failed or the key is missing."""
 
         def attempt(url: str, timeout: Seconds) -> Any:
-            client = _Client(self._http, url, self._headers(), timeout, self._check_cluster)
+            client = _RequestClient(self._http, url, self._login_headers(), timeout, self._require_same_cluster)
             try:
                 with etcd_tls.explain_missing_tls("etcd", url, timeout, self._clock, has_answered=bool(self.index)):
                     answer = call(client)
@@ -204,20 +209,20 @@ class Etcd2Client:
 
         return self._endpoints.until_answered(attempt, end, repeatable=repeatable)
 
-    def _check_cluster(self, url: str, cluster: str) -> None:
-        """Checks that a learnt server belongs to the cluster that answered first. Raises NotSent."""
-        self._cluster_id = self._cluster_id or cluster
-        if url not in self._access.urls and cluster != self._cluster_id:
+    def _require_same_cluster(self, url: str, cluster_id: str) -> None:
+        """Raises NotSent if a server that was learnt, not configured, is of another cluster than the first to answer."""
+        self._cluster_id = self._cluster_id or cluster_id
+        if url not in self._options.urls and cluster_id != self._cluster_id:
             raise NotSent(f"{url} is not known to be of the same etcd cluster")
 
     def _learn_members(self, url: str, timeout: Seconds) -> None:
-        """Asks for the cluster's other servers now and then. A failure is ignored."""
-        if not self._access.learn_members or self._clock.now() < self._learn_at:
+        """Asks `url` for the cluster's other servers, if that is due, and adds them to the endpoints. Ignores a failure."""
+        if not self._options.learn_members or self._clock.now() < self._learn_members_at:
             return
-        self._learn_at = Instant(self._clock.now() + etcd_options.LEARN_EVERY)
+        self._learn_members_at = Instant(self._clock.now() + etcd_options.LEARN_EVERY)
         try:
             answer = self._http.request(
-                "GET", f"{url}/v2/machines", headers=self._headers(), timeout=Seconds(min(1.0, timeout))
+                "GET", f"{url}/v2/machines", headers=self._login_headers(), timeout=Seconds(min(1.0, timeout))
             )
         except (NotSent, NoReply):
             return
@@ -246,16 +251,14 @@ def _parse_node(result: Any) -> Etcd2Node:
 def _raise_unless_comparison_failed(payload: Mapping[str, object], status: int) -> None:
     """Raises NotSent, NoReply or StoreUnreachable for any error answer except a failed comparison.
 
-    An unknown error may follow an applied write.
+    An error that is not known here is raised as NoReply, because it may follow an applied write.
     """
     code = number(payload.get("errorCode"))
     if code in _COMPARISON_FAILED_CODES:
         return
-    text = (
-        " ".join(str(payload[name]) for name in ("message", "cause") if payload.get(name)).strip()[:200]
-        or f"status {status}"
-    )
-    is_forbidden = status == 403 and not code  # with an error code, 403 is about the kind of node, not the login
+    explanation = " ".join(str(payload[name]) for name in ("message", "cause") if payload.get(name))
+    text = explanation.strip()[:_MAX_ERROR_LENGTH] or f"status {status}"
+    is_forbidden = status == 403 and not code  # with an error code, 403 means something like "not a file"
     if status == 401 or is_forbidden:
         raise client_errors.denial("etcd", text, _LOGIN_HINT)
     hint = ""
@@ -270,26 +273,35 @@ def _raise_unless_comparison_failed(payload: Mapping[str, object], status: int) 
     raise client_errors.error_for("etcd", text, outcome, hint)
 
 
-class _Client(etcd.Client):  # type: ignore[misc]
+class _RequestClient(etcd.Client):  # type: ignore[misc]
     """python-etcd's client for one request. It sends through `net.Http`, within one deadline.
 
     Afterwards `status` has the answer's HTTP status, and `index` has etcd's current index.
     """
 
     def __init__(
-        self, http: Http, url: str, headers: Mapping[str, str], timeout: Seconds, check_cluster: Callable[[str, str], None]
+        self,
+        http: Http,
+        url: str,
+        headers: Mapping[str, str],
+        timeout: Seconds,
+        require_same_cluster: Callable[[str, str], None],
     ) -> None:
-        super().__init__(host="unused", port=1)
+        super().__init__(host="unused", port=1)  # `api_execute` uses `url` instead
         self._pool = http
         self._url = url
         self._auth_headers = headers
         self._timeout = timeout
-        self._check_cluster = check_cluster
+        self._require_same_cluster = require_same_cluster
         self.status = 0
         self.index = 0
 
     def api_execute(self, path: str, method: str, params: Mapping[str, object] | None = None, timeout: object = None) -> Any:
-        """Returns a successful answer in the form of urllib3 1, or raises one of python-etcd's errors."""
+        """Sends the request that python-etcd has built, in place of the library's own transport.
+
+        Returns a successful answer shaped like a response of urllib3 version 1, which python-etcd expects. Raises one of
+        python-etcd's errors for any other answer.
+        """
         form = urlencode(dict(params or {}))
         target = self._url + quote(path, safe="/")
         headers = dict(self._auth_headers)
@@ -302,6 +314,6 @@ class _Client(etcd.Client):  # type: ignore[misc]
         response = self._pool.request(method, target, body=body, headers=headers, timeout=self._timeout)
         self.status = response.status
         self.index = int(response.headers.get("x-etcd-index", "0"))
-        self._check_cluster(self._url, response.headers.get("x-etcd-cluster-id", ""))
+        self._require_same_cluster(self._url, response.headers.get("x-etcd-cluster-id", ""))
         answer = SimpleNamespace(status=response.status, data=response.body, getheaders=lambda: response.headers)
         return self._handle_server_response(answer)

@@ -2,8 +2,9 @@
 
 A write is sent again, or to the next endpoint, only if it certainly had no effect.
 
-The other members are learnt from the configured ones. An advertised address may resolve to a different host here.
-So a learnt member must report the same cluster id before it gets a password or any other request.
+An *endpoint* is the client URL of a member of etcd. Besides the configured endpoints, the client uses *learnt* ones, which
+etcd lists as its members' addresses. Here such an address may resolve to a different host. So a learnt endpoint must report
+the same cluster id before it gets a password or any other request.
 """
 
 import logging
@@ -26,20 +27,20 @@ from pgctl.primitives.units import Instant, Seconds
 _LOG = logging.getLogger(__name__)
 _PROBE_WITHIN = 1.0
 _QUORUM_PATHS = ("/kv/range", "/kv/txn", "/lease/grant")
-"""Calls that etcd answers only after a majority has confirmed its leader. No range here is `serializable`."""
+"""Calls that etcd answers only after a majority has confirmed its leader. pgctl asks for no `serializable` (local) read."""
 
 
 class Etcd3Client:
     """Sends requests to whichever member of etcd answers. Thread-safe."""
 
-    def __init__(self, access: EtcdOptions, clock: Clock, find: Finder | None = None) -> None:
+    def __init__(self, options: EtcdOptions, clock: Clock, find: Finder | None = None) -> None:
         """Raises ConfigError for unusable TLS files."""
-        self._access = access
+        self._options = options
         self._clock = clock
-        self._http = Http(access.tls, clock=clock)
-        self._endpoints = Endpoints("etcd", access.urls, clock, find)
-        self._prefixes: dict[str, tuple[str, Instant]] = {}
-        """Endpoint → the path prefix of its API, such as `/v3`, and when to ask again for that and for the members."""
+        self._http = Http(options.tls, clock=clock)
+        self._endpoints = Endpoints("etcd", options.urls, clock, find)
+        self._api_prefixes: dict[str, tuple[str, Instant]] = {}
+        """Endpoint → the path prefix of its API, such as `/v3`, and when the endpoint must be inspected again."""
         self._cluster_id = ""
         """The cluster's id, once its members have been listed."""
         self._grpc_only_urls: set[str] = set()
@@ -48,20 +49,21 @@ class Etcd3Client:
         self.may_have_alarms = False
         """Whether etcd has refused a request for lack of space."""
         self._quorum_confirmed_at: dict[str, Instant] = {}
-        """Member → when the last request in `_QUORUM_PATHS` that it answered was sent."""
+        """Id of a member of etcd → the time of sending of the last call in `_QUORUM_PATHS` that this member answered."""
 
-    def log_in_with(self, access: EtcdOptions) -> None:
+    def log_in_with(self, options: EtcdOptions) -> None:
         """Uses these credentials, certificates and addresses from the next request on. Raises ConfigError for TLS files.
 
-        Learnt members are kept unless the addresses change, because the configured member may have been replaced.
+        Learnt endpoints are kept unless the configured ones change. They may be the only ones that still answer, because a
+        configured member may have been replaced long ago.
         """
         old_http = self._http
-        self._http = Http(access.tls, clock=self._clock)
-        if (access.urls, access.learn_members) != (self._access.urls, self._access.learn_members):
-            self._endpoints.set_configured(access.urls)
+        self._http = Http(options.tls, clock=self._clock)
+        if (options.urls, options.learn_members) != (self._options.urls, self._options.learn_members):
+            self._endpoints.set_configured(options.urls)
             self._cluster_id = ""
-            self._prefixes = {}
-        self._access = access
+            self._api_prefixes = {}
+        self._options = options
         self._token = ""
         old_http.close()
 
@@ -79,15 +81,16 @@ class Etcd3Client:
                 return self._post(url, path, body, timeout)
             except Refusal as error:
                 self.may_have_alarms = self.may_have_alarms or messages.NO_SPACE in error.detail
-                if error.outcome is not RequestOutcome.TOKEN_REFUSED or has_reset_token or not self._access.username:
+                if error.outcome is not RequestOutcome.TOKEN_REFUSED or has_reset_token or not self._options.username:
                     raise
                 has_reset_token = True
                 self._token = ""
                 raise NotSent("etcd no longer accepts the token", detail=error.detail, hint=error.hint) from error
 
         answer = self._endpoints.until_answered(attempt, end, repeatable=repeatable)
-        # A read changes nothing and needs a quorum, so it can also serve to test the member on this host.
-        if self._access.prefer_local and path == "/kv/range":
+        # Now and then the read is repeated at the member on this host, which is asked first from then on if it answers.
+        # A read is a good test, because it changes nothing and needs a quorum.
+        if self._options.prefer_local and path == "/kv/range":
             self._endpoints.return_to_local(lambda url, timeout: self._post(url, path, body, timeout))
         return answer
 
@@ -98,7 +101,7 @@ class Etcd3Client:
             etcd_health.listed_member(f"{number(row.get('ID')):x}", row) for row in member_rows if not row.get("isLearner")
         ]
         return etcd_health.poll(
-            voters, self._endpoints.urls, self._access, self._http, store.health_check_timeout(end, self._clock)
+            voters, self._endpoints.urls, self._options, self._http, store.health_check_timeout(end, self._clock)
         )
 
     def quorum_confirmed_at(self, member: str | None = None) -> Instant:
@@ -111,14 +114,14 @@ class Etcd3Client:
         return max(tuple(self._quorum_confirmed_at.values()), default=Instant(0))  # a copy, as other threads add members
 
     def stream(self, path: str, body: Document, *, budget: Seconds) -> tuple[str, Stream]:
-        """Opens a stream, in one round over the endpoints. Returns the endpoint too. Raises StoreUnreachable."""
+        """Opens a stream, trying each endpoint once. Returns the endpoint too. Raises StoreUnreachable."""
         try:
             return self._endpoints.open_stream(partial(self._open_stream, path, body), budget=budget)
         except (NotSent, NoReply, Refusal) as error:
             raise StoreUnreachable("etcd cannot be watched", detail=str(error)) from error
 
     def ask_last(self, url: str) -> None:
-        """Asks this endpoint last from now on, and authenticates again: the stream may have ended with its token."""
+        """Asks the endpoint of a broken stream last from now on. Also drops the token, whose expiry may be the cause."""
         self._endpoints.ask_last(url)
         self._token = ""
 
@@ -128,20 +131,20 @@ class Etcd3Client:
     def _post(self, url: str, path: str, body: Document, timeout: Seconds) -> Document:
         """Sends one request to one endpoint, and notes if the answer confirms a quorum. Raises NotSent, NoReply, Refusal."""
         deadline = Instant(self._clock.now() + timeout)
-        target, headers = self._address_and_headers(url, path, deadline)
-        sent = self._clock.now()
+        target, headers = self._prepare_call(url, path, deadline)
+        sent_at = self._clock.now()
         response = self._http.request(
-            "POST", target, body=json_body(body), headers=headers, timeout=Seconds(deadline - sent)
+            "POST", target, body=json_body(body), headers=headers, timeout=Seconds(deadline - sent_at)
         )
         answer = messages.read_answer(response.status, response.body, path)
         if path in _QUORUM_PATHS:
             member = messages.member_id(answer)
-            self._quorum_confirmed_at[member] = max(sent, self.quorum_confirmed_at(member))
+            self._quorum_confirmed_at[member] = max(sent_at, self.quorum_confirmed_at(member))
         return answer
 
     def _open_stream(self, path: str, body: Document, url: str, timeout: Seconds) -> Stream:
         deadline = Instant(self._clock.now() + timeout)
-        target, headers = self._address_and_headers(url, path, deadline)
+        target, headers = self._prepare_call(url, path, deadline)
         stream = self._http.stream(
             "POST", target, body=json_body(body), headers=headers, timeout=Seconds(deadline - self._clock.now())
         )
@@ -151,23 +154,23 @@ class Etcd3Client:
             raise NoReply(f"{url} answered a watch with status {stream.status}")
         return stream
 
-    def _address_and_headers(self, url: str, path: str, deadline: Instant) -> tuple[str, Mapping[str, str]]:
+    def _prepare_call(self, url: str, path: str, deadline: Instant) -> tuple[str, Mapping[str, str]]:
         """Returns the URL and the headers for a call, after finding the API's prefix and logging in if needed.
 
         The call itself has not been sent yet, so a missing reply is raised as NotSent.
         """
         try:
-            prefix, valid_until = self._prefixes.get(url, ("", Instant(0)))
+            prefix, valid_until = self._api_prefixes.get(url, ("", Instant(0)))
             if self._clock.now() >= valid_until:
                 timeout = Seconds((deadline - self._clock.now()) / 2)
-                with etcd_tls.explain_missing_tls("etcd3", url, timeout, self._clock, has_answered=bool(self._prefixes)):
-                    prefix = self._find_prefix(url, timeout)
+                with etcd_tls.explain_missing_tls("etcd3", url, timeout, self._clock, has_answered=bool(self._api_prefixes)):
+                    prefix = self._inspect_endpoint(url, timeout)
             token = self._token or self._authenticate(url + prefix, Seconds(deadline - self._clock.now()))
         except NoReply as error:
             raise NotSent(error.message, detail=error.detail) from error
         return url + prefix + path, {"authorization": token} if token else {}
 
-    def _find_prefix(self, url: str, timeout: Seconds) -> str:
+    def _inspect_endpoint(self, url: str, timeout: Seconds) -> str:
         """Asks an endpoint for its version, and returns the path prefix of its API. Also learns the other members."""
         response = self._http.request("GET", f"{url}/version", timeout=timeout)
         try:
@@ -176,26 +179,26 @@ class Etcd3Client:
             prefix = None
         if prefix is None:
             raise NotSent(f"no etcd of version 3.3 or later at {url}", detail=f"status {response.status} for /version")
-        if self._access.learn_members:
+        if self._options.learn_members:
             self._learn_members(url, url + prefix, timeout)
-        self._prefixes[url] = prefix, Instant(self._clock.now() + etcd_options.LEARN_EVERY)
+        self._api_prefixes[url] = prefix, Instant(self._clock.now() + etcd_options.LEARN_EVERY)
         return prefix
 
-    def _learn_members(self, url: str, base: str, timeout: Seconds) -> None:
-        """Adds the members that the endpoint `url` lists to the endpoints. `base` is `url` with the API's prefix.
+    def _learn_members(self, url: str, api_url: str, timeout: Seconds) -> None:
+        """Adds the members that the endpoint `url` lists to the endpoints. `api_url` is `url` with the API's prefix.
 
         Raises NotSent, NoReply, and Refusal for a wrong password.
         """
-        if url not in self._access.urls and self._fetch_cluster_id(base, timeout) != self._cluster_id:
+        if url not in self._options.urls and self._fetch_cluster_id(api_url, timeout) != self._cluster_id:
             raise NotSent(f"{url} is not known to be of the same etcd cluster")
-        cluster_id, member_urls = self._list_members(base, timeout)
+        cluster_id, member_urls = self._list_members(api_url, timeout)
         self._cluster_id = cluster_id or self._cluster_id
         self._endpoints.learn([member_url for member_url in member_urls if self._speaks_http(member_url, timeout)])
 
-    def _fetch_cluster_id(self, base: str, timeout: Seconds) -> str:
+    def _fetch_cluster_id(self, api_url: str, timeout: Seconds) -> str:
         """Asks for the cluster's id. In every version the answer to a watch has it, even if the watch is refused."""
         body = json_body({"create_request": {"key": messages.b64("/")}})
-        stream = self._http.stream("POST", f"{base}/watch", body=body, timeout=timeout)
+        stream = self._http.stream("POST", f"{api_url}/watch", body=body, timeout=timeout)
         try:
             return messages.cluster_id(messages.read_answer(stream.status, next(stream.lines(timeout), b"")))
         except Refusal:
@@ -203,15 +206,17 @@ class Etcd3Client:
         finally:
             stream.close()
 
-    def _list_members(self, base: str, timeout: Seconds) -> tuple[str, tuple[str, ...]]:
+    def _list_members(self, api_url: str, timeout: Seconds) -> tuple[str, tuple[str, ...]]:
         """Returns the cluster's id and its members' client URLs. Both are empty if etcd does not report them.
 
         A refused request is repeated with a new token, because tokens expire separately at each member.
         """
-        for cached_token in (self._token, ""):
-            token = cached_token or self._authenticate(base, timeout)
+        for cached_token in (self._token, ""):  # the second attempt has no token, and so logs in again
+            token = cached_token or self._authenticate(api_url, timeout)
             headers = {"authorization": token} if token else {}
-            answer = self._http.request("POST", f"{base}/cluster/member/list", body=b"{}", headers=headers, timeout=timeout)
+            answer = self._http.request(
+                "POST", f"{api_url}/cluster/member/list", body=b"{}", headers=headers, timeout=timeout
+            )
             try:
                 return messages.read_members(messages.read_answer(answer.status, answer.body))
             except Refusal:
@@ -234,22 +239,23 @@ class Etcd3Client:
             return True
         except NoReply as error:
             if url not in self._grpc_only_urls:
-                text = "etcd advertises %s, which does not speak HTTP: name all members in etcd3.hosts (%s)"
-                _LOG.warning(text, url, error)
+                _LOG.warning(
+                    "etcd advertises %s, which does not speak HTTP: name all members in etcd3.hosts (%s)", url, error
+                )
             self._grpc_only_urls.add(url)
             return False
         return True
 
-    def _authenticate(self, base: str, timeout: Seconds) -> str:
-        """Gets a token; empty if none is needed. Raises NoReply, and Refusal for a wrong password."""
-        if not self._access.username:
+    def _authenticate(self, api_url: str, timeout: Seconds) -> str:
+        """Logs in and returns the token; empty if none is needed. Raises NoReply, and Refusal for a wrong password."""
+        if not self._options.username:
             return ""
-        body = json_body({"name": self._access.username, "password": self._access.password})
-        response = self._http.request("POST", f"{base}/auth/authenticate", body=body, timeout=timeout)
+        body = json_body({"name": self._options.username, "password": self._options.password})
+        response = self._http.request("POST", f"{api_url}/auth/authenticate", body=body, timeout=timeout)
         try:
             self._token = str(messages.read_answer(response.status, response.body).get("token", ""))
         except Refusal as error:
             if "authentication is not enabled" not in error.detail:
-                error.outcome = RequestOutcome.REFUSED  # another token would not help
+                error.outcome = RequestOutcome.REFUSED  # not TOKEN_REFUSED, for which `call` would log in again in vain
                 raise
         return self._token

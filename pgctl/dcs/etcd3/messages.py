@@ -20,7 +20,7 @@ Document = Mapping[str, object]
 
 
 _REFUSED_CODES = frozenset({3, 5, 6, 7, 8, 9, 11, 12, 16})
-"""gRPC codes that etcd returns before it proposes anything to its log. Others may come afterwards."""
+"""gRPC codes that etcd returns before it proposes a write to its Raft log. After any other, the write may be applied."""
 _NOT_DONE_TEXTS = (
     "etcdserver: no leader",
     "not a primary lessor",
@@ -28,13 +28,15 @@ _NOT_DONE_TEXTS = (
     "etcdserver: not capable",
     "rpc not supported for learner",
 )
+"""Errors with which a member says that it has not acted, so that another one may be asked."""
 ALARM = "/maintenance/alarm"
 """The call that lists alarms. Its answer has no header before etcd 3.5.
 
 `/maintenance/status` has the alarms too, but may need the root user.
 """
 NO_SPACE = "space exceeded"
-_TOKEN_TEXTS = ("user name is empty", "invalid auth token", "revision of auth store is old", "permission denied")
+"""Part of the error with which etcd refuses a write when its database has reached its quota."""
+_TOKEN_REFUSED_TEXTS = ("user name is empty", "invalid auth token", "revision of auth store is old", "permission denied")
 """Errors that a new token may cure."""
 _DENIAL_TEXTS = ("user name is empty", "authentication failed", "permission denied")
 """Errors that are reported as a problem with the credentials."""
@@ -108,7 +110,7 @@ def member_id(reply: Document) -> str:
 
 
 def read_snapshot(reply: Document, prefix: str, leases: Container[int]) -> Snapshot:
-    """Returns the keys below `prefix` in the answer to a range request; those on one of `leases` are ours."""
+    """Returns the keys below `prefix` in the answer to a range request; those on one of `leases` are marked as `mine`."""
     items = {}
     for row in rows(reply.get("kvs")):
         revision = Revision(number(row.get("mod_revision")))
@@ -150,26 +152,34 @@ def read_watch_message(result: Document) -> WatchMessage:
 def read_answer(status: int, body: bytes, path: str = "") -> Document:
     """Parses an answer, or the first `result` of a stream. Raises Refusal, NotSent, NoReply.
 
-    Streams carry their errors with status 200. An answer that is not JSON or lacks etcd's header comes from a proxy, and the
-    outcome is unknown. Otherwise `{}` would look like an expired lease, because an absent number is zero.
+    An answer that is not JSON or lacks etcd's header comes from a proxy, so the request's outcome is unknown. The header is
+    required because an absent number is zero: a proxy's `{}` would read as a lease with no time left.
     """
+    json_text = body
+    if status == 200:  # a stream has one document on each line
+        json_text, _, _ = body.partition(b"\n")
     try:
-        document = fields(json.loads(body.split(b"\n", 1)[0] if status == 200 else body))
+        document = fields(json.loads(json_text))
     except ValueError:
         raise _plain_error(status, body) from None
+    if status != 200 or document.get("error") is not None:  # a stream carries its error with status 200
+        raise _grpc_error(status, document)
+    result = fields(document["result"]) if "result" in document else document
+    if not fields(result.get("header")) and path != ALARM:
+        raise client_errors.error_for("etcd", f"status {status}, not an answer of etcd", RequestOutcome.UNKNOWN)
+    return result
+
+
+def _grpc_error(status: int, document: Document) -> NotSent | NoReply | Refusal:
+    """Returns the exception for an error in JSON. A stream nests the message and code in `error`; other answers do not."""
     error = document.get("error")
-    if status == 200 and error is None:
-        result = fields(document["result"]) if "result" in document else document
-        if not fields(result.get("header")) and path != ALARM:
-            raise client_errors.error_for("etcd", f"status {status}, not an answer of etcd", RequestOutcome.UNKNOWN)
-        return result
     stream_error = fields(error)
     text = str(stream_error.get("message") or document.get("message") or error or f"status {status}")
     code = number(stream_error.get("grpc_code") or stream_error.get("code") or document.get("code"))
     if any(words in text for words in _DENIAL_TEXTS):
-        raise client_errors.denial("etcd", text, _LOGIN_HINT, classify_error(code, text))
+        return client_errors.denial("etcd", text, _LOGIN_HINT, classify_error(code, text))
     hint = "Compact and defragment etcd, then disarm its alarm." if NO_SPACE in text else ""
-    raise client_errors.error_for("etcd", text, classify_error(code, text), hint)
+    return client_errors.error_for("etcd", text, classify_error(code, text), hint)
 
 
 def _plain_error(status: int, body: bytes) -> NotSent | NoReply | Refusal:
@@ -183,7 +193,7 @@ def _plain_error(status: int, body: bytes) -> NotSent | NoReply | Refusal:
 
 def classify_error(code: int, text: str) -> RequestOutcome:
     """Classifies a gRPC error. The text takes precedence, because etcd uses some codes for several things."""
-    if any(words in text for words in _TOKEN_TEXTS):
+    if any(words in text for words in _TOKEN_REFUSED_TEXTS):
         return RequestOutcome.TOKEN_REFUSED
     if "requested lease not found" in text:
         return RequestOutcome.LEASE_GONE
@@ -200,12 +210,16 @@ def read_alarms(reply: Document) -> tuple[Alarm, ...]:
 
 def read_members(reply: Document) -> tuple[str, tuple[str, ...]]:
     """Returns the cluster's id and its members' client addresses. Learners are omitted, because they answer nothing."""
-    url_lists = [row.get("clientURLs") for row in rows(reply.get("members")) if not row.get("isLearner")]
-    return cluster_id(reply), tuple(str(url).rstrip("/") for urls in url_lists if isinstance(urls, list) for url in urls)
+    urls: list[str] = []
+    for member in rows(reply.get("members")):
+        client_urls = member.get("clientURLs")
+        if not member.get("isLearner") and isinstance(client_urls, list):
+            urls.extend(str(url).rstrip("/") for url in client_urls)
+    return cluster_id(reply), tuple(urls)
 
 
 def api_prefix(version: Document) -> str | None:
-    """Returns `/v3` or its older name for an answer to `/version`; None if the version is too old or not decided yet."""
+    """Returns the API's path prefix for an answer to `/version`. None means before 3.3, or that etcd reports no version."""
     major, _, minor_and_patch = str(version.get("etcdcluster", "")).partition(".")
     if not major.isdigit():
         return None

@@ -1,10 +1,11 @@
 """Requests to the Kubernetes REST API, with retries, throttling, changing credentials and several servers.
 
-Status 429 means that a write was not read. Any other error below 500 is a refusal that changed nothing. From 500 on the
-write may have been applied. Retry-After is honored.
+Status 429 means that the request was not processed. Any other error below 500 is a refusal that changed nothing.
+From 500 on the write may have been applied. Retry-After is honored.
 
-With `bypass_api_service` the servers behind the service are asked directly. A hanging server then costs only its share of a
-request's time. Source: kubernetes.io/docs/reference/using-api/api-concepts.
+The *access* is the API's address together with the credentials (see `credentials`). In a pod, that address is the Service
+`kubernetes`, which balances over several API servers. With `bypass_api_service` those servers are asked directly, so that a
+request can go on to the next one if one hangs. Source: kubernetes.io/docs/reference/using-api/api-concepts.
 """
 
 import logging
@@ -35,6 +36,7 @@ Document = Mapping[str, object]
 
 _RELOAD_CREDENTIALS_EVERY = 60.0
 _FIND_SERVERS_EVERY = 9.5
+_MAX_RETRY_AFTER_S = 60.0
 _INTERACTIVE_LOGIN_WITHIN = Seconds(300.0)
 """Time for a person to log in."""
 
@@ -56,7 +58,7 @@ class KubernetesRefusal(StoreUnreachable):
 
 
 class Throttled(NotSent):
-    """The server did not read the request. It may be sent again in `after` seconds."""
+    """The server did not process the request. It may be sent again in `after` seconds."""
 
     def __init__(self, text: str, after: Seconds) -> None:
         super().__init__("Kubernetes asks to wait", detail=text)
@@ -67,17 +69,22 @@ class KubernetesClient:
     """Sends requests to the API server, and logs in again when the credentials change or expire. Thread-safe."""
 
     def __init__(self, options: Section, clock: Clock, *, service_account: str = credentials.SERVICE_ACCOUNT) -> None:
-        """Raises ConfigError, or StoreUnreachable if an interactive login fails. An agent logs in at its first request."""
-        self._load = partial(credentials.read_access, options, service_account=service_account)
+        """Reads the credentials. Raises ConfigError, or StoreUnreachable if an interactive login fails.
+
+        A login plugin that may ask questions runs at once, so that a person has time to answer. Any other plugin runs at the
+        first request.
+        """
+        self._read_access = partial(credentials.read_access, options, service_account=service_account)
         self._clock = clock
         try:
             self._retriable_codes = frozenset(map(int, json_values.listed(options.get("retriable_http_codes"))))
         except ValueError as error:
             raise ConfigError("kubernetes.retriable_http_codes is not a list of numbers") from error
         self._bypass = json_values.flag(options.get("bypass_api_service"))
+        """Whether to ask the API servers directly. It is turned off if this login may not list them."""
         self._login_lock = threading.Lock()
-        self._credential: PluginCredential | None = None
-        self._configured_access = self._load()
+        self._plugin_credential: PluginCredential | None = None
+        self._configured_access = self._read_access()
         """The access as the files give it. `_access` is the one in use, which may add a plugin's credential."""
         self._access_read_at = clock.now()
         self._connect(self._configured_access)
@@ -93,7 +100,7 @@ class KubernetesClient:
 
         Raises StoreUnreachable, such as KubernetesRefusal, and OutcomeUnknown unless the call is `repeatable`.
         """
-        self._refresh(self._remaining(end))
+        self._refresh_login_and_servers(self._remaining(end))
 
         def send(url: str, timeout: Seconds) -> Document:
             try:
@@ -104,13 +111,13 @@ class KubernetesClient:
                 self._clock.sleep(error.after)
                 raise
 
-        return self._retry_after_login(lambda: self._endpoints.until_answered(send, end, repeatable=repeatable), end)
+        return self._call_with_login_retry(lambda: self._endpoints.until_answered(send, end, repeatable=repeatable), end)
 
     def stream(self, path: str, end: Instant) -> Stream:
         """Opens a stream. Raises StoreUnreachable, such as KubernetesRefusal, or Throttled, for which the caller waits."""
-        self._refresh(self._remaining(end))
+        self._refresh_login_and_servers(self._remaining(end))
 
-        def ask() -> Stream:
+        def open_stream() -> Stream:
             try:
                 _, stream = self._endpoints.open_stream(partial(self._open_stream, path), budget=self._remaining(end))
                 return stream
@@ -119,21 +126,21 @@ class KubernetesClient:
             except (NotSent, NoReply) as error:
                 raise StoreUnreachable("could not reach Kubernetes", detail=str(error)) from error
 
-        return self._retry_after_login(ask, end)
+        return self._call_with_login_retry(open_stream, end)
 
     def close(self) -> None:
         self._http.close()
 
-    def _retry_after_login(self, ask: Callable[[], T], end: Instant) -> T:
-        """Returns `ask()`. If the credentials are refused, gets new ones and calls it once more."""
+    def _call_with_login_retry(self, request: Callable[[], T], end: Instant) -> T:
+        """Returns the result of `request`. If the credentials are refused, it gets new ones and tries once more."""
         access = self._access
         try:
-            return ask()
+            return request()
         except KubernetesRefusal as error:
             if error.code != 401:
                 raise
             self._log_in_again(access, self._remaining(end))
-            return ask()
+            return request()
         except StoreUnreachable:
             self._access_read_at = Instant(0)  # the CA may have changed: read it again before the next call
             raise
@@ -156,15 +163,15 @@ class KubernetesClient:
         stream.close()
         if stream.status == 429:
             raise Throttled("a watch was answered with status 429", _parse_retry_after(stream.headers.get("retry-after")))
-        if stream.status in (401, 403, 410):
+        if stream.status in (401, 403, 410):  # 410: the version at which the watch was to begin is too old
             raise KubernetesRefusal(stream.status, f"a watch was answered with status {stream.status}")
         raise NoReply(f"a watch was answered with status {stream.status}")
 
     def _read_response(self, response: Response) -> Document:
         """Parses an answer. Raises KubernetesRefusal, NotSent, NoReply.
 
-        An answer that is neither an object nor a Status is not the API server's. So a gateway's 404 cannot make the leader's
-        object look deleted.
+        The API server answers with an object, or with an error document of the kind `Status`. Anything else counts as no
+        reply, so that a proxy's 404 cannot make the object with the leader lock look deleted.
         """
         document = fields(json_values.load(response.body.decode(errors="replace")))
         if 200 <= response.status < 300 and _is_object(document):
@@ -172,11 +179,11 @@ class KubernetesClient:
         text = str(document.get("message") or f"status {response.status}")
         if response.status == 429:
             raise Throttled(text, _parse_retry_after(response.headers.get("retry-after")))
-        refused = (
+        is_refusal = (
             client_errors.outcome_of_status(response.status) is RequestOutcome.REFUSED
             and response.status not in self._retriable_codes
         )
-        if refused and document.get("kind") == "Status":
+        if is_refusal and document.get("kind") == "Status":
             raise KubernetesRefusal(response.status, text)
         raise NoReply("Kubernetes did not finish the request", detail=text)
 
@@ -185,58 +192,58 @@ class KubernetesClient:
     def _reload_access(self) -> None:
         """Reads again where the server is and how to log in. Raises ConfigError."""
         self._access_read_at = self._clock.now()
-        access = self._load()
+        access = self._read_access()
         if access != self._configured_access:
             self._configured_access = access
-            self._credential = None
+            self._plugin_credential = None
             self._connect(access)
 
     def _connect(self, access: KubernetesAccess) -> None:
-        """Starts over with the server and certificates of `access`."""
+        """Uses the server and certificates of `access` from now on, and forgets the servers that were looked up."""
         self._http = Http(access.tls, clock=self._clock)
         self._access = access
         self._endpoints = Endpoints("Kubernetes", [access.server], self._clock)
-        self._servers_found_at = Instant(0)
+        self._servers_looked_up_at = Instant(0)
 
     def _log_in(self, timeout: Seconds) -> None:
         """Runs the kubeconfig's plugin, if any, unless its last credential is still valid. Raises StoreUnreachable."""
         if self._access.plugin is None:
             return
         with self._login_lock:
-            cached = self._credential
+            cached = self._plugin_credential
             if cached is not None and (cached.expires is None or self._clock.wall() < cached.expires):
                 return
             credential = exec_plugin.run(self._access.plugin, timeout)
-            access = credentials.logged_in(self._configured_access, credential)
+            access = credentials.with_credential(self._configured_access, credential)
             if access.tls != self._access.tls:
                 self._connect(access)
             self._access = access
-            self._credential = credential
+            self._plugin_credential = credential
 
     def _log_in_again(self, refused_access: KubernetesAccess, timeout: Seconds) -> None:
         """Reloads the credentials and logs in, unless another thread has done so. Raises StoreUnreachable."""
         with self._login_lock:
             if self._access is refused_access:
-                self._credential = None
+                self._plugin_credential = None
                 try:
                     self._reload_access()
                 except ConfigError as error:
                     raise StoreUnreachable("could not log in to Kubernetes", detail=str(error), hint=error.hint) from error
         self._log_in(timeout)
 
-    def _refresh(self, budget: Seconds) -> None:
-        """Reads credentials again once a minute; with the bypass, looks up the servers every few seconds."""
+    def _refresh_login_and_servers(self, budget: Seconds) -> None:
+        """Prepares a request: rereads the credentials, logs in, and looks up the API servers, each only if it is due."""
         now = self._clock.now()
         if now - self._access_read_at > _RELOAD_CREDENTIALS_EVERY:
             with suppress(ConfigError):  # a half-written file: keep the old credentials for another minute
                 self._reload_access()
         self._log_in(budget)
-        if self._bypass and now - self._servers_found_at > _FIND_SERVERS_EVERY:
-            self._servers_found_at = now
+        if self._bypass and now - self._servers_looked_up_at > _FIND_SERVERS_EVERY:
+            self._servers_looked_up_at = now
             self._find_servers(Seconds(budget / 3))
 
     def _find_servers(self, timeout: Seconds) -> None:
-        """Looks up the servers behind the service. The service itself is asked last."""
+        """Looks up the API servers behind the Service, and makes them the endpoints. The Service itself is asked last."""
         service = self._access.server
         try:
             path = "/api/v1/namespaces/default/endpoints/kubernetes"
@@ -251,8 +258,8 @@ class KubernetesClient:
             return
         urls = [url for url in server_urls(document) if url != service]
         if urls and set(urls) | {service} != set(self._endpoints.urls):
-            tls = self._access.tls  # servers behind a service are called by their addresses
-            self._http = Http(replace(tls, check_host=False), clock=self._clock) if tls else self._http
+            if tls := self._access.tls:  # the servers are called by IP addresses, which their certificates may not name
+                self._http = Http(replace(tls, check_host=False), clock=self._clock)
             self._endpoints.set_configured([*urls, service])
             self._endpoints.ask_last(service)
 
@@ -275,4 +282,6 @@ def _is_object(document: Document) -> bool:
 
 def _parse_retry_after(text: str | None) -> Seconds:
     """Returns the seconds of a Retry-After; one second if it is missing or a date."""
-    return Seconds(min(float(text), 60.0) if text and text.isdigit() else 1.0)
+    if text and text.isdigit():
+        return Seconds(min(float(text), _MAX_RETRY_AFTER_S))
+    return Seconds(1.0)

@@ -18,7 +18,7 @@ from pgctl.primitives.net import Tls, basic_auth_header
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 _PLUGIN_EXTENSION = "client.authentication.k8s.io/exec"
-"""The cluster extension that is passed to plugins."""
+"""The name of the entry in a cluster's `extensions` that is passed to a login plugin as its configuration."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,12 +36,12 @@ def read_access(options: Section, *, service_account: str = SERVICE_ACCOUNT) -> 
     """Reads the current server address and credentials. Raises ConfigError."""
     host = str(options.get("service_host") or "")
     token_file = os.path.join(service_account, "token")
-    if host and not options.get("context") and os.path.exists(token_file):
+    if host and not options.get("context") and os.path.exists(token_file):  # in a pod, unless a context is configured
         return _read_service_account(options, host, token_file)
     return _read_kubeconfig(options)
 
 
-def logged_in(access: KubernetesAccess, credential: PluginCredential) -> KubernetesAccess:
+def with_credential(access: KubernetesAccess, credential: PluginCredential) -> KubernetesAccess:
     """Returns `access` with the token or the client certificate that a plugin has printed."""
     tls = access.tls
     if credential.certificate and tls:
@@ -66,8 +66,8 @@ def _read_kubeconfig(options: Section) -> KubernetesAccess:
     server = str(cluster.fields.get("server") or "").rstrip("/")
     if not server.startswith(("http://", "https://")):
         raise ConfigError(f"the cluster of the context in {cluster.path} has no server with http:// or https://")
-    tls = _tls(cluster, user, str(options.get("cacert") or "")) if server.startswith("https:") else None
-    headers = _headers(user)
+    tls = _read_tls(cluster, user, str(options.get("cacert") or "")) if server.startswith("https:") else None
+    headers = _read_login_headers(user)
     has_static_credentials = bool(headers) or (tls is not None and bool(tls.cert_text))
     if not has_static_credentials and user.fields.get("auth-provider"):
         raise ConfigError(
@@ -83,7 +83,8 @@ def _read_kubeconfig(options: Section) -> KubernetesAccess:
     )
 
 
-def _headers(user: Entry) -> Mapping[str, str]:
+def _read_login_headers(user: Entry) -> Mapping[str, str]:
+    """Returns the header with the user's token, or else with the user's name and password, if there are any."""
     token_file = user.file("tokenFile")
     fields = user.fields
     if token_file or fields.get("token"):
@@ -92,24 +93,25 @@ def _headers(user: Entry) -> Mapping[str, str]:
     return basic_auth_header(str(fields.get("username") or ""), str(fields.get("password") or ""))
 
 
-def _tls(cluster: Entry, user: Entry, cacert: str) -> Tls:
-    cert = _pem(user, "client-certificate")
-    key = _pem(user, "client-key")
+def _read_tls(cluster: Entry, user: Entry, cacert: str) -> Tls:
+    """Returns the TLS settings of a kubeconfig. The file `cacert`, if given, replaces the kubeconfig's CA."""
+    cert = _read_pem(user, "client-certificate")
+    key = _read_pem(user, "client-key")
     return Tls(
         cacert=cacert,
         verify=not cluster.fields.get("insecure-skip-tls-verify"),
-        cacert_text="" if cacert else _pem(cluster, "certificate-authority"),
+        cacert_text="" if cacert else _read_pem(cluster, "certificate-authority"),
         cert_text=f"{cert}\n{key}" if cert else "",
     )
 
 
-def _pem(entry: Entry, name: str) -> str:
-    """Reads PEM text from the entry, or from a file that it names. Raises ConfigError."""
-    value = entry.fields.get(f"{name}-data")
+def _read_pem(entry: Entry, name: str) -> str:
+    """Reads PEM text from the field `<name>-data`, or else from the file in the field `<name>`. Raises ConfigError."""
+    base64_text = entry.fields.get(f"{name}-data")
     file = entry.file(name)
     try:
-        if value:
-            return base64.b64decode(str(value)).decode()
+        if base64_text:
+            return base64.b64decode(str(base64_text)).decode()
         return kubeconfig.text_of(file) if file else ""
     except ValueError as error:
         raise ConfigError(f"{name}-data in {entry.path} is not base64") from error
@@ -119,7 +121,7 @@ def _cluster_info_for_plugin(cluster: Entry) -> Mapping[str, object]:
     """Returns the cluster as it is passed to a plugin: with its CA inline, and with the plugin's extension."""
     names = ("server", "tls-server-name", "insecure-skip-tls-verify", "proxy-url")
     info = {name: cluster.fields[name] for name in names if cluster.fields.get(name)}
-    if ca_pem := _pem(cluster, "certificate-authority"):
+    if ca_pem := _read_pem(cluster, "certificate-authority"):
         info["certificate-authority-data"] = base64.b64encode(ca_pem.encode()).decode()
     for extension in cluster.fields.get("extensions") or ():
         if extension.get("name") == _PLUGIN_EXTENSION:

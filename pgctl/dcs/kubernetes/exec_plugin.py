@@ -10,7 +10,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -30,13 +30,16 @@ _MODES = ("Never", "IfAvailable", "Always")
 
 @dataclass(frozen=True, slots=True)
 class ExecPlugin:
-    """A plugin's command and settings. `cluster` is passed to it if it asks for that."""
+    """A plugin's command and settings, as the kubeconfig gives them."""
 
     command: tuple[str, ...]
     version: str
+    """The `apiVersion` of the plugin's input and output."""
     mode: str
+    """The `interactiveMode`: whether the plugin asks questions `Never`, `IfAvailable` (at a terminal) or `Always`."""
     environment: Mapping[str, str] = field(repr=False)
     cluster: Mapping[str, object] | None = field(repr=False)
+    """The cluster's address and CA, if the plugin wants them in its input (`provideClusterInfo`)."""
     install_hint: str = ""
 
     @property
@@ -74,15 +77,11 @@ def read_plugin(user: Entry, cluster: Mapping[str, object]) -> ExecPlugin | None
             detail=f"command={command or 'none'} apiVersion={version or 'none'} interactiveMode={mode}",
             hint=f"apiVersion must be {' or '.join(_VERSIONS)}: a newer version of your cloud's tool writes it.",
         )
-    is_path = "/" in command
-    program = kubeconfig.resolve_path(user.path, command) if is_path else command
+    program = kubeconfig.resolve_path(user.path, command) if "/" in command else command
     arguments = [str(argument) for argument in section.get("args") or ()]
     environment = {str(variable.get("name")): str(variable.get("value")) for variable in section.get("env") or ()}
-    program_file = shutil.which(program, path=environment.get("PATH")) or (program if is_path else "")
-    files = [argument for argument in arguments if os.path.isfile(argument)]
-    if program_file:
-        files.insert(0, program_file)
-    privileges.act_for(*files)  # root must not run another user's program or script as root
+    # Root must not run another user's program or script as root, so it becomes the user who controls those files.
+    privileges.act_for(*_files_in_command(program, arguments, environment.get("PATH")))
     return ExecPlugin(
         command=(program, *arguments),
         version=version,
@@ -93,20 +92,25 @@ def read_plugin(user: Entry, cluster: Mapping[str, object]) -> ExecPlugin | None
     )
 
 
+def _files_in_command(program: str, arguments: Sequence[str], search_path: str | None) -> list[str]:
+    """Returns the program's file, if it is known, and the arguments that are files, such as a script."""
+    program_file = shutil.which(program, path=search_path)
+    if not program_file and "/" in program:
+        program_file = program
+    argument_files = [argument for argument in arguments if os.path.isfile(argument)]
+    return [program_file, *argument_files] if program_file else argument_files
+
+
 def run(plugin: ExecPlugin, timeout: Seconds) -> PluginCredential:
-    """Runs the plugin. Raises StoreUnreachable with its last line of errors."""
+    """Runs the plugin, and returns the credential that it prints. Raises StoreUnreachable if it fails."""
     interactive = plugin.interactive
     if plugin.mode == "Always" and not interactive:
         raise _login_error(plugin, "it asks a person, and there is no terminal")
-    spec = {"interactive": interactive, **({"cluster": plugin.cluster} if plugin.cluster else {})}
-    info = json.dumps({"apiVersion": plugin.version, "kind": "ExecCredential", "spec": spec})
-    inherited = {name: value for name, value in os.environ.items() if not variables.is_recognised(name)}
-    if privileges.are_dropped():
-        inherited = {name: value for name, value in inherited.items() if name in _HARMLESS_VARIABLES}
+    environment = _environment(plugin, interactive=interactive)
     try:
         process = subprocess.run(
             plugin.command,
-            env={**inherited, **plugin.environment, "KUBERNETES_EXEC_INFO": info},
+            env=environment,
             stdin=None if interactive else subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=None if interactive else subprocess.PIPE,
@@ -125,6 +129,18 @@ def run(plugin: ExecPlugin, timeout: Seconds) -> PluginCredential:
         explanation = f" ({last_error_line})" if last_error_line else ""
         raise _login_error(plugin, f"it exited with status {process.returncode}{explanation}")
     return _parse_credential(plugin, process.stdout)
+
+
+def _environment(plugin: ExecPlugin, *, interactive: bool) -> dict[str, str]:
+    """Returns the plugin's environment, with its input. pgctl's own variables are left out, since they may hold secrets."""
+    spec: dict[str, object] = {"interactive": interactive}
+    if plugin.cluster:
+        spec["cluster"] = plugin.cluster
+    plugin_input = json.dumps({"apiVersion": plugin.version, "kind": "ExecCredential", "spec": spec})
+    inherited = {name: value for name, value in os.environ.items() if not variables.is_recognised(name)}
+    if privileges.are_dropped():
+        inherited = {name: value for name, value in inherited.items() if name in _HARMLESS_VARIABLES}
+    return {**inherited, **plugin.environment, "KUBERNETES_EXEC_INFO": plugin_input}
 
 
 def _parse_credential(plugin: ExecPlugin, output: bytes) -> PluginCredential:

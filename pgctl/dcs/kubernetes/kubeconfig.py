@@ -15,6 +15,7 @@ from pgctl.primitives.errors import ConfigError
 Section = Mapping[str, Any]
 
 _KIND_BY_LIST = {"clusters": "cluster", "users": "user", "contexts": "context"}
+"""A kubeconfig's lists, and the field that holds each row's settings, as in `users: [{name: admin, user: {...}}]`."""
 
 
 class Entry(NamedTuple):
@@ -41,15 +42,8 @@ def read(paths: Sequence[str], context: str) -> tuple[Entry, Entry, Entry]:
             detail=f"this is not a pod with a service account, and there is no {' nor '.join(paths)}",
             hint="In a pod, let its service account's token be mounted; elsewhere set KUBECONFIG.",
         )
-    privileges.act_for(*existing_paths)
-    entries = dict[tuple[str, str], Entry]()
-    for path in existing_paths:
-        document = _mapping(_yaml(path), path)
-        context = context or str(document.get("current-context") or "")
-        for group, kind in _KIND_BY_LIST.items():
-            for row in document.get(group) or ():
-                name = str(_mapping(row, path).get("name"))
-                entries.setdefault((kind, name), Entry(_mapping(row.get(kind) or {}, path), path))
+    privileges.act_for(*existing_paths)  # root becomes the user who controls the files
+    entries, current_context = _merge_files(existing_paths)
 
     def find_entry(kind: str, name: str) -> Entry:
         if (kind, name) in entries:
@@ -60,13 +54,27 @@ def read(paths: Sequence[str], context: str) -> tuple[Entry, Entry, Entry]:
             hint="Set kubernetes.context to one that is there.",
         )
 
-    context_entry = find_entry("context", context)
+    context_entry = find_entry("context", context or current_context)
     user = context_entry.fields.get("user")
     return (
         context_entry,
         find_entry("cluster", str(context_entry.fields.get("cluster"))),
         find_entry("user", str(user)) if user else Entry({}, context_entry.path),
     )
+
+
+def _merge_files(paths: Sequence[str]) -> tuple[Mapping[tuple[str, str], Entry], str]:
+    """Returns the entries of all files by their kind and name, and the name of the current context, which may be empty."""
+    entries: dict[tuple[str, str], Entry] = {}
+    current_context = ""
+    for path in paths:
+        document = _require_mapping(_read_yaml(path), path)
+        current_context = current_context or str(document.get("current-context") or "")
+        for list_name, kind in _KIND_BY_LIST.items():
+            for row in document.get(list_name) or ():
+                name = str(_require_mapping(row, path).get("name"))
+                entries.setdefault((kind, name), Entry(_require_mapping(row.get(kind) or {}, path), path))
+    return entries, current_context
 
 
 def resolve_path(path: str, name: str) -> str:
@@ -84,13 +92,13 @@ def text_of(path: str) -> str:
         raise ConfigError(f"cannot read {path}", detail=getattr(error, "strerror", "") or str(error)) from error
 
 
-def _mapping(value: object, path: str) -> Section:
+def _require_mapping(value: object, path: str) -> Section:
     if not isinstance(value, dict):
         raise ConfigError(f"{path} is not a kubeconfig")
     return value
 
 
-def _yaml(path: str) -> object:
+def _read_yaml(path: str) -> object:
     """Parses a file. An empty file, which kubectl may create, gives an empty document."""
     try:
         return yaml_text.load(text_of(path)) or {}

@@ -1,23 +1,27 @@
 """Records which objects this process has seen in Kubernetes, and the age of the leader lock. No I/O.
 
+Kubernetes has no keys that expire. A cluster's keys are stored in a few *objects*, such as ConfigMaps (see `layout`), and a
+*resource* is a kind of object. Kubernetes gives an object a new *version* with every write.
+
 Another process's leader lock expires when its *record* (holder, ttl, times and transitions) has been seen unchanged for its
 whole ttl. That is measured on this host's boot-time clock, from when the answer arrived. The times in the record are never
 compared with a clock.
 
-Proof that two processes never hold the leader lock at once. A holder relies on its lease until s + ttl (see `lease`), where
-s is before it sent the last confirmed write. Another process sees that write after s, and waits for ttl from then. Its own
+Proof that two processes never hold the leader lock at once. A holder relies on its lease for ttl, counted from before
+it sent its last confirmed write (see `lease`). Another process sees that write later, and waits for ttl from then. Its own
 write then compares the object's version with the one it has seen. A renewal that it missed, behind a slow server or a broken
 watch, has changed the version, so the write is refused. Stale information therefore costs time but not safety. Clocks must
 run at the same rate; a primary is stopped about ttl / 6 before its deadline, which far exceeds their drift. A process that
 sees a record for the first time waits a whole ttl.
 
-A deleted object does not free the leader lock, because a holder that releases it removes only the key. Another program, such
-as a controller, deleted the object. The holder creates it again, and all others wait for the ttl as if it existed.
-Limitation: a process that never saw the object does not wait, and the holder learns that at its next renewal.
+Deleting an object does not free the leader lock. A holder that releases the lock removes only the key, so the deletion must
+be another program's, such as a controller's. The holder creates the object again, and all others wait for the ttl as if it
+existed. Limitation: a process that never saw the object may acquire the lock at once, and the holder notices that only at
+its next renewal.
 
 An object has one version for all its keys, and a renewal changes it too. So a key's revision is computed from its content,
-and is the same for every process (`layout.StoredKey`). A process that compares reads the current object, and writes on
-exactly that version.
+and is the same for every process (`layout.StoredKey`). For a compare-and-set, a process reads the current object,
+compares the key's revision, and writes on condition that the object still has that version.
 """
 
 import math
@@ -61,7 +65,7 @@ class ObservedCluster:
         self.ttl = Seconds(30)
 
     def newest_version(self, resource: str) -> int:
-        """Returns the highest version seen so far: a list of the resource, or one of its objects."""
+        """Returns the highest version seen so far, in a list of the resource or in one of its objects; 0 if none."""
         return self._newest_versions.get(resource, 0)
 
     def metadata(self, ref: ObjectRef) -> ObjectMetadata | None:
@@ -101,7 +105,7 @@ class ObservedCluster:
                 del self._objects[ref]
 
     def note_list(self, resource: str, objects: Iterable[ObjectMetadata], version: int, now: Instant) -> None:
-        """Notes a whole list of one resource."""
+        """Notes a complete list of one resource, read at `version`. A known object that it lacks counts as deleted."""
         listed = {metadata.ref: metadata for metadata in objects}
         for metadata in listed.values():
             self.note(metadata, now)
@@ -123,12 +127,15 @@ class ObservedCluster:
         return self._unexpired_keys(observed, now).get(key) if observed else None
 
     def keys(self, now: Instant) -> Mapping[str, StoredKey]:
-        """Returns all existing keys, by their public names. A leader key on a Lease hides one on the ConfigMap."""
+        """Returns all unexpired keys, by the names that callers of the `Store` use.
+
+        There may be two leader keys, one on a Lease and one on the ConfigMap. Then only the Lease's is returned.
+        """
         stored_keys: dict[str, StoredKey] = {}
         with self._lock:
             for observed in self._objects.values():
                 stored_keys.update(self._unexpired_keys(observed, now))
-        # In this order `leader` comes after LEADER_ON_CONFIGMAP, which has the same public name, and replaces it.
+        # Both leader keys have the public name `leader`. In reverse order the Lease's comes last, and so replaces the other.
         return {public_name(key): stored_keys[key] for key in sorted(stored_keys, reverse=True)}
 
     def next_lock_expiry(self, now: Instant) -> Instant:
@@ -143,10 +150,12 @@ class ObservedCluster:
         return {key: stored for key, stored in observed.keys.items() if not stored.lease_record}
 
     def _lock_expiry(self, observed: ObservedObject) -> float:
+        """Returns when the object's leader lock expires; infinity if it has none."""
         if observed.leader_key is None:
             return math.inf
         _holder, ttl_text, *_ = observed.lease_record
-        return observed.renewed_at + (float(ttl_text) if ttl_text.isdigit() else self.ttl)
+        ttl = float(ttl_text) if ttl_text.isdigit() else self.ttl
+        return observed.renewed_at + ttl
 
     def _note_version(self, resource: str, version: int) -> None:
         self._newest_versions[resource] = max(self.newest_version(resource), version)

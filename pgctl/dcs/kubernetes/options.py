@@ -1,6 +1,6 @@
 """Reads the section `kubernetes`, and computes the pod labels by which Services find the primary. Pure.
 
-The labels are Patroni's. A label without a value is removed.
+The labels are Patroni's. In a change of labels, the value None removes a label.
 """
 
 from collections.abc import Mapping
@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from pgctl.config.sections import StoreSection
 from pgctl.dcs.kubernetes.layout import Layout
 from pgctl.model.documents import member_document
-from pgctl.model.members.member import State
+from pgctl.model.members.member import Member, State
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import parse_bool
 
@@ -28,6 +28,7 @@ class LabelNames(NamedTuple):
     standby_leader_label_value: str = "primary"
     follower_label_value: str = "replica"
     tmp_role_label: str = ""
+    """A second label for the role, with the standard values. Services can select by it while `role_label` is changed."""
     bootstrap_labels: Mapping[str, str] = {}
 
 
@@ -36,24 +37,27 @@ def pod_labels(names: LabelNames, document: str, *, is_leader: bool) -> Labels:
 
     `role_label` gets the configured value for the role. `tmp_role_label`, if it is set, gets the standard value.
     """
-    member = member_document.read_member("", document)
-    state = member.state
-    role = member.role
-    standard_value = None
-    configured_value = None
-    if is_leader:
-        standard_value = "primary"
-        configured_value = names.standby_leader_label_value if role == "standby_leader" else names.leader_label_value
-    # A pod gets no role, so that no Service selects it, if its server does not run, is drained, or is a primary
-    # without the leader lock.
-    elif state == "running" and role and role != "primary" and not member.drained:
-        standard_value = role
-        configured_value = names.follower_label_value if role == "replica" else role
-    is_bootstrapping = state in _BOOTSTRAP_STATES
+    member = member_document.read_member("", document)  # its name does not matter here
+    standard_value, configured_value = _role_label_values(names, member, is_leader=is_leader)
+    is_bootstrapping = member.state in _BOOTSTRAP_STATES
     labels = {name: value if is_bootstrapping else None for name, value in names.bootstrap_labels.items()}
     if names.tmp_role_label:
         labels[names.tmp_role_label] = standard_value
     return {**labels, names.role_label: configured_value}
+
+
+def _role_label_values(names: LabelNames, member: Member, *, is_leader: bool) -> tuple[str | None, str | None]:
+    """Returns the standard and the configured label value for the member's role.
+
+    Both are None, so that no Service selects the pod, if a member without the leader lock does not run, is drained, or is a
+    primary.
+    """
+    role = member.role
+    if is_leader:
+        return "primary", (names.standby_leader_label_value if role == "standby_leader" else names.leader_label_value)
+    if member.state != "running" or not role or role == "primary" or member.drained:
+        return None, None
+    return role, (names.follower_label_value if role == "replica" else role)
 
 
 def leader_label_removal(names: LabelNames, labels: Mapping[str, str]) -> Labels:
@@ -68,11 +72,11 @@ def needs_relabeling(labels: Mapping[str, str], desired_labels: Labels) -> bool:
     return any(labels.get(name) != value for name, value in desired_labels.items())
 
 
-_PORT = 5432
+_DEFAULT_PORT = 5432
 
 
 class KubernetesOptions(NamedTuple):
-    """`ports` are those of the leader's Endpoints. Without `pod_ip` the address is read from the pod."""
+    """The parsed section. `ports` are those of the leader's Endpoints. Without `pod_ip` the address is read from the pod."""
 
     layout: Layout
     label_names: LabelNames
@@ -83,39 +87,40 @@ class KubernetesOptions(NamedTuple):
 def read_options(section: StoreSection) -> KubernetesOptions:
     """Parses the section `kubernetes`. Raises ConfigError."""
     options = section.options
-    endpoints = _flag(options, "use_endpoints")
-    leases = _flag(options, "use_leases")
-    labels = _texts(options, "labels")
-    if endpoints and leases:
+    use_endpoints = _read_flag(options, "use_endpoints")
+    use_leases = _read_flag(options, "use_leases")
+    labels = _read_labels(options, "labels")
+    if use_endpoints and use_leases:
         raise ConfigError("kubernetes.use_endpoints and kubernetes.use_leases are both true", hint="Set only one of them.")
     if not labels:
         raise ConfigError("kubernetes.labels is missing", hint="Name the labels that the cluster's pods have.")
     scope_label = str(options.get("scope_label") or "cluster-name")
-    layout = Layout(scope=section.scope, endpoints=endpoints, labels=labels, scope_label=scope_label, leases=leases)
+    layout = Layout(scope=section.scope, endpoints=use_endpoints, labels=labels, scope_label=scope_label, leases=use_leases)
     configured_names: dict[str, Any] = {name: str(options[name]) for name in LabelNames._fields if options.get(name)}
-    names = LabelNames(**{**configured_names, "bootstrap_labels": _texts(options, "bootstrap_labels")})
-    return KubernetesOptions(layout, names, _ports(options.get("ports")), str(options.get("pod_ip") or ""))
+    names = LabelNames(**{**configured_names, "bootstrap_labels": _read_labels(options, "bootstrap_labels")})
+    return KubernetesOptions(layout, names, _read_ports(options.get("ports")), str(options.get("pod_ip") or ""))
 
 
-def _flag(options: Mapping[str, object], name: str) -> bool:
+def _read_flag(options: Mapping[str, object], name: str) -> bool:
     value = parse_bool(options.get(name) or False)
     if value is None:
         raise ConfigError(f"kubernetes.{name} is neither true nor false")
     return value
 
 
-def _texts(options: Mapping[str, object], name: str) -> Mapping[str, str]:
+def _read_labels(options: Mapping[str, object], name: str) -> Mapping[str, str]:
     value = options.get(name) or {}
     if not isinstance(value, Mapping):
         raise ConfigError(f"kubernetes.{name} is not a mapping of labels to values")
     return {str(label): str(text) for label, text in value.items()}
 
 
-def _ports(value: object) -> tuple[Mapping[str, object], ...]:
+def _read_ports(value: object) -> tuple[Mapping[str, object], ...]:
     """Returns the ports as Endpoints have them; PostgreSQL's own by default."""
     if not value:
-        return ({"port": _PORT},)
-    rows = [row for row in (value if isinstance(value, list) else [value]) if isinstance(row, dict)]
+        return ({"port": _DEFAULT_PORT},)
+    entries = value if isinstance(value, list) else [value]
+    rows = [entry for entry in entries if isinstance(entry, dict)]
     if not rows or not all(str(row.get("port", "")).isdigit() for row in rows):
         raise ConfigError(
             "kubernetes.ports is not a list of ports",

@@ -1,12 +1,16 @@
-"""Keeps the Services of a cluster's Endpoints, and points the leader's Service at its pod.
+"""Makes the Kubernetes Service of a cluster lead to the leader's pod.
+
+There are two cases: `EndpointsServices` if the cluster's keys are stored in Endpoints objects, and `LeaderSlice` if the
+leader lock is on a Lease.
 
 Kubernetes' controllers manage Endpoints too. When they start, they delete Endpoints that have no Service of the same name.
 If the Service has a selector, they replace the leader with the ready pods, and the cluster's labels with their own. So the
 leader creates a Service without a selector for each object, and warns if a Service has one.
 
 If the leader lock is on a Lease, the leader's Service finds its pod by an EndpointSlice that only the leader writes. A
-leader that was suspended may think that it is still the leader. So each write compares a version that was read before the
-lease was checked. The next leader writes after that, and changes the version.
+leader that was suspended may think that it is still the leader. So it first reads the slice's version, then checks that it
+still holds the leader lock, and writes only on that version. A new leader's write changes the version, so a late write of
+the old leader fails.
 
 Sources: kubernetes/kubernetes, pkg/controller/endpoint/endpoints_controller.go;
 kubernetes.io/docs/concepts/services-networking/endpoint-slices.
@@ -27,11 +31,11 @@ from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
 _LOG = logging.getLogger(__name__)
-_CONTROLLERS_MARK = "endpoints.kubernetes.io/last-change-trigger-time"
-"""The annotation that the controller leaves on Endpoints that it writes."""
+_CONTROLLER_ANNOTATION = "endpoints.kubernetes.io/last-change-trigger-time"
+"""Kubernetes' controller sets this annotation to a timestamp when it writes Endpoints."""
 _CHECK_SLICE_EVERY = Seconds(30.0)
 """How often a leader checks its EndpointSlice. Not at every renewal, which must be quick."""
-_GROUP = "/apis/discovery.k8s.io"
+_DISCOVERY_API = "/apis/discovery.k8s.io"
 _SERVICE_LABEL = "kubernetes.io/service-name"
 _MANAGER_LABEL = "endpointslice.kubernetes.io/managed-by"
 
@@ -49,38 +53,37 @@ class EndpointsServices:
         self._clock = clock
         self._handled_uids: set[str] = set()
         """Uids of objects whose Service exists, or cannot be made."""
-        self._last_controller_mark: str | None = None
+        self._last_controller_write: str | None = None
+        """The controller's annotation on the leader's object at the last check; None before the first check."""
 
     def create_missing(self, objects: Sequence[ObjectMetadata], end: Instant) -> None:
         """Creates the missing Services. A failure is retried at the next renewal."""
         for metadata in objects:
             if metadata.ref == self._leader_object:
                 self._warn_of_selector(metadata)
-            if (
-                metadata.uid not in self._handled_uids
-                and self._clock.now() < end
-                and self._create_service(metadata.ref.name, end)
-            ):
+            if metadata.uid in self._handled_uids or self._clock.now() >= end:
+                continue
+            is_handled = self._create_service(metadata.ref.name, end)
+            if is_handled:
                 self._handled_uids.add(metadata.uid)
 
     def _warn_of_selector(self, leader: ObjectMetadata) -> None:
         """Warns if a controller has written the leader's object since the last renewal: its Service then has a selector."""
-        mark = leader.annotations.get(_CONTROLLERS_MARK, "")
-        is_first_check = self._last_controller_mark is None
-        if not is_first_check and mark != self._last_controller_mark:
+        controller_write = leader.annotations.get(_CONTROLLER_ANNOTATION, "")
+        is_first_check = self._last_controller_write is None
+        if not is_first_check and controller_write != self._last_controller_write:
             _LOG.warning(
                 'the Service "%s" has a selector, so Kubernetes sends its clients to any member that is ready: remove the '
                 "selector, because pgctl points the Service at the leader",
                 leader.ref.name,
             )
-        self._last_controller_mark = mark
+        self._last_controller_write = controller_write
 
     def _create_service(self, name: str, end: Instant) -> bool:
         """Creates a Service. Returns False if it should be tried again."""
-        body = {
-            "metadata": {"name": name, "labels": self._labels},
-            "spec": {"ports": self._ports} if name == self._leader_object.name else {"clusterIP": "None"},
-        }
+        # Only the leader's Service takes connections. The others need no IP address: they only keep their Endpoints alive.
+        spec = {"ports": self._ports} if name == self._leader_object.name else {"clusterIP": "None"}
+        body = {"metadata": {"name": name, "labels": self._labels}, "spec": spec}
         path = f"/api/v1/namespaces/{self._client.namespace}/services"
         try:
             self._client.call("POST", path, end, body=body)
@@ -98,9 +101,9 @@ class EndpointsServices:
 
 
 def endpoint_address(pod: Document, ip: str, service: str) -> Mapping[str, object]:
-    """Returns an address in Endpoints, as the controller writes it. Node-local routing needs its node.
+    """Returns the pod's entry for the `addresses` of an Endpoints object, as Kubernetes' controller would write it.
 
-    If the pod is not known, it has only the IP address.
+    The entry names the pod's node, which node-local routing needs. If `pod` is empty, the entry has only the IP address.
     """
     metadata = fields(pod.get("metadata"))
     spec = fields(pod.get("spec"))
@@ -137,45 +140,44 @@ class LeaderSlice:
         return self._clock.now() >= self._next_check_at
 
     def point(self, address: Mapping[str, object] | None, is_leader: Callable[[], bool], end: Instant) -> None:
-        """Points the Service at this address only, or at nothing if it is None. The address has the form of Endpoints.
+        """Points the Service at this address only, or at nothing if it is None. The address is from `endpoint_address`.
 
         Does nothing if `is_leader` returns False. Raises StoreUnreachable, OutcomeUnknown.
         """
         family = "IPv6" if address and ":" in str(address["ip"]) else "IPv4"
+        selector = quote(f"{_SERVICE_LABEL}={self._service}")
         with self._write_lock:
             for _ in range(2):  # one retry after a conflict
-                slice_list = self._call("GET", f"?labelSelector={quote(f'{_SERVICE_LABEL}={self._service}')}", end)
+                slice_list = self._call_slice_api("GET", f"?labelSelector={selector}", end)
                 if not is_leader():
                     return
-                with suppress(KubernetesRefusal):  # another program has written or removed one: all are read again
-                    self._write(family, address, rows(slice_list.get("items")), end)
+                with suppress(KubernetesRefusal):  # a slice has changed since it was read, so all are read again
+                    self._write_slices(family, address, rows(slice_list.get("items")), end)
                     self._next_check_at = Instant(self._clock.now() + _CHECK_SLICE_EVERY)
                     return
 
-    def _write(self, family: str, address: Mapping[str, object] | None, slices: Sequence[Document], end: Instant) -> None:
+    def _write_slices(
+        self, family: str, address: Mapping[str, object] | None, slices: Sequence[Document], end: Instant
+    ) -> None:
         """Puts `address` into pgctl's slice for its address family, and empties all other slices of the Service."""
         slice_name = f"{self._service}-{family.lower()}"
         needs_creation = address is not None
-        content = {"ports": self._ports, "endpoints": [self._endpoint(address)] if address else []}
+        content = {"ports": self._ports, "endpoints": [self._slice_endpoint(address)] if address else []}
         for endpoint_slice in slices:
             metadata = fields(endpoint_slice.get("metadata"))
             name = metadata.get("name")
             precondition = {"metadata": {"resourceVersion": metadata.get("resourceVersion")}}
             if name == slice_name:
-                self._call("PATCH", f"/{name}", end, body={**precondition, **content})
+                self._call_slice_api("PATCH", f"/{name}", end, body={**precondition, **content})
                 needs_creation = False
-            elif endpoint_slice.get("endpoints"):  # of the other family, or left by a selector that the Service had once
-                self._call("PATCH", f"/{name}", end, body={**precondition, "endpoints": []})
+            elif endpoint_slice.get("endpoints"):  # of the other address family, or from a former selector
+                self._call_slice_api("PATCH", f"/{name}", end, body={**precondition, "endpoints": []})
         if needs_creation:
-            self._call(
-                "POST",
-                "",
-                end,
-                body={"metadata": {"name": slice_name, "labels": self._labels}, "addressType": family, **content},
-            )
+            new_slice = {"metadata": {"name": slice_name, "labels": self._labels}, "addressType": family, **content}
+            self._call_slice_api("POST", "", end, body=new_slice)
 
-    def _endpoint(self, address: Mapping[str, object]) -> Mapping[str, object]:
-        """Converts an address of Endpoints to the form of a slice."""
+    def _slice_endpoint(self, address: Mapping[str, object]) -> Mapping[str, object]:
+        """Converts an address from `endpoint_address` to an entry for the `endpoints` of an EndpointSlice."""
         common_fields = {name: value for name, value in address.items() if name not in ("ip", "nodeName")}
         node = address.get("nodeName")
         node_fields: dict[str, object] = {"nodeName": node} if node else {}
@@ -183,10 +185,11 @@ class LeaderSlice:
             node_fields = {"topology": {"kubernetes.io/hostname": node}}
         return {"addresses": [address["ip"]], "conditions": {"ready": True}, **common_fields, **node_fields}
 
-    def _call(self, method: str, path: str, end: Instant, *, body: object = None) -> Document:
+    def _call_slice_api(self, method: str, path: str, end: Instant, *, body: object = None) -> Document:
+        """Sends a request to `path` below the namespace's EndpointSlices. The first call finds out the API's version."""
         if not self._api_version:
-            group = self._client.call("GET", _GROUP, end)
+            group = self._client.call("GET", _DISCOVERY_API, end)
             versions = [entry.get("version") for entry in rows(group.get("versions"))]
             self._api_version = "v1" if "v1" in versions else "v1beta1"
-        full_path = f"{_GROUP}/{self._api_version}/namespaces/{self._client.namespace}/endpointslices{path}"
+        full_path = f"{_DISCOVERY_API}/{self._api_version}/namespaces/{self._client.namespace}/endpointslices{path}"
         return self._client.call(method, full_path, end, body=body, repeatable=method != "POST")

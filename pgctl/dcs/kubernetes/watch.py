@@ -1,8 +1,11 @@
 """Watches a cluster in Kubernetes: one stream for each resource, and a timer for the leader lock's expiry.
 
+A *resource* is a kind of object, such as pods. Its stream reports the changes after a given *version* of Kubernetes' data.
+
 Each stream has its own thread, because streams cannot be polled. The caller's thread waits for their events and for the next
 expiry. If a stream's version is too old for the server (410), its objects are listed, and it continues from that list.
-A stream without a version would not do: it omits what was deleted meanwhile, and a server on an old etcd may refuse it.
+A stream without a starting version cannot replace that list: it would not report the objects that were deleted meanwhile,
+and a server on an old etcd may refuse it.
 """
 
 import contextlib
@@ -22,10 +25,11 @@ from pgctl.primitives.errors import NoReply, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
 _GONE = 410
+"""The HTTP status for a version that is too old."""
 
 
 class KubernetesWatch:
-    """One call of `store.Store.watch`. `close` ends it from any thread."""
+    """The streams and threads that serve one call of `Store.watch`. `close` ends it from any thread."""
 
     def __init__(self, client: KubernetesClient, cluster: KubernetesObjects, clock: Clock) -> None:
         self._client = client
@@ -38,7 +42,7 @@ class KubernetesWatch:
         self._error: StoreUnreachable | None = None
 
     def run(self, since: Revision, reporter: ChangeReporter, budget: Seconds) -> None:
-        """Reports what changes until the end. Raises StoreUnreachable."""
+        """Passes each change of the cluster's keys to `reporter`, until the budget ends. Raises StoreUnreachable."""
         end = Instant(self._clock.now() + budget)
         resources = (*self._layout.resources, "pods")
         readers = [
@@ -47,12 +51,9 @@ class KubernetesWatch:
         ]
         for reader in readers:
             reader.start()
-        while not self._streams.closed.is_set() and self._error is None and (now := self._clock.now()) < end:
-            reporter.report({key: stored.revision for key, stored in self._observed.keys(now).items()})
-            with contextlib.suppress(queue.Empty):  # a leader lock has expired, or the watch is over
-                self._wakeups.get(timeout=min(end, self._observed.next_lock_expiry(now)) - now)
+        self._report_changes(reporter, end)
         for reader in readers:  # a stream that an unresponsive server never opened may fail after the end of the budget
-            if self._error is None and not self._streams.closed.is_set():
+            if not self._is_stopped():
                 reader.join(2 * OPEN_WITHIN)
         if self._error is not None:
             raise self._error
@@ -60,6 +61,18 @@ class KubernetesWatch:
     def close(self) -> None:
         self._streams.close()
         self._wakeups.put(None)
+
+    def _is_stopped(self) -> bool:
+        """Returns whether the watch was closed, or one of its streams has failed."""
+        return self._streams.closed.is_set() or self._error is not None
+
+    def _report_changes(self, reporter: ChangeReporter, end: Instant) -> None:
+        """Reports the observed keys after each event of a stream, and whenever a leader lock expires."""
+        while not self._is_stopped() and (now := self._clock.now()) < end:
+            reporter.report({key: stored.revision for key, stored in self._observed.keys(now).items()})
+            wake_at = min(end, self._observed.next_lock_expiry(now))
+            with contextlib.suppress(queue.Empty):
+                self._wakeups.get(timeout=wake_at - now)
 
     def _follow_resource(self, resource: str, since: Revision, budget: Seconds) -> None:
         """Follows the streams of one resource, in a thread of its own. An error ends the whole watch."""
@@ -105,8 +118,8 @@ class KubernetesWatch:
         metadata = objects.metadata_of(document, resource)
         if kind == "DELETED":
             self._observed.note_removed(metadata.ref, metadata.version)
+            self._wakeups.put(None)
         elif kind != "BOOKMARK":  # a bookmark changes no object, and only reports the version reached
             self._observed.note(metadata, self._clock.now())
-        if kind != "BOOKMARK":
             self._wakeups.put(None)
         return max(version, Revision(metadata.version))

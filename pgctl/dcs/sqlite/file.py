@@ -51,8 +51,8 @@ class StoreFile:
         self._connection_lock = threading.RLock()
         """Reentrant, because Ctrl-C may leave it held by the thread that then closes the file."""
         self._connection: sqlite3.Connection | None = None
-        self._identity: tuple[int, int] | None = None
-        """Device and inode of the file last used."""
+        self._opened_inode: tuple[int, int] | None = None
+        """The device and inode of the file that was last opened. If the path has others now, the file was replaced."""
 
     @contextlib.contextmanager
     def reading(self, end: Instant) -> Iterator[sqlite3.Connection | None]:
@@ -73,17 +73,17 @@ class StoreFile:
     def writing(self, end: Instant, *, durable: bool) -> Iterator[sqlite3.Connection]:
         """Runs the block in a write transaction, and commits it. It first removes expired leases and their keys.
 
-        Creates the file if needed. Raises StoreUnreachable, OutcomeUnknown.
+        A `durable` transaction is synced to disk. Creates the file if needed. Raises StoreUnreachable, OutcomeUnknown.
         """
         with self._lock_connection(end), self._translate_errors():
             connection = self._open(end)
             connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
             connection.execute("BEGIN IMMEDIATE")
             try:
-                revision_before = _revision(connection)
+                revision_before = _read_revision(connection)
                 _expire_leases(connection, self._clock.now())
                 yield connection
-                has_changed = _revision(connection) != revision_before
+                has_changed = _read_revision(connection) != revision_before
             except BaseException:
                 _roll_back(connection)
                 raise
@@ -120,18 +120,20 @@ class StoreFile:
     def _open(self, end: Instant) -> sqlite3.Connection:
         """Returns the connection, and reopens it if the file was replaced."""
         remaining_s = max(0.0, end - self._clock.now())
-        identity = _device_and_inode(self.path)
-        if self._connection is None or identity != self._identity:
+        inode_before = _device_and_inode(self.path)
+        if self._connection is None or inode_before != self._opened_inode:
             self._disconnect()
             self._connection = self._connect(Seconds(remaining_s))
-            self._identity = _device_and_inode(self.path)
-            if identity not in (None, self._identity):
+            self._opened_inode = _device_and_inode(self.path)
+            was_replaced_meanwhile = inode_before is not None and inode_before != self._opened_inode
+            if was_replaced_meanwhile:
                 self._disconnect()
                 raise StoreUnreachable(f"DCS file {self.path} was replaced while it was opened")
         self._connection.execute(f"PRAGMA busy_timeout = {int(remaining_s * 1000)}")
         return self._connection
 
     def _connect(self, budget: Seconds) -> sqlite3.Connection:
+        """Opens the file, and creates it if it is missing."""
         if not self.path.parent.is_dir():
             raise StoreUnreachable(
                 f"the directory of DCS file {self.path} does not exist",
@@ -143,16 +145,16 @@ class StoreFile:
             connection.text_factory = lambda raw: raw.decode("utf-8", "replace")
             if is_new:
                 set_mode_and_owner(self.path, 0o600)
-            self._prepare(connection, budget)
+            self._prepare_file(connection, budget)
         except BaseException:
             connection.close()
             raise
         return connection
 
-    def _prepare(self, connection: sqlite3.Connection, budget: Seconds) -> None:
+    def _prepare_file(self, connection: sqlite3.Connection, budget: Seconds) -> None:
         """Checks or initializes the file, and switches it to SQLite's WAL mode. It retries while the file is locked."""
         failure: sqlite3.Error | None = None
-        for _ in retry.attempts(budget, self._clock):  # the change to WAL does not wait for others by itself
+        for _ in retry.attempts(budget, self._clock):  # SQLite's busy timeout does not cover the switch to WAL mode
             try:
                 connection.execute("BEGIN IMMEDIATE")
                 _check_or_initialize(connection, self.path)
@@ -186,16 +188,17 @@ class StoreFile:
 def wake_watchers(path: Path) -> None:
     """Notifies agents of earlier releases of a change. They do not poll, and would see it up to five seconds late.
 
-    Each waits for an empty datagram on its socket in `<path>.watch`. A socket's address is limited to 107 bytes, so it is
-    named by way of the open directory.
+    Each waits for an empty datagram on its socket in `<path>.watch`. A socket's address is limited to 107 bytes, which a
+    long path would exceed. So the directory is opened, and the socket is addressed through `/proc/self/fd`.
     """
     with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
         directory = os.open(f"{path}.watch", os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
         stack.callback(os.close, directory)
         sender = stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
         for name in os.listdir(directory):
-            with contextlib.suppress(OSError):  # its owner is gone, or has a notification already
-                if stat.S_ISSOCK(os.lstat(name, dir_fd=directory).st_mode):  # root follows no link
+            with contextlib.suppress(OSError):  # that agent has exited, or has an unread notification
+                mode = os.lstat(name, dir_fd=directory).st_mode  # not `stat`: root must not follow a symbolic link
+                if stat.S_ISSOCK(mode):
                     sender.sendto(b"", f"/proc/self/fd/{directory}/{name}")
 
 
@@ -249,22 +252,27 @@ def _check_or_initialize(connection: sqlite3.Connection, path: Path) -> None:
 
     Raises StoreUnreachable if the file is another program's, or has a format that this release cannot use.
     """
-    application = connection.execute("PRAGMA application_id").fetchone()[0]
-    tables = connection.execute("SELECT count(*) FROM sqlite_master").fetchone()[0]
-    if application == 0 and tables == 0:
+    application_id = connection.execute("PRAGMA application_id").fetchone()[0]
+    table_count = connection.execute("SELECT count(*) FROM sqlite_master").fetchone()[0]
+    if application_id == 0 and table_count == 0:
         for statement in _SCHEMA:
             connection.execute(statement)
-    elif application != _APPLICATION_ID:
+    elif application_id != _APPLICATION_ID:
         raise StoreUnreachable(f"{path} is a database of another program", hint="Choose another path for the DCS.")
-    file_versions.check(path, connection.execute("PRAGMA user_version").fetchone()[0], _VERSION, StoreUnreachable)
-    boot = _BOOT_ID.read_text().strip() if _BOOT_ID.exists() else ""
-    if connection.execute("SELECT boot FROM state").fetchone()[0] != boot:
-        # Deadlines count from boot. Those of an earlier boot are meaningless, and their holders are dead.
+    file_version = connection.execute("PRAGMA user_version").fetchone()[0]
+    file_versions.check(path, file_version, _VERSION, StoreUnreachable)
+    _end_leases_of_earlier_boot(connection)
+
+
+def _end_leases_of_earlier_boot(connection: sqlite3.Connection) -> None:
+    """Makes all leases expire if the host has rebooted. Their holders are dead, and deadlines count from boot."""
+    boot_id = _BOOT_ID.read_text().strip() if _BOOT_ID.exists() else ""
+    if connection.execute("SELECT boot FROM state").fetchone()[0] != boot_id:
         connection.execute("UPDATE leases SET deadline = 0")
-        connection.execute("UPDATE state SET boot = ?", (boot,))
+        connection.execute("UPDATE state SET boot = ?", (boot_id,))
 
 
-def _revision(connection: sqlite3.Connection) -> int:
+def _read_revision(connection: sqlite3.Connection) -> int:
     return int(connection.execute("SELECT revision FROM state").fetchone()[0])
 
 

@@ -6,6 +6,7 @@ transaction.
 """
 
 import random
+import sqlite3
 import threading
 from collections.abc import Mapping
 
@@ -73,19 +74,22 @@ class SqliteStore(LeasedStore[int]):
                 return Snapshot({}, store.NO_REVISION)
             expired_lease = connection.execute("SELECT 1 FROM leases WHERE deadline <= ?", (self._clock.now(),)).fetchone()
             if not expired_lease:
-                # The keys that begin with "/a/b/" are those from "/a/b/" up to "/a/b0", since "0" is the character
-                # after "/". A deleted key stays as a row whose value is NULL.
-                rows = connection.execute(
-                    "SELECT substr(key, ?), value, revision, lease FROM keys"
-                    " WHERE key >= ? AND key < ? AND value IS NOT NULL",
-                    (len(self._base) + 1, self._base, self._base[:-1] + "0"),
-                )
-                our_leases = self._lease.ids()
-                items = {key: Item(value, Revision(revision), lease in our_leases) for key, value, revision, lease in rows}
-                return Snapshot(items, Revision(connection.execute("SELECT revision FROM state").fetchone()[0]))
+                return self._select_keys(connection)
         with self._file.writing(end, durable=False):  # every write transaction removes the expired leases
             pass
         return self._read(end)
+
+    def _select_keys(self, connection: sqlite3.Connection) -> Snapshot:
+        """Returns the cluster's keys, without the cluster's path. A deleted key is a row whose value is NULL."""
+        # The keys that begin with "/a/b/" are those from "/a/b/" up to "/a/b0", since "0" is the character after "/".
+        end_of_range = self._base[:-1] + "0"
+        rows = connection.execute(
+            "SELECT substr(key, ?), value, revision, lease FROM keys WHERE key >= ? AND key < ? AND value IS NOT NULL",
+            (len(self._base) + 1, self._base, end_of_range),
+        )
+        our_leases = self._lease.ids()
+        items = {key: Item(value, Revision(revision), mine=lease in our_leases) for key, value, revision, lease in rows}
+        return Snapshot(items, Revision(connection.execute("SELECT revision FROM state").fetchone()[0]))
 
     def _write_key(
         self, grant: Grant[int] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
@@ -97,7 +101,8 @@ class SqliteStore(LeasedStore[int]):
                 row = connection.execute(
                     "SELECT revision FROM keys WHERE key = ? AND value IS NOT NULL", (self._base + name,)
                 ).fetchone()
-                if (row[0] if row else store.ABSENT) != revision:
+                current_revision = row[0] if row else store.ABSENT
+                if current_revision != revision:
                     return store.COMPARISON_FAILED
             new_revision = connection.execute("UPDATE state SET revision = revision + 1 RETURNING revision").fetchone()[0]
             lease_id = grant.id if grant else None

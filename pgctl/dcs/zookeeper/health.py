@@ -1,7 +1,8 @@
 """Finds out which servers of ZooKeeper are healthy.
 
 The node `/zookeeper/config` lists the ensemble, and each server says on its client port whether it serves, in answer to the
-four-letter word `srvr`. The list need not have that port. It is then taken from `zookeeper.hosts`.
+four-letter word `srvr`. That list need not have the client ports, so the servers are asked at their addresses in
+`zookeeper.hosts`.
 Source: ZooKeeper Dynamic Reconfiguration, "Specifying the client port".
 """
 
@@ -23,12 +24,15 @@ from pgctl.primitives.units import Instant, Seconds
 PRODUCT = "ZooKeeper"
 _SERVER_LINE = r"(?m)^(server\.\d+)=(\[[^\]]+\]|[^:]+):[^;\n]*?(:observer)?(?:;(?:.*:)?(\d+))?$"
 """Matches `server.1=zk1:2888:3888:participant;0.0.0.0:2181`. It captures the name, host, `:observer` and client port."""
-_VOTING_MODES = r"Mode: (leader|follower|standalone)"
+_SERVING_VOTER_LINE = r"Mode: (leader|follower|standalone)"
+"""Matches the line by which a voting server says, in its answer to `srvr`, that it serves clients."""
 
 Address = tuple[str, int]
 
 
 class Voter(NamedTuple):
+    """A server that counts for the quorum, as `/zookeeper/config` lists it. Its name is like `server.1`."""
+
     name: str
     host: str
     client_port: int | None
@@ -46,18 +50,25 @@ def poll(session: ZookeeperSession, options: Mapping[str, Any], clock: Clock, en
     (config_node,) = session.read_all([lambda client: client.get_async("/zookeeper/config")], end, may_be_denied=True)
     if isinstance(config_node, Exception):
         return DcsServers(PRODUCT, unknown="this login may not read /zookeeper/config")
-    configured = [host_and_port for host in options["hosts"].split(",") if (host_and_port := addresses.split(host, 0))]
+    configured_addresses = _parse_hosts(options["hosts"])
     config_bytes, _ = config_node
     voters = read_voters((config_bytes or b"").decode(errors="replace"))
     if not voters:  # a standalone server, which has just answered
-        address = addresses.join(*configured[0])
-        return DcsServers(PRODUCT, (DcsServer(address, address, Health.UP, hosts=tuple(host for host, _ in configured)),))
-    client_addresses = _client_addresses(voters, configured)
-    ask = partial(_send_srvr, _tls(options), store.health_check_timeout(end, clock))
-    targets = set(client_addresses.values())
-    answers = dict(threads.as_completed(ask, targets, "zookeeper server", max_parallel=len(client_addresses) + 1))
-    answers_by_voter = {voter: (target, answers[target]) for voter, target in client_addresses.items()}
+        address = addresses.join(*configured_addresses[0])
+        hosts = tuple(host for host, _ in configured_addresses)
+        return DcsServers(PRODUCT, (DcsServer(name=address, address=address, health=Health.UP, hosts=hosts),))
+    address_by_voter = _client_addresses(voters, configured_addresses)
+    send_srvr = partial(_send_srvr, _tls_settings(options), store.health_check_timeout(end, clock))
+    targets = set(address_by_voter.values())
+    answers = dict(threads.as_completed(send_srvr, targets, "zookeeper server", max_parallel=len(address_by_voter) + 1))
+    answers_by_voter = {voter: (target, answers[target]) for voter, target in address_by_voter.items()}
     return judge(voters, answers_by_voter)
+
+
+def _parse_hosts(hosts: str) -> list[Address]:
+    """Returns the addresses in a text such as `zk1:2181,zk2:2181`, except those that cannot be parsed."""
+    parsed_addresses = (addresses.split(host, port=0) for host in hosts.split(","))
+    return [address for address in parsed_addresses if address]
 
 
 def read_voters(config: str) -> list[Voter]:
@@ -68,12 +79,13 @@ def read_voters(config: str) -> list[Voter]:
     ]
 
 
-def _client_addresses(voters: Sequence[Voter], configured: Sequence[Address]) -> dict[Voter, Address]:
+def _client_addresses(voters: Sequence[Voter], configured_addresses: Sequence[Address]) -> dict[Voter, Address]:
     """Returns where this host reaches each server. It leaves out those that `zookeeper.hosts` does not name.
 
     Each configured address is given to one server at most. Among several on its host, a server gets the one with its port.
     """
-    unassigned = {(host, port): placement.addresses_of(host) for host, port in configured}
+    # A host may have several names and IP addresses, its aliases. Two hosts are the same if they share one.
+    unassigned = {(host, port): placement.addresses_of(host) for host, port in configured_addresses}
     client_addresses = {}
     for voter in voters:
         voter_aliases = placement.addresses_of(voter.host)
@@ -85,10 +97,16 @@ def _client_addresses(voters: Sequence[Voter], configured: Sequence[Address]) ->
     return client_addresses
 
 
-def _tls(options: Mapping[str, Any]) -> Tls | None:
-    files = (str(options.get(name, "")) for name in ("ca", "certfile", "keyfile", "keyfile_password"))
-    cacert, cert, key, password = files
-    return Tls(cacert, cert, key, password, verify=options["verify_certs"]) if options["use_ssl"] else None
+def _tls_settings(options: Mapping[str, Any]) -> Tls | None:
+    if not options["use_ssl"]:
+        return None
+    return Tls(
+        cacert=str(options.get("ca", "")),
+        cert=str(options.get("certfile", "")),
+        key=str(options.get("keyfile", "")),
+        key_password=str(options.get("keyfile_password", "")),
+        verify=options["verify_certs"],
+    )
 
 
 def _send_srvr(tls: Tls | None, timeout: Seconds, address: Address) -> tuple[Address, Answer]:
@@ -103,12 +121,12 @@ def judge(voters: Sequence[Voter], answers: Mapping[Voter, tuple[Address, Answer
 
     A server without an answer counts as down only if another one has answered, because `srvr` may be blocked for all.
     """
-    is_srvr_allowed = any(re.search(_VOTING_MODES, answer.text) for _, answer in answers.values())
+    is_srvr_allowed = any(re.search(_SERVING_VOTER_LINE, answer.text) for _, answer in answers.values())
     servers = []
     for voter in voters:
         if voter in answers:
             address, answer = answers[voter]
-            health, why = _health(answer, is_srvr_allowed)
+            health, why = _judge_answer(answer, is_srvr_allowed)
             servers.append(DcsServer(voter.host, addresses.join(*address), health, why, hosts=(voter.host,)))
         else:
             why = f"zookeeper.hosts does not name {voter.host}"
@@ -116,8 +134,8 @@ def judge(voters: Sequence[Voter], answers: Mapping[Voter, tuple[Address, Answer
     return DcsServers(PRODUCT, tuple(servers))
 
 
-def _health(answer: Answer, is_srvr_allowed: bool) -> tuple[Health, str]:
-    if re.search(_VOTING_MODES, answer.text):
+def _judge_answer(answer: Answer, is_srvr_allowed: bool) -> tuple[Health, str]:
+    if re.search(_SERVING_VOTER_LINE, answer.text):
         return Health.UP, ""
     if "not currently serving" in answer.text or "Mode: read-only" in answer.text:
         return Health.DOWN, "it is not part of a quorum"

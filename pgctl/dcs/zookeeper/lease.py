@@ -10,8 +10,9 @@ In the proof, "the leader" is the ensemble's. Suppose a renewal is sent at the t
 2. *The leader hears of a request late.* At first only the server that we are connected to knows that the session is alive.
    It tells the leader with the next heartbeat, up to half a tick later, unless it loses contact with the leader before.
    The renewal shows that our server still had contact at p. So the leader has heard of every request that was answered half
-   a tick before p, and the deadline counts from the last such request. Frequent pings keep that request recent. The deadline
-   may also count from our last new connection, because a server tells the leader of a connection before accepting it.
+   a tick before p. The deadline therefore counts from the last such request, not from the renewal itself.
+   To keep that request recent, a thread sends a *ping*, a request without effect, twice a second. The deadline may also
+   count from our last new connection, because a server tells the leader of a connection before accepting it.
 3. *The answer must come in time.* An answer after the last deadline proves nothing, because the session may be about to end.
    The session then counts as ended.
 
@@ -35,9 +36,9 @@ _REPORTED_WITHIN = 1.0
 """Seconds within which a server reports a session's sign of life to the ensemble's leader."""
 _PING_EVERY = 0.5
 _MAX_PING_AGE = 2.0
-"""A deadline counts from a ping before the renewal (point 2 above). Normally that ping is at most so many seconds older."""
+"""Seconds. A deadline counts from a ping (point 2 above), which is normally at most this much older than the renewal."""
 _LONG_TTL = 20.0
-"""From this ttl on, in seconds, it does no harm that the deadline comes earlier by `_MAX_PING_AGE`."""
+"""Seconds. A ttl of this length or more can afford to lose `_MAX_PING_AGE`."""
 
 
 class ZookeeperLease(GrantedLease[ZookeeperSession]):
@@ -73,22 +74,23 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
         return grant
 
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[ZookeeperSession]:
-        sent = self._clock.now()
+        sent_at = self._clock.now()
         session = ZookeeperSession(self._options, _session_timeout(ttl), self._clock, reopens=False)
         try:
             session.wait_connected(end)
         except StoreUnreachable:
             session.abandon()
             raise
-        return Grant(session, ttl, Instant(sent + min(ttl, session.granted_timeout)))
+        return Grant(session, ttl, Instant(sent_at + min(ttl, session.granted_timeout)))
 
     def _renew(self, grant: Grant[ZookeeperSession], ttl: Seconds, end: Instant) -> Seconds | None:
+        """Returns for how long the session is certain to last, counted from before this call; None if it has expired."""
         session = grant.id
         sent_at = self._clock.now()
         try:
             session.catch_up(end)  # the empty transaction of point 1
         except StoreUnreachable:
-            if not session.lost:
+            if not session.lost:  # a lost session is reported below, as None
                 raise
         heard_by_leader_at = session.last_heard(answered_by=Instant(sent_at - _REPORTED_WITHIN))  # point 2
         expires_at = heard_by_leader_at + session.granted_timeout
@@ -122,7 +124,8 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
 def _session_timeout(ttl: Seconds) -> Seconds:
     """Returns the session timeout to request. That is `ttl`, so that the keys of a lost member expire in time.
 
-    A short lease would lose too much of its time to the ping's age. So that is added to a short `ttl`, up to `_LONG_TTL`.
+    The deadline counts from a ping, and so comes up to `_MAX_PING_AGE` early. A short `ttl` cannot afford that loss, so its
+    session is made longer by that time, but not longer than `_LONG_TTL`.
     """
     if ttl >= _LONG_TTL:
         return ttl

@@ -29,17 +29,18 @@ from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant
 
 NEGATIVE_ANSWERS = (NoNodeError, NodeExistsError, BadVersionError, NotEmptyError)
-"""Complete answers that say no: nothing was changed."""
+"""Errors that are ordinary answers of the server, such as that a node does not exist. Nothing was changed."""
 _TRANSIENT_ERRORS = (ConnectionLoss, ConnectionClosedError, SessionExpiredError, SessionMovedError, OSError)
 """Errors after which a reading may be repeated."""
 _REFUSED = frozenset({
     "NoAuthError", "InvalidACLError", "BadArgumentsError", "UnimplementedError", "QuotaExceededError",
     "NoChildrenForEphemeralsError", "EphemeralOnLocalSessionError", "SessionClosedRequireSaslError",
 })  # fmt: skip
+"""Errors with which the server refuses a request. Only the exact class counts: a subclass has another meaning."""
 _NOT_DONE = frozenset({"NotReadOnlyCallError", "ThrottledOpError"})
-"""These and `_REFUSED` are matched by exact class name, because a subclass has another meaning than its base."""
-_ROLLED_BACK = frozenset({"RolledBackError", "RuntimeInconsistency"})
-"""The errors of a failed transaction's other steps."""
+"""Errors with which a server says that it cannot act now, being read-only or overloaded. Also matched by class name."""
+_ROLLED_BACK_STEP_ERRORS = frozenset({"RolledBackError", "RuntimeInconsistency"})
+"""When one step of a transaction fails, its other steps report these errors."""
 
 
 class ZookeeperSession(ZookeeperConnection):
@@ -55,14 +56,14 @@ class ZookeeperSession(ZookeeperConnection):
         An error in NEGATIVE_ANSWERS is not raised, but takes its request's place in the list. With `may_be_denied`, so does
         the refusal by a node's ACL.
         """
-        negative = (*NEGATIVE_ANSWERS, NoAuthError) if may_be_denied else NEGATIVE_ANSWERS
+        returned_errors = (*NEGATIVE_ANSWERS, NoAuthError) if may_be_denied else NEGATIVE_ANSWERS
         while True:
             self.wait_connected(end)
             try:
                 pending_results = [request(self._client) for request in requests]
-                return [self._await_or_negative(pending, end, negative) for pending in pending_results]
+                return [self._await_answer_or_error(pending, end, returned_errors) for pending in pending_results]
             except Exception as error:
-                is_login_refused = bool(self.connect_failure.hint)
+                is_login_refused = bool(self.connect_failure.hint)  # only a failure about credentials has a hint
                 if not isinstance(error, _TRANSIENT_ERRORS) or self.time_is_up(end) or is_login_refused:
                     raise self._translate_error(error) from error
 
@@ -78,7 +79,7 @@ class ZookeeperSession(ZookeeperConnection):
     def sync(self, end: Instant) -> None:
         """Catches up with the ensemble's leader, which is cheaper than `catch_up` but not certain to see all writes.
 
-        That is enough for a read that prepares a compared write, or that only wakes the agent.
+        A stale read does no harm if a compare-and-set follows, which would fail, or if the read only wakes the agent.
         """
         self.read(lambda client: client.sync_async("/"), end)
 
@@ -96,21 +97,22 @@ class ZookeeperSession(ZookeeperConnection):
         except Exception as error:
             raise self._translate_error(error, is_write=True) from error
         for step in answers:
-            is_expected_error = isinstance(step, NEGATIVE_ANSWERS) or type(step).__name__ in _ROLLED_BACK
+            is_expected_error = isinstance(step, NEGATIVE_ANSWERS) or type(step).__name__ in _ROLLED_BACK_STEP_ERRORS
             if isinstance(step, Exception) and not is_expected_error:
                 raise self._translate_error(step, is_write=True) from step
         return answers
 
-    def _await_or_negative(
-        self, pending: Any, end: Instant, negative: tuple[type[Exception], ...] = NEGATIVE_ANSWERS
+    def _await_answer_or_error(
+        self, pending: Any, end: Instant, returned_errors: tuple[type[Exception], ...] = NEGATIVE_ANSWERS
     ) -> Any:
+        """Waits for an answer. An error in `returned_errors` is returned instead of raised."""
         try:
             return self._await(pending, end)
-        except negative as error:
+        except returned_errors as error:
             return error
 
     def _await(self, pending: Any, end: Instant) -> Any:
-        """Waits for an answer until `end`. A server that does not answer is left for another."""
+        """Waits for an answer until `end`. If the server stays silent for long, `note_silence` connects to another one."""
         asked_at = self._clock.now()
         try:
             answer = pending.get(timeout=max(0.0, end - asked_at))
@@ -121,7 +123,7 @@ class ZookeeperSession(ZookeeperConnection):
         return answer
 
     def _translate_error(self, error: Exception, *, is_write: bool = False) -> StoreUnreachable | OutcomeUnknown:
-        """Translates an error of kazoo that is not a negative answer."""
+        """Translates an error of kazoo: to OutcomeUnknown if a write may have been applied, else to StoreUnreachable."""
         name = type(error).__name__
         hint = hint_for(error)
         detail = "timed out" if isinstance(error, KazooTimeoutError) else reason_of(error)

@@ -1,10 +1,12 @@
 """ZooKeeper 3.5 or later as the DCS, through kazoo.
 
-There are two sessions. One reads, watches, and writes keys without a lease. The other is the lease (see `lease`), which only
-its holder's renewals keep alive. Keys, ephemeral nodes and their owners are as with Patroni, so both can share a cluster.
+There are two sessions. The *general* session reads, watches, and writes keys without a lease. The other session is the lease
+(see `lease`), which only its holder's renewals keep alive. A key on the lease is an ephemeral node that this session owns.
+The nodes are the same as Patroni's, so both can share a cluster.
 
-A key's revision is the transaction that last changed it (mzxid). ZooKeeper compares a node's version instead, which is read
-just before. A write makes all its comparisons in the transaction that writes.
+A key's revision is the transaction that last changed it (mzxid). But ZooKeeper can compare only a node's *version*, which
+counts its changes. So a compare-and-set first reads the nodes and compares their revisions. It then writes in a transaction
+that requires the versions just read.
 
 Limitation: a node's version restarts when it is created again. If another client deletes and recreates a key between our
 read and our write, the comparison may not notice. Keys are deleted only with the cluster, after a failed bootstrap, and at
@@ -29,9 +31,9 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
-_READER_TIMEOUT = Seconds(20.0)
-_READ_WITHIN = Seconds(5.0)
-_ATTEMPTS = 20
+_GENERAL_SESSION_TIMEOUT = Seconds(20.0)
+_WATCH_READ_WITHIN = Seconds(5.0)
+_WRITE_ATTEMPTS = 20
 
 
 class ZookeeperStore(LeasedStore[ZookeeperSession]):
@@ -44,8 +46,9 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         base = zookeeper_options.chroot(section.options) + keys.base_path(section.namespace, section.scope)
         super().__init__(base, self._sessions, clock)
         self._is_namespace = not section.scope
-        self._reader_lock = threading.Lock()
-        self._reader_session: ZookeeperSession | None = None
+        """Whether this store reads all clusters of the namespace instead of one."""
+        self._general_session_lock = threading.Lock()
+        self._opened_general_session: ZookeeperSession | None = None
         self._closed = threading.Event()
         self._watch_events: set[threading.Event] = set()
         """Each running watch waits on one of these."""
@@ -54,10 +57,10 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
     def log_in_with(self, section: StoreSection) -> bool:
         options = zookeeper_options.client_arguments(section.options)
         if options != self._options:
-            with self._reader_lock:
+            with self._general_session_lock:
                 self._options = options
-                if self._reader_session is not None:
-                    self._reader_session.log_in_with(options)
+                if self._opened_general_session is not None:
+                    self._opened_general_session.log_in_with(options)
             self._sessions.log_in_with(options)
         return True
 
@@ -65,9 +68,9 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         base = self._base.rstrip("/")
         denied: frozenset[str] = frozenset()
         if self._is_namespace:
-            nodes, revision, denied = tree.read_namespace(self._reader(), base, self._end_of_budget(budget))
+            nodes, revision, denied = tree.read_namespace(self._general_session(), base, self._end_of_budget(budget))
         else:
-            nodes, revision = tree.read_tree(self._reader(), base, self._end_of_budget(budget))
+            nodes, revision = tree.read_tree(self._general_session(), base, self._end_of_budget(budget))
         our_sessions = self._sessions.owners()
         items = {key: Item(node.value, node.revision, node.owner in our_sessions) for key, node in nodes.items()}
         self._last_snapshot = Snapshot(items, revision, denied)
@@ -82,13 +85,13 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         end: Instant,
     ) -> WriteResult:
         if grant is None:
-            reader = self._reader()
+            session = self._general_session()
             # Without comparisons, an existing node is written in one request, with no read before it.
             if value is not None and not expected:
-                revision = tree.overwrite_node(reader, self._base + key, value, end)
+                revision = tree.overwrite_node(session, self._base + key, value, end)
                 if revision is not None:
                     return Applied(revision)
-            return self._compare_and_write(reader, key, value, expected, end, ephemeral=False)
+            return self._compare_and_write(session, key, value, expected, end, ephemeral=False)
         try:
             return self._compare_and_write(grant.id, key, value, expected, end, ephemeral=True)
         except StoreUnreachable as error:
@@ -106,9 +109,9 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         *,
         ephemeral: bool,
     ) -> WriteResult:
-        """Reads the nodes, compares their revisions, and writes on their versions. It repeats if one changes in between."""
+        """Does the compare-and-set that the module's docstring describes. It starts again if a node changes meanwhile."""
         path = self._base + key
-        for _ in range(_ATTEMPTS):
+        for _ in range(_WRITE_ATTEMPTS):
             nodes = tree.read_some(session, [path, *(self._base + name for name in expected)], end)
             compared_nodes = {name: nodes[self._base + name] for name in expected}
             revisions = {name: node.revision if node else store.ABSENT for name, node in compared_nodes.items()}
@@ -133,8 +136,8 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         try:
             while not self._closed.is_set() and (now := self._clock.now()) < end:
                 woken.clear()
-                read_end = Instant(now + _READ_WITHIN)
-                nodes = tree.read_nodes(self._reader(), self._base.rstrip("/"), read_end, self._wake_watches)
+                read_end = Instant(now + _WATCH_READ_WITHIN)
+                nodes = tree.read_nodes(self._general_session(), self._base.rstrip("/"), read_end, self._wake_watches)
                 reporter.report({key: node.revision for key, node in nodes.items()})
                 woken.wait(end - self._clock.now())
         except StoreUnreachable:
@@ -144,7 +147,7 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
             self._watch_events.discard(woken)
 
     def servers(self, *, budget: Seconds) -> DcsServers:
-        return health.poll(self._reader(), self._options, self._clock, self._end_of_budget(budget))
+        return health.poll(self._general_session(), self._options, self._clock, self._end_of_budget(budget))
 
     def _wake_watches(self, _: object = None) -> None:
         """Makes every watch read again, after a change or after the connection was lost or restored."""
@@ -155,14 +158,16 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         self._closed.set()
         self._wake_watches()
         self._sessions.close()
-        with self._reader_lock:
-            if self._reader_session is not None:
-                self._reader_session.abandon()
+        with self._general_session_lock:
+            if self._opened_general_session is not None:
+                self._opened_general_session.abandon()
 
-    def _reader(self) -> ZookeeperSession:
+    def _general_session(self) -> ZookeeperSession:
         """Returns the session for reads, watches and writes without a lease. It is opened at its first use."""
-        with self._reader_lock:
-            if self._reader_session is None:
-                self._reader_session = ZookeeperSession(self._options, _READER_TIMEOUT, self._clock, reopens=True)
-                self._reader_session.on_change = self._wake_watches
-            return self._reader_session
+        with self._general_session_lock:
+            if self._opened_general_session is None:
+                self._opened_general_session = ZookeeperSession(
+                    self._options, _GENERAL_SESSION_TIMEOUT, self._clock, reopens=True
+                )
+                self._opened_general_session.on_change = self._wake_watches
+            return self._opened_general_session
