@@ -1,7 +1,10 @@
 """Declares the REST operations for backups, repositories and point-in-time recovery, for both the agent and its clients.
 
-In a body, `which` says whether the first or the second repository is meant. Several operations share a path, and `verb`
-has the fields of the body that tell them apart. `within` is the agent's time limit in seconds.
+The classes are the bodies of requests and answers. In a body, `which` says whether the first or the second repository is
+meant. A `Form` is a pair of functions that read a value from JSON and write it.
+
+Each `Operation` lists its method, its path, the access level that it needs, its request and its answer. Several operations
+share a path, and `verb` has the fields of the body that tell them apart. `within` is the agent's time limit in seconds.
 """
 
 from datetime import UTC, datetime
@@ -24,7 +27,8 @@ from pgctl.rest.operation import ANY_VALUE, NO_BODY, Document, Level, Operation
 def _read_time(value: object) -> datetime:
     moment, error = json_values.timestamp(value)
     if moment is None:
-        raise ValueError(f"should be a timestamp in ISO 8601, with its time zone{f': {error}' if error else ''}")
+        cause = f": {error}" if error else ""
+        raise ValueError(f"should be a timestamp in ISO 8601, with its time zone{cause}")
     return moment.astimezone(UTC)
 
 
@@ -95,6 +99,12 @@ class RepositoryListing(NamedTuple):
     which: Ordinal = Ordinal.FIRST
 
 
+def _read_listing(body: Document) -> RepositoryListing:
+    # The fields of `state` are at the top level, so `state` is read from the whole body.
+    listing: RepositoryListing = bodies.read(RepositoryListing, {**body, "state": body})
+    return listing
+
+
 def _write_listing(listing: RepositoryListing) -> Document:
     listed = [backup_document.to_mapping(run) for run in listing.backups]
     return {**backup_document.to_mapping(listing.state), "backups": listed, "which": listing.which}
@@ -102,19 +112,22 @@ def _write_listing(listing: RepositoryListing) -> Document:
 
 def _read_handover(body: Document) -> FailoverRequest:
     target = bodies.read(Target, body)
-    return FailoverRequest(None, target.candidate, restored_to=target.to.isoformat())
+    return FailoverRequest(leader=None, candidate=target.candidate, restored_to=target.to.isoformat())
 
 
 _HANDOVER = Form(_read_handover, lambda request: {"candidate": request.candidate, "to": request.restored_to})
-_REPOSITORY_LISTING = Form(lambda body: bodies.read(RepositoryListing, {**body, "state": body}), _write_listing)
+_REPOSITORY_LISTING = Form(_read_listing, _write_listing)
 _ARCHIVE_CHECK: Form[ArchiveCheck] = Form(partial(bodies.read, ArchiveCheck), bodies.write_without_defaults)
 _BACKUP_LIST = Form(read_backups, write_backups)
 
+# Point-in-time recovery: one member recovers, and then the leader hands the cluster over to it.
 CHECK_HANDOVER = Operation(
     "POST", "/recover", Level.ADMINISTER, _HANDOVER, str, verb={"candidate": ANY_VALUE, "dry_run": True}
 )
 HAND_OVER = Operation("POST", "/recover", Level.ADMINISTER, _HANDOVER, str, verb={"candidate": ANY_VALUE})
 RECOVER = Operation("POST", "/recover", Level.ADMINISTER, Target, str, within=150)  # it first reads the archive
+
+# Questions before and after a recovery. *Links* are what connects the data to the outside, such as subscriptions.
 CHECK_ARCHIVE = Operation(
     "POST", "/backups", Level.OPERATE, Target, _ARCHIVE_CHECK, within=65, verb={"to": ANY_VALUE, "check": ANY_VALUE}
 )
@@ -124,8 +137,12 @@ LIST_LINKS = Operation(
 )
 NAME_ARCHIVE = Operation("POST", "/backups", Level.OPERATE, NO_BODY, UsedArchive, within=65, verb={"used": True})
 LIST_BACKUPS = Operation("POST", "/backups", Level.OPERATE, NO_BODY, _BACKUP_LIST, within=65)
+
+# The cluster's own backups. A *run* is a backup or a restore test.
 REQUEST_RUN = Operation("POST", "/backup", Level.OPERATE, RunRequest, RunRequested, within=90)
 READ_REPOSITORY = Operation("POST", "/backup-check", Level.OPERATE, RepositoryRequest, _REPOSITORY_LISTING, within=90)
+
+# The steps of `pgctl backup enable`, and SHARE_KEYS, by which a member gets a repository's keys from another one later.
 CHECK_REPOSITORY = Operation(
     "POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, within=90, verb={"step": "check"}
 )

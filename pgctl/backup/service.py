@@ -26,22 +26,28 @@ from pgctl.primitives.errors import PgctlError
 
 ANNOTATION = "pgctl-service"
 _FORMAT = "1"
+"""The version of the format, with which a sealed value begins."""
 
 
 class Service(NamedTuple):
+    """What is needed, besides a backup, to rebuild a lost cluster so that its clients and agents can use it again."""
+
     settings: Mapping[str, object]
     """The cluster's `/config`."""
     accounts: Mapping[str, object] = empty_mapping()
     """The username and password of each account, by its path in the agent's configuration, such as `restapi.reader`."""
     ca_certificate: str = ""
     ca_key: str = ""
-    """Both are empty unless `pgctl setup` made the cluster."""
+    """The CA's certificate and key are empty unless `pgctl setup` made the cluster."""
     scope: str = ""
     members: Mapping[str, Address] = MappingProxyType({})
-    """Where a rebuild asks whether the cluster still runs. Earlier releases stored neither this nor `scope`."""
+    """The members' addresses, at which a rebuild checks whether the cluster still runs.
+
+    Earlier releases stored neither this nor `scope`.
+    """
 
     def __repr__(self) -> str:
-        return "Service(...)"
+        return "Service(...)"  # keeps passwords and the key out of logs
 
 
 def from_configuration(
@@ -64,26 +70,34 @@ def from_configuration(
         "postgresql.authentication.superuser": configuration.postgres.superuser,
         "postgresql.authentication.replication": configuration.postgres.replication,
     }
-    with_password = {
+    accounts_with_password = {
         path: {"username": account.username, "password": account.password}
         for path, account in accounts.items()
         if account.password
     }
-    unpaired = {key: value for key, value in settings.items() if key != "pair"}  # a restored cluster has no partner
-    return Service({**unpaired, "postgresql": section}, with_password, ca_certificate, ca_key)
+    # A restored cluster has no partner.
+    settings_without_pair = {key: value for key, value in settings.items() if key != "pair"}
+    return Service(
+        settings={**settings_without_pair, "postgresql": section},
+        accounts=accounts_with_password,
+        ca_certificate=ca_certificate,
+        ca_key=ca_key,
+    )
 
 
 def with_members(service: Service, cluster: Cluster) -> Service:
     """Returns the service with the cluster's name, and the addresses of its members."""
-    reachable = (member for member in membership.with_silent(cluster) if member.api_url)
-    members = {str(member.name): Address(member.api_url or "", member.conn_url or "") for member in reachable}
+    # This includes the known members whose key in the DCS has expired.
+    members_with_url = (member for member in membership.with_silent(cluster) if member.api_url)
+    members = {str(member.name): Address(member.api_url or "", member.conn_url or "") for member in members_with_url}
     return service._replace(scope=cluster.scope, members=members)
 
 
 def dump(service: Service) -> str:
     """Returns the service as JSON, with sorted keys, so that equal services give equal texts."""
     document = service._asdict() | {"members": pair_setting.to_mapping(service.members)}
-    return json.dumps(json_values.load(json_values.dump(document)), sort_keys=True)
+    plain_document = json_values.load(json_values.dump(document))  # only dicts and lists, which `json` can sort
+    return json.dumps(plain_document, sort_keys=True)
 
 
 def seal(service: Service, passphrase: str) -> str:
@@ -117,7 +131,7 @@ def last_known(archives: Sequence[Archive], passphrase: str) -> Service:
     with suppress(PgctlError):
         if values := list(sealed_by_label(archives).values()):
             return unseal(values[-1], passphrase)
-    return Service({})
+    return Service(settings={})
 
 
 def sealed_by_label(archives: Sequence[Archive]) -> dict[str, str]:

@@ -21,21 +21,23 @@ class Retries(NamedTuple):
     """The agent remembers how its last jobs have ended. All counts are of attempts in a row."""
 
     start_failures: int = 0
-    """This many jobs have failed, such as starts, promotions and clones. The wait before the next one grows with it."""
+    """This many jobs of any kind have failed: not only starts, but also promotions and clones. Each lengthens the wait."""
     last_failure: str = ""
+    """The error message of the last failed job. It is empty after a success."""
     not_begun: int = 0
     """This many clones and rewinds have failed before they touched the data."""
     retry_at: Instant = Instant(0)
     """No start, clone or rewind begins before this time."""
     rewind_failures: int = 0
+    """This many rewinds have failed, the last one at `rewind_failed_at`."""
     rewind_failed_at: Instant = Instant(0)
     rewinds: int = 0
-    """This many rewinds have succeeded since this standby last streamed."""
+    """This many rewinds have succeeded without making this standby stream again."""
     rebuilds: int = 0
-    """This many reinitializations have failed."""
+    """This many reinitializations have failed, the last one at `rebuild_failed_at`."""
     rebuild_failed_at: Instant | None = None
     clones: int = 0
-    """This many clones have succeeded since this standby last streamed."""
+    """This many clones have succeeded without making this standby stream again, the last one at `cloned_at`."""
     cloned_at: Instant | None = None
 
 
@@ -47,7 +49,10 @@ class LockRefusals(NamedTuple):
 
 
 def observe_refusals(view: View) -> LockRefusals:
-    """Returns the refusals of the leader lock. They are forgotten unless a primary runs without a lease, outside a pause."""
+    """Returns how often the DCS has refused this member the leader lock.
+
+    The count is kept only while a primary runs without a lease, outside maintenance mode. Otherwise it begins again at 0.
+    """
     is_primary_without_lease = (
         view.server.phase is Phase.PRIMARY and view.lease.seconds_left(view.now) <= 0 and not view.settings.pause
     )
@@ -75,7 +80,7 @@ def observe(view: View) -> Retries:
 
 
 def _after_success(retries: Retries, ended: JobState) -> Retries:
-    """Returns the counts without the failures that this job has made up for."""
+    """Returns the counts after a successful job. It resets those of the failures that this kind of job overcomes."""
     retries = retries._replace(last_failure="", retry_at=Instant(0), not_begun=0)
     # A stop, or a job that left the server alone, does not show that the server can start.
     if ended.owns is not Owns.NOTHING and not isinstance(ended.job, Stop):
@@ -92,7 +97,7 @@ def _after_failure(view: View, retries: Retries, ended: JobState) -> Retries:
     job = ended.job
     if ended.withdrawn:  # an operator has taken the request back, which is no failure
         return retries
-    if not job.backs_off:  # a failure of this kind of job says nothing against the server, and delays no other job
+    if not job.backs_off:  # such a failure does not mean that the server is broken, so it delays no other job
         return retries._replace(last_failure=ended.message)
     if ended.not_begun:
         return _after_failure_to_begin(view, retries, ended)
@@ -112,7 +117,7 @@ def _after_failure_to_begin(view: View, retries: Retries, ended: JobState) -> Re
     was_requested = bool(job.request_id)
     changes_data = isinstance(job, Clone | Rebuild | Rewind)
     if (was_requested or isinstance(job, Stop)) and not changes_data:
-        return retries  # the request is refused with the reason
+        return retries  # nothing is retried: whoever asked for the job gets the reason as a refusal
     if was_requested and view.follows:  # the standby is healthy, so nothing is tried again
         return retries._replace(last_failure=ended.message)
     retry_at = Instant(view.now + Backoff(NOT_BEGUN_WAIT, LONGEST_WAIT).after(retries.not_begun + 1))

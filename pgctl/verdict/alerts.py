@@ -83,12 +83,13 @@ class Alerting(NamedTuple):
     recovery_delay_s: float = RECOVERY_DELAY_S
     """The next recovery is reported once it has lasted this many seconds."""
     restarted: bool = False
-    """Alerts were on when this agent started, so it may have forgotten a record."""
+    """Alerts were configured already when this agent started. So its former process may have had a record, which is lost."""
     troubles: Mapping[str, float] = MappingProxyType({})
     """This maps each present trouble to the time at which it began."""
     is_sender: bool = False
+    """It was this member's turn to send at its last poll."""
     first_member: str = ""
-    """This member was the first in line to send, when all were last polled."""
+    """The name of the member that was the first in line to send (`_first_in_line`), when all were last polled."""
 
 
 class Alert(NamedTuple):
@@ -121,7 +122,7 @@ def step(state: Alerting, local_name: str, reading: Reading, now: float) -> tupl
     others = _states_of_others(reading, local_name)
     known_records = [state.record, *(other.record for other in others.values())]
     state = _with_record(state, _latest_record(known_records), now)
-    state = _with_first_history(state, reading)
+    state = _with_initial_failover(state, reading)
 
     verdict = _verdict_to_report(reading)
     trend = _trend(verdict, state.record)
@@ -130,7 +131,7 @@ def step(state: Alerting, local_name: str, reading: Reading, now: float) -> tupl
     was_sender = state.is_sender
     state = state._replace(reads_dcs=reading.cluster is not None)
     members = {**others, local_name: state}
-    state = state._replace(is_sender=_is_sender(local_name, members), first_member=_first_in_line(members))
+    state = state._replace(is_sender=_is_turn_to_send(local_name, members), first_member=_first_in_line(members))
     if not state.is_sender or now < state.retry_at:
         return state, None
 
@@ -234,7 +235,7 @@ def _first_in_line(members: Mapping[str, Alerting]) -> str:
     return min(members, key=rank)
 
 
-def _is_sender(local_name: str, members: Mapping[str, Alerting]) -> bool:
+def _is_turn_to_send(local_name: str, members: Mapping[str, Alerting]) -> bool:
     """Returns whether it is this member's turn to send.
 
     Normally only the first in line sends. If no member can deliver, all keep trying, except a member that cannot read the
@@ -252,11 +253,13 @@ def _is_sender(local_name: str, members: Mapping[str, Alerting]) -> bool:
 def _latest_record(records: Iterable[Record]) -> Record:
     """Returns the record with the highest serial number.
 
-    Among equals, the one with the earlier failover wins, and then the one with the worse level. Otherwise an agent that has
-    just started, and takes the last failover as reported, could keep the others from reporting it.
+    Among equals, the one with the earlier failover wins, and then the one with the worse level. The reason is that an agent
+    which has just started records the last failover as reported (`_with_initial_failover`). If its record won, the other
+    members would never report that failover.
     """
 
     def rank(record: Record) -> tuple[int, bool, str, int]:
+        # The lowest rank wins. A record whose agent has not read the event history yet loses against one whose agent has.
         return -record.serial, record.failover is None, record.failover or "", -record.level.number
 
     return min(records, key=rank)
@@ -274,13 +277,13 @@ def _with_record(state: Alerting, record: Record, now: float) -> Alerting:
         return Alerting(record, state.reads_dcs, recovered_at=now)
     has_only_fewer_findings = record.level is previous.level and record.findings < previous.findings
     if has_only_fewer_findings:  # no alert was sent for that, so a failure to deliver may persist
-        return Alerting(record, state.reads_dcs, state.failure, recovered_at=now)
+        return Alerting(record, state.reads_dcs, failure=state.failure, recovered_at=now)
     # The new record reports a trouble. If that comes soon after a recovery, the next recovery has to last longer.
     is_relapse = state.recovered_at is not None and now - state.recovered_at < RELAPSE_WINDOW_S
     return Alerting(record, state.reads_dcs, recovery_delay_s=RELAPSE_WINDOW_S if is_relapse else state.recovery_delay_s)
 
 
-def _with_first_history(state: Alerting, reading: Reading) -> Alerting:
+def _with_initial_failover(state: Alerting, reading: Reading) -> Alerting:
     """Completes the record when the event history is first read.
 
     The last failover in that history is recorded as if it had been reported, so that an old failover causes no alert.
@@ -289,8 +292,9 @@ def _with_first_history(state: Alerting, reading: Reading) -> Alerting:
         return state
     failover = _last_failover(reading)
     record = state.record._replace(failover=failover.at if failover else "")
-    if state.restarted and not _cluster_is_new(reading):
-        # No member remembers what was reported last, so the present level is reported even if it is `healthy`.
+    if state.restarted and not _is_new_cluster(reading):
+        # No member remembers what was reported last. Recording `unknown` makes any other level count as a change, so that
+        # it is reported even if it is `healthy`.
         record = record._replace(level=Level.UNKNOWN)
     return state._replace(record=record)
 
@@ -300,10 +304,13 @@ def _next_record(reported: Record, verdict: Verdict) -> Record:
     return Record(reported.serial + 1, verdict.level, _finding_keys(verdict), reported.failover)
 
 
-def _cluster_is_new(reading: Reading) -> bool:
+def _is_new_cluster(reading: Reading) -> bool:
     """Returns whether the event history has only recent events."""
-    times = (json_values.timestamp(event.at)[0] for event in _events(reading))
-    return all(time is None or (reading.now - time).total_seconds() <= _NEW_CLUSTER_S for time in times)
+    for event in _events(reading):
+        happened_at, _ = json_values.timestamp(event.at)
+        if happened_at is not None and (reading.now - happened_at).total_seconds() > _NEW_CLUSTER_S:
+            return False
+    return True
 
 
 # --- what has changed, and for how long -------------------------------------------------------------------------------
@@ -314,8 +321,8 @@ def _verdict_to_report(reading: Reading) -> Verdict:
     verdict = judge.judge(reading)
     if verdict.level is not Level.DOWN or not _was_stopped(reading):
         return verdict
-    maintenance = (finding for finding in verdict.needs_person if finding.check == "maintenance")
-    risks = tuple(finding._replace(remedy=reading.command("start")) for finding in maintenance)
+    maintenance_findings = (finding for finding in verdict.needs_person if finding.check == "maintenance")
+    risks = tuple(finding._replace(remedy=reading.command("start")) for finding in maintenance_findings)
     summary = "No writes: the cluster was shut down in maintenance mode."
     return verdict._replace(level=Level.DEGRADED, summary=summary, problems=(), risks=risks)
 
@@ -390,10 +397,12 @@ def _has_lasted(state: Alerting, verdict: Verdict, trend: _Trend, now: float) ->
     lasting_troubles = {trouble for trouble, began in state.troubles.items() if now - began >= TROUBLE_DELAY_S}
     if trend is _Trend.WORSE:
         unreported_troubles = lasting_troubles - state.record.findings
-        worse_for = now - _timer_start(state.worse_since, now)
         # An alert about a lasting finding must not say `down` only because a restart is under way at this moment.
         level_is_new = verdict.level in state.troubles and now - state.troubles[verdict.level] < _LEVEL_DELAY_S
-        return (bool(unreported_troubles) and not level_is_new) or worse_for >= FLAPPING_DELAY_S
+        if unreported_troubles and not level_is_new:
+            return True
+        worse_for = now - _timer_start(state.worse_since, now)
+        return worse_for >= FLAPPING_DELAY_S
     better_for = now - _timer_start(state.better_since, now)
     if verdict.level is Level.HEALTHY or trend is _Trend.FEWER_FINDINGS:
         return better_for >= state.recovery_delay_s
@@ -438,11 +447,14 @@ def _failover_alert(failover: Event, verdict: Verdict, reported: Record, local_n
 # --- the text ---------------------------------------------------------------------------------------------------------
 
 
-def _alert_text(verdict: Verdict, local_name: str, failover: str = "") -> str:
+def _alert_text(verdict: Verdict, local_name: str, failover_description: str = "") -> str:
     """Returns the text of an alert: what happened, how the cluster is now, and what to do."""
-    lines = [f"{verdict.scope}: {failover}"] if failover else []
+    lines = [f"{verdict.scope}: {failover_description}"] if failover_description else []
     lines += [verdict.headline, f"Failover: {verdict.failover.text}"]
-    alerted_labels = {judge.COMMITS, *(label for feature in judge.extensions() for label in feature.alerted)}
+    # The verdict has the labelled lines of `pgctl status`. An alert repeats only some of them.
+    alerted_labels = {judge.COMMITS}
+    for feature in judge.extensions():
+        alerted_labels.update(feature.alerted)
     lines += [f"{label}: {text}" for label, text in verdict.lines if label in alerted_labels]
     for finding in verdict.needs_person[:_MAX_FINDINGS]:
         lines += finding.summary
@@ -452,7 +464,7 @@ def _alert_text(verdict: Verdict, local_name: str, failover: str = "") -> str:
 
 def _with_restart_notice(text: str, reported: Record, scope: str) -> str:
     """Puts a line before the text if this is the first alert since all agents have restarted."""
-    # `_with_first_history` leaves such a record: the level is unknown, although nothing has been reported.
+    # `_with_initial_failover` leaves such a record: the level is unknown, although nothing has been reported.
     record_was_lost = reported.level is Level.UNKNOWN and reported.serial == 0
     if not record_was_lost:
         return text

@@ -1,4 +1,4 @@
-"""This module says which members are out of service. It imports little, because `pgctl list` needs it in a pipe.
+"""This module says which members are out of service. It imports little, so that `pgctl list` starts quickly.
 
 A member's *key* is what its agent publishes in the DCS. The key expires when the agent stops renewing it. The `Picture`
 combines the keys with what the agents answer.
@@ -14,7 +14,7 @@ from pgctl.primitives.units import show_bytes, show_duration
 
 
 def problems(picture: Picture, excused: Collection[str] = ()) -> tuple[str, ...]:
-    """Returns a sentence for each alarm of the DCS, and for each problem of a member that is not `excused`.
+    """Returns a sentence for each alarm of the DCS, and for each problem of a member whose name is not in `excused`.
 
     A state that is only unknown does not count as a problem.
     """
@@ -55,7 +55,7 @@ def delays(picture: Picture) -> dict[str, str]:
         if standby.expected is Expected.DELAYED and standby.upstream is not None:
             delay = show_duration(standby.member.delayed_by)
             explanations[standby.name] = f"it is delayed by {delay}, and streams again once it has replayed its WAL"
-        elif standby.expected is Expected.UNKNOWN and standby.streams is False:
+        elif standby.expected is Expected.UNKNOWN and standby.streams is False:  # UNKNOWN: it may have a delay or not
             explanations[standby.name] = (
                 "it does not stream, and may still have WAL to replay. Patroni does not report a delay"
             )
@@ -69,6 +69,7 @@ def _why_key_is_missing(member_picture: MemberPicture | None) -> str:
 
 
 def _leader_problems(picture: Picture) -> list[str]:
+    """Returns why the leader is out of service, as one sentence, or else the problems that the leader itself reports."""
     name = picture.cluster.leader_name
     leader = picture.cluster.leader_member
     if name is None:
@@ -101,7 +102,8 @@ def _standby_problems(picture: Picture, member: Member) -> list[str]:
     limit = picture.cluster.settings.maximum_lag_on_failover
     # The positions were read at different times, so only the certain lower bound of the lag counts.
     if standby.lag.at_least > limit:
-        behind = f"{member.name} is {show_bytes(max(standby.lag.receive or 0, standby.lag.at_least))} behind"
+        lag_bytes = max(standby.lag.receive or 0, standby.lag.at_least)
+        behind = f"{member.name} is {show_bytes(lag_bytes)} behind"
         return [_with_reported_problems(f"{behind}, more than maximum_lag_on_failover ({show_bytes(limit)})", member)]
     return _reported_problems(member)
 

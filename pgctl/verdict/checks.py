@@ -1,7 +1,10 @@
 """The table of the checks of a cluster, most urgent first. `pgctl doctor` adds the checks of the host that it runs on.
 
 A check is a function from a `Reading` to findings. Its row adds the severity, the risk, and an id that programs rely on.
-Several rows may share an id.
+Several rows may share an id. A `Reading` is all that was read of the cluster: the DCS, and the answers of the agents.
+
+A finding has two ratings. Its *severity* is shown to the user, as an error or a warning. Its *impact* decides whether the
+cluster still counts as healthy. An operator can *accept* a finding, to say that it is intended.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -59,7 +62,7 @@ class Check(NamedTuple):
     is_outage: bool = False
     """Its finding says why clients cannot write. That makes even a standby cluster with a running leader `down`."""
     needs: str | None = None
-    """The check cannot be made for a member whose report lacks this field."""
+    """The name of a field of `MemberReport`. The check cannot be made for a member whose report lacks that field."""
 
 
 class Extension(NamedTuple):
@@ -260,12 +263,13 @@ def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Fi
     other finding, because the operator may have intended the cause but not its consequence.
     """
     findings = list(_findings_not_due_to_drain(checks, reading))
-    intended = [finding for _, finding in findings if accepted.is_accepted(reading, finding)]
-    unintended = [(check, finding) for check, finding in findings if finding not in intended]
-    causes = [(check.impact, finding) for check, finding in _without_consequences(unintended)]
-    causes.sort(key=lambda impact_and_finding: impact_and_finding[1].severity is not Severity.ERROR)
-    advice = [(Impact.ADVICE, finding._replace(severity=Severity.ACCEPTED)) for finding in intended]
-    return causes + advice
+    accepted_findings = [finding for _, finding in findings if accepted.is_accepted(reading, finding)]
+    unaccepted = [(check, finding) for check, finding in findings if finding not in accepted_findings]
+    causes = [(check.impact, finding) for check, finding in _without_consequences(unaccepted)]
+    errors = [(impact, finding) for impact, finding in causes if finding.severity is Severity.ERROR]
+    others = [(impact, finding) for impact, finding in causes if finding.severity is not Severity.ERROR]
+    advice = [(Impact.ADVICE, finding._replace(severity=Severity.ACCEPTED)) for finding in accepted_findings]
+    return errors + others + advice
 
 
 def _findings_not_due_to_drain(checks: Iterable[Check], reading: Reading) -> Iterator[tuple[Check, Finding]]:
@@ -279,12 +283,12 @@ def _findings_not_due_to_drain(checks: Iterable[Check], reading: Reading) -> Ite
 
 def _without_consequences(findings: list[tuple[Check, Finding]]) -> list[tuple[Check, Finding]]:
     """Drops each finding that `follows` from another one, or whose message an earlier finding quotes already."""
-    present: set[tuple[str, str]] = set()  # as in `Finding.follows`: a check's id and a member
+    possible_causes: set[tuple[str, str]] = set()  # as in `Finding.follows`: a check's id and a member
     for check, finding in findings:
-        present |= {(check.id, finding.member), (check.id, ANY_MEMBER)}
+        possible_causes |= {(check.id, finding.member), (check.id, ANY_MEMBER)}
     causes: list[tuple[Check, Finding]] = []
     for check, finding in findings:
-        is_consequence = not present.isdisjoint(finding.follows)
+        is_consequence = any(cause in possible_causes for cause in finding.follows)
         is_repeated = any(_quotes(earlier, finding) for earlier_check, earlier in causes if earlier_check is not check)
         if not is_consequence and not is_repeated:
             causes.append((check, finding))
@@ -313,18 +317,19 @@ def describe_skipped(checks: Collection[Check], reading: Reading) -> list[str]:
         sentences.append(f"no member could be asked for these checks: {_list_ids(check for check in checks if check.needs)}")
     members_by_reason_and_ids: dict[tuple[str, str], list[str]] = {}
     for answer in reading.answers:
-        if ids := _list_ids(check for check in checks if check.needs and getattr(answer.report, check.needs) is None):
-            members_by_reason_and_ids.setdefault((_why_unknown(answer), ids), []).append(answer.name)
-    return sentences + [
-        f"not checked on {', '.join(names)}, because {why}: {ids}" for (why, ids), names in members_by_reason_and_ids.items()
-    ]
+        impossible_checks = (check for check in checks if check.needs and getattr(answer.report, check.needs) is None)
+        if ids := _list_ids(impossible_checks):
+            members_by_reason_and_ids.setdefault((_why_report_lacks_field(answer), ids), []).append(answer.name)
+    for (why, ids), names in members_by_reason_and_ids.items():
+        sentences.append(f"not checked on {', '.join(names)}, because {why}: {ids}")
+    return sentences
 
 
 def _list_ids(checks: Iterable[Check]) -> str:
     return ", ".join(sorted({check.id for check in checks}))
 
 
-def _why_unknown(answer: PeerStatus) -> str:
+def _why_report_lacks_field(answer: PeerStatus) -> str:
     if not answer.answered:
         return "the agent gives no answer"
     if answer.patroni:

@@ -19,7 +19,7 @@ from pgctl.verdict.reading import Reading
 
 ABSENCE_CHECKS = frozenset({"standby", "agent", "agent-link", "vote", "proxy", "replay", "unfit"})
 """These checks have findings about a member while its host goes down, is down, or comes back."""
-_IN_SERVICE = "It serves and may be promoted, while somebody may think that its host can go down."
+_RISK_OF_IGNORED_DRAIN = "It serves and may be promoted, while somebody may think that its host can go down."
 
 
 def may_be_absent(reading: Reading) -> set[str]:
@@ -29,10 +29,10 @@ def may_be_absent(reading: Reading) -> set[str]:
 
 def is_expected(reading: Reading, check: str, finding: Finding) -> bool:
     """Returns whether a finding of that check only says what an operator has announced by a drain."""
-    absent = may_be_absent(reading)
-    if absent and check == "successor":  # this check reports that no standby could be promoted
-        return _are_all_candidates_drained(reading.picture.cluster, absent)
-    return check in ABSENCE_CHECKS and finding.member in absent
+    drained = may_be_absent(reading)
+    if drained and check == "successor":  # this check reports that no standby could be promoted
+        return _are_all_candidates_drained(reading.picture.cluster, drained)
+    return check in ABSENCE_CHECKS and finding.member in drained
 
 
 def _are_all_candidates_drained(cluster: Cluster, drained: set[str]) -> bool:
@@ -40,7 +40,7 @@ def _are_all_candidates_drained(cluster: Cluster, drained: set[str]) -> bool:
     undrained = (member for member in membership.with_silent(cluster) if member.name not in (cluster.leader_name, *drained))
     if any(not member.tags.nofailover for member in undrained):
         return False
-    # A drain sets the tag nofailover. The drain's own `nofailover` says whether the member had that tag anyway.
+    # Every drained member shows the tag nofailover. `Drain.nofailover` says whether it had that tag before the drain too.
     return any(not cluster.drains[name].nofailover for name in drained)
 
 
@@ -50,7 +50,9 @@ def overdue_or_ignored_drains(cluster: Cluster, reading: Reading) -> Iterator[Fi
         answer = reading.answer_by_name.get(name)
         if answer is not None and answer.answered and answer.patroni:
             problem = f"{name} is marked as drained, but runs Patroni, which ignores that"
-            yield Finding(problem, f"it is {drain}", reading.command("undrain", name, "--no-wait"), name, risk=_IN_SERVICE)
+            yield Finding(
+                problem, f"it is {drain}", reading.command("undrain", name, "--no-wait"), name, risk=_RISK_OF_IGNORED_DRAIN
+            )
         elif reading.now.timestamp() >= drain.until:
             is_back = answer is not None and answer.answered
             options = () if is_back else ("--no-wait",)
@@ -79,12 +81,14 @@ def takeover_advice(cluster: Cluster, reading: Reading) -> str | None:
     untagged = {name: replace(reading.statuses[name], tags=Tags()) for name in drained_candidates}
     statuses = {**reading.statuses, **untagged}
     manual_election = election.from_answers(cluster, statuses, FailoverRequest(leader=None, candidate=None))
-    best = next(iter(election.eligible(manual_election, election.candidates(cluster, statuses))), None)
+    eligible = election.eligible(manual_election, election.candidates(cluster, statuses))
+    best = next(iter(eligible), None)
     if best is None or best not in drained_candidates:
         return None
     advice = f"{best} could take over, but is drained: run `{reading.command('undrain', best)}`"
     # If the member would win an automatic election, ending the drain is enough. Otherwise it needs a manual failover.
     if best in failover_outcome.if_leader_fails(cluster, statuses).candidates:
         return f"{advice}."
-    loss = forecast.of_switchover(cluster, FailoverRequest(leader=None, candidate=best), statuses, "failover").loss
+    failover_request = FailoverRequest(leader=None, candidate=best)
+    loss = forecast.of_switchover(cluster, failover_request, statuses, "failover").loss  # a sentence about the data lost
     return f"{advice}, and then `{reading.command('failover', '--candidate', best)}`. {loss}"

@@ -45,15 +45,16 @@ _LARGEST_DATABASES = (
 def unreachable_agents(reading: Reading, *, from_here: bool = False) -> Iterator[Finding]:
     """Reports agents that do not answer. Another check reports those whose key is also gone from the DCS.
 
-    The table of checks calls this twice. With `from_here` it reports the members whose key in the DCS still counts as their
-    state: such an agent probably runs, and is unreachable only from this host. Without `from_here` it reports the others,
-    which is the graver finding.
+    The table of checks calls this twice. With `from_here` it reports the agents that have reported to the DCS recently: such
+    an agent probably runs, and is unreachable only from this host. Without `from_here` it reports the others, which is the
+    graver finding.
     """
     without_key = membership.silent_members(reading.cluster) if reading.cluster else {}
     for answer in reading.answers:
         member_picture = reading.picture.members.get(answer.name)
-        is_key_trusted = member_picture is not None and member_picture.source is Source.DCS
-        if not answer.answered and answer.name not in without_key and is_key_trusted == from_here:
+        has_recent_key = member_picture is not None and member_picture.source is Source.DCS
+        is_case_of_this_call = has_recent_key if from_here else not has_recent_key
+        if not answer.answered and answer.name not in without_key and is_case_of_this_call:
             symptom = "answers, and refuses this command" if answer.refused else "is unreachable"
             start_failure = reading.agent_start_failure(answer.name)
             yield Finding(
@@ -72,18 +73,18 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
     if answer.other_agent:
         return f"check restapi.connect_address of {answer.name}, because {answer.problem}"
     member_picture = reading.picture.members.get(answer.name)
-    log = agent_advice.describe_log(reading.picture.cluster, answer.name, reading.answers)
+    log_location = agent_advice.describe_log(reading.picture.cluster, answer.name, reading.answers)
     # If the member's key is fresh, or its server answers, the host is up. Then a firewall is the likely cause.
     if member_picture is not None and member_picture.source is Source.DCS and member_picture.member.api_url:
         subject = "its server answers, and its agent" if answer.name in reading.listening else "its agent"
         return (
             f"check whether a firewall blocks {member_picture.member.api_url}: {subject} has reported to the DCS "
-            f"within the last {show_duration(member_picture.age or 0)}. Otherwise read {log}"
+            f"within the last {show_duration(member_picture.age or 0)}. Otherwise read {log_location}"
         )
     # `unserved` means that the host has refused the connection, so that no agent listens there.
     if member_picture is not None and answer.name in reading.listening and not answer.unserved:
         api_url = member_picture.member.api_url
-        return f"check whether a firewall blocks {api_url}, because its server answers. Otherwise read {log}"
+        return f"check whether a firewall blocks {api_url}, because its server answers. Otherwise read {log_location}"
     return agent_advice.for_unreachable_agent(reading.known_cluster, answer.name, reading.answers)
 
 
@@ -99,9 +100,9 @@ _ACCESS_FIXES = {
 def split_brain(reading: Reading) -> Iterator[Finding]:
     """Reports a second server that accepts writes. Only answers count: a key in the DCS may be a former primary's."""
     names = [answer.name for answer in reading.answers if answer.role == Role.PRIMARY and answer.state == State.RUNNING]
-    plan = reading.known_cluster.upgrade if reading.known_cluster else UpgradePlan()
+    upgrade = reading.known_cluster.upgrade if reading.known_cluster else UpgradePlan()
     # In a major upgrade, the subscriber of the logical replication runs as a primary on purpose.
-    names = [name for name in names if not plan.is_upgrade_subscriber(name)]
+    names = [name for name in names if not upgrade.is_upgrade_subscriber(name)]
     if len(names) > 1:
         others = " and ".join(name for name in names if name != reading.last_leader)
         yield Finding(
@@ -121,17 +122,18 @@ def leader_partitioned(reading: Reading) -> Iterator[Finding]:
     leader = reading.answer_by_name.get(cluster.leader_name or "") if cluster is not None else None
     if cluster is None or leader is None or not leader.primary:
         return
-    if (age := leader.report.looked_age_s or 0.0) > cluster.settings.ttl:
-        evidence = f"its last cycle began {show_duration(age)} ago"
+    last_cycle_age_s = leader.report.looked_age_s or 0.0
+    if last_cycle_age_s > cluster.settings.ttl:
+        evidence = f"its last cycle began {show_duration(last_cycle_age_s)} ago"
         remedy = f"look for the cause in {agent_advice.describe_log(cluster, leader.name, reading.answers)}"
         yield Finding(f"the agent of the leader {leader.name} hangs", evidence, remedy, leader.name)
     elif reading.cannot_read_dcs(leader):
         can_hand_over = leader.failsafe is True and leader.knows_failsafe_handover
-        otherwise = f", or move the primary with `{reading.command('switchover')}`" if can_hand_over else ""
+        alternative = f", or move the primary with `{reading.command('switchover')}`" if can_hand_over else ""
         yield Finding(
             f"the leader {leader.name} cannot reach the DCS",
             f"its agent last read the DCS {show_duration(leader.dcs_unseen_for)} ago",
-            f"check the network between {leader.name} and the servers of the DCS{otherwise}",
+            f"check the network between {leader.name} and the servers of the DCS{alternative}",
             leader.name,
         )
 
@@ -146,7 +148,8 @@ def clock_skew(reading: Reading) -> Iterator[Finding]:
         except ValueError:
             continue
         offset_by_host[answer.name] = (date.replace(tzinfo=date.tzinfo or UTC) - reading.now).total_seconds()
-    median = sorted(offset_by_host.values())[(len(offset_by_host) - 1) // 2]
+    offsets = sorted(offset_by_host.values())
+    median = offsets[(len(offsets) - 1) // 2]  # of two middle values, the lower one
     agreeing_hosts = [name for name, offset in offset_by_host.items() if abs(offset - median) <= MAX_CLOCK_SKEW_S]
     for name, offset in offset_by_host.items():
         if abs(offset - median) > MAX_CLOCK_SKEW_S:
@@ -186,6 +189,7 @@ def replay_lag(reading: Reading) -> Iterator[Finding]:
 
 
 def low_disk_space(reading: Reading) -> Iterator[Finding]:
+    """Reports file systems of the data directory or of pg_wal that are nearly full."""
     for answer in reading.answers:
         for directory, (free, total, _) in (answer.report.disk or {}).items():
             if free is None or not total or free / total > LOW_SPACE:
@@ -251,10 +255,10 @@ def unusable_rewind(reading: Reading) -> Iterator[Finding]:
 
 def server_versions(reading: Reading) -> Iterator[Finding]:
     """Reports different server versions. A member that has another major version because of an upgrade is ignored."""
-    plan = reading.cluster.upgrade if reading.cluster else UpgradePlan()
+    upgrade = reading.cluster.upgrade if reading.cluster else UpgradePlan()
 
     def version(answer: PeerStatus) -> str:
-        differs_on_purpose = plan.is_upgrade_subscriber(answer.name)
+        differs_on_purpose = upgrade.is_upgrade_subscriber(answer.name)
         return show_version(answer.version) if answer.version and not differs_on_purpose else ""
 
     return _differing_versions(
@@ -263,9 +267,9 @@ def server_versions(reading: Reading) -> Iterator[Finding]:
 
 
 def agent_versions(reading: Reading) -> Iterator[Finding]:
-    # Some members run Patroni, and others pgctl-agent.
-    is_mixed = len({answer.patroni for answer in reading.answers if answer.software}) > 1
-    remedy = _FINISH_MIGRATION if is_mixed else f"{_INSTALL_NEWEST_AND_THEN} {reading.how_to_update_agents()}"
+    """Reports agents with different programs or versions."""
+    mixes_patroni_and_pgctl = len({answer.patroni for answer in reading.answers if answer.software}) > 1
+    remedy = _FINISH_MIGRATION if mixes_patroni_and_pgctl else f"{_INSTALL_NEWEST_AND_THEN} {reading.how_to_update_agents()}"
     return _differing_versions(reading, "agents", lambda answer: answer.software, remedy)
 
 

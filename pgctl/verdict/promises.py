@@ -3,6 +3,9 @@
 Both promises are about the loss of the leader's host, with all that runs on it. Each condition has a function that observes
 whether it holds. `failover_forecast` makes a sentence of the results, and the checks at the end of this file make findings
 of them. This module does no I/O.
+
+An observation has one of four results. The condition *holds*, or *fails*. It is *unknown* if an answer is missing that
+should have come. It is *not checked* if there is no way to ask, as with a member that runs Patroni.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -42,10 +45,10 @@ class Condition(NamedTuple):
     claim: str
     """What holds if the condition does."""
     topic: str
-    """The few words by which `status` says that it was not checked."""
+    """The condition's short name, which `pgctl status` lists if the condition was not checked."""
     observe: Callable[[Reading], Observation]
     denial: str | None = None
-    """The forecast's whole text if the condition fails, with the fields `why` and `leader`.
+    """If the condition fails, this template is the whole text of the forecast. It may use `{why}` and `{leader}`.
 
     It is None if a standby would be promoted all the same. The forecast then adds the failure as a caveat.
     """
@@ -75,10 +78,11 @@ class Result(NamedTuple):
 def _observe_dcs(reading: Reading) -> Observation:
     if reading.cluster is not None:
         return HOLDS
-    # The DCS may be unreachable only from here. A member that reads it knows of a leader. So it is an outage only if no
-    # agent that answers knows of one, and no server runs (`listening`) whose agent could not be asked.
+    # The DCS may be unreachable only from this host. An agent that can still read the DCS would know of a leader. So there
+    # is an outage only if no agent that answers knows of a leader, and no agent is left unasked although its server runs.
     knows_no_leader = [answer.report.cluster_unlocked for answer in reading.answers if answer.answered]
-    is_outage = bool(knows_no_leader) and all(knows_no_leader) and not reading.listening
+    has_unasked_agent = bool(reading.listening)
+    is_outage = bool(knows_no_leader) and all(knows_no_leader) and not has_unasked_agent
     return fails(f"the DCS {reading.dcs_trouble}") if is_outage else unknown("this host cannot read the DCS")
 
 
@@ -89,14 +93,15 @@ def _observe_automatic_failover(reading: Reading) -> Observation:
 def _observe_candidate(reading: Reading) -> Observation:
     """Observes whether a standby could be promoted. A *blocker* is the reason why a standby could not."""
     outcome = reading.outcome
-    if not outcome.blockers:  # every standby has an entry there, even an eligible one
+    reporting_standbys = outcome.blockers.keys()  # an eligible standby has an entry too, without a blocker
+    if not reporting_standbys:
         has_standby = bool(reading.picture.members.keys() - {reading.last_leader})
         return fails("no standby reports to the DCS" if has_standby else "there is no standby")
     if reading.answers and not any(answer.answered for answer in reading.answers):
         return unknown(NO_ANSWERS)
     if outcome.candidates:
         return HOLDS
-    if reading.in_doubt:
+    if reading.in_doubt:  # of these standbys it is unknown whether they could take part in an election
         return unknown("; ".join(reading.in_doubt.values()))
     reasons = []
     for name, blocker in sorted(outcome.blockers.items()):
@@ -135,8 +140,8 @@ def _observe_strict_mode(reading: Reading) -> Observation:
     others = (
         standby for standby in reading.picture.members.values() if standby.name not in (reading.last_leader, candidate.name)
     )
-    present = (standby.member for standby in others if standby.source is not Source.NONE)
-    if any(sync_eligibility.may_confirm(reading.picture.cluster, member, candidate.name) for member in present):
+    reporting_members = (standby.member for standby in others if standby.source is not Source.NONE)
+    if any(sync_eligibility.may_confirm(reading.picture.cluster, member, candidate.name) for member in reporting_members):
         return HOLDS
     return fails("commits would then wait for a standby, because synchronous_mode_strict is on")
 
@@ -155,8 +160,9 @@ def _observe_sync_standby(reading: Reading) -> Observation:
     cluster = reading.picture.cluster
     if not cluster.settings.synchronous:
         return fails("replication is asynchronous")
-    has_standby = cluster.synchronous and bool(cluster.sync.standbys) and not promotion.primary_with_only_copy(reading)
-    return HOLDS if has_standby else fails("no standby is synchronous")
+    is_standby_listed = cluster.synchronous and bool(cluster.sync.standbys)
+    has_sync_standby = is_standby_listed and not promotion.primary_with_only_copy(reading)
+    return HOLDS if has_sync_standby else fails("no standby is synchronous")
 
 
 def _observe_synchronous_commit(reading: Reading) -> Observation:
@@ -167,23 +173,26 @@ def _observe_synchronous_commit(reading: Reading) -> Observation:
     cluster = reading.picture.cluster
     if cluster.local_commits:
         return fails(f"{cluster.local_commits} lowers synchronous_commit")
-    return _unreported(reading) if _may_run_patroni(reading) else HOLDS
+    return _not_reported_by_leader(reading) if _may_run_patroni(reading) else HOLDS
 
 
-def _observe_losses(kinds: tuple[Kind, ...], field: str, reading: Reading) -> Observation:
-    """Observes whether a promotion would lose nothing of these kinds. Unless the leader reports `field`, it is unchecked."""
+def _observe_losses(kinds: tuple[Kind, ...], report_field: str, reading: Reading) -> Observation:
+    """Observes whether a promotion would lose nothing of these kinds.
+
+    The condition counts as not checked if the leader's report lacks `report_field`, from which such a loss would be known.
+    """
     if lost := [loss.what for loss in losses(reading, keeps_commits=True) if loss.kind in kinds]:
         return fails(f"{' and '.join(lost)} may be lost")
     leader = reading.leader_answer
-    if leader is None or getattr(leader.report, field) is None:
-        return _unreported(reading)
+    if leader is None or getattr(leader.report, report_field) is None:
+        return _not_reported_by_leader(reading)
     if Kind.UNLOGGED_ROWS in kinds and leader.report.untried_databases:
         return not_checked(f"{leader.name} has not tried all of its databases")
     return HOLDS
 
 
 def losses(reading: Reading, *, keeps_commits: bool) -> tuple[Loss, ...]:
-    """Returns what a failover is known to lose."""
+    """Returns what a failover is known to lose. `keeps_commits` assumes that the new primary has every commit."""
     leader = reading.leader_answer
     return promotion_losses.of_failover(
         leader.report if leader else None, _best_candidate(reading), keeps_commits=keeps_commits
@@ -194,7 +203,7 @@ def _may_run_patroni(reading: Reading) -> bool:
     return agent_advice.PATRONI in agent_advice.programs(reading.cluster, reading.last_leader, reading.answers)
 
 
-def _unreported(reading: Reading) -> Observation:
+def _not_reported_by_leader(reading: Reading) -> Observation:
     """Returns "not checked", with the reason why the leader has not reported what a condition needs."""
     leader = reading.leader_answer
     if leader is None or not leader.answered:
@@ -249,7 +258,11 @@ def evaluate(reading: Reading) -> tuple[Result, ...]:
 
 
 def unchecked_assumptions(results: Sequence[Result]) -> list[Result]:
-    """Returns the unchecked conditions on which the forecast rests. Those of a promise that is not made are left out."""
+    """Returns the conditions that were not checked, and that the forecast therefore only assumes.
+
+    A promise that is not made assumes nothing. So the result is empty if a failover is impossible or in doubt, and it has
+    no conditions about data loss if one of those has failed.
+    """
     failed = [result.condition for result in results if result.seen is Seen.FAILS]
     is_unknown = any(result.seen is Seen.UNKNOWN for result in results)
     is_impossible = any(condition.denial for condition in failed)
@@ -268,7 +281,7 @@ def no_candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if cluster.leader_name is None or observe(CANDIDATE, reading).seen is not Seen.FAILS:
         return
     problem = f"no member could take over from {cluster.leader_name}"
-    follows = (("standby", ANY_MEMBER),)
+    follows = (("standby", ANY_MEMBER),)  # any finding of the check `standby` explains this one, and hides it
     if len(cluster.members) < 2 and not membership.silent_members(cluster):
         remedy = f"{agent_advice.how_to_start(cluster, '', reading.answers)}. {accepted.how_to_accept(reading, 'successor')}"
         yield Finding(problem, "it is the only member", remedy, severity=Severity.WARNING, follows=follows)

@@ -1,6 +1,7 @@
 """Builds the request that delivers an alert to each kind of webhook, and interprets the answer. It does no I/O.
 
-An alert contains names and messages that others have chosen. No receiver may make markup, a link or a mention of them.
+An alert quotes text that pgctl does not control, such as names and error messages. So each format wraps the alert in a way
+that keeps the receiver from turning such text into markup, a link or an @mention.
 """
 
 import re
@@ -31,13 +32,12 @@ def format_of(target: Notify) -> WebhookFormat:
     if target.format:
         return WebhookFormat(target.format)
     parts = urlsplit(target.url)
-    if parts.path.endswith("/slack"):  # there Discord takes Slack's format
+    if parts.path.endswith("/slack"):  # at such a URL Discord accepts Slack's format, which is our JSON
         return WebhookFormat.JSON
-    host = f".{parts.hostname}"
-    return next(
-        (webhook_format for domain, webhook_format in _FORMAT_BY_DOMAIN.items() if host.endswith(f".{domain}")),
-        WebhookFormat.JSON,
-    )
+    for domain, webhook_format in _FORMAT_BY_DOMAIN.items():
+        if f".{parts.hostname}".endswith(f".{domain}"):  # the domain itself, or a subdomain
+            return webhook_format
+    return WebhookFormat.JSON
 
 
 def request(target: Notify, alert: Alert) -> tuple[str, dict[str, object]]:
@@ -99,7 +99,7 @@ def show_answer(url: str, status: int, body: str) -> str:
     The URL is a secret, and an error page often repeats it.
     """
     parts = urlsplit(url)
-    query_values = [pair.partition("=")[2] or pair for pair in parts.query.split("&")]
+    query_values = [pair.partition("=")[2] or pair for pair in parts.query.split("&")]  # without "=", the whole pair
     url_pieces = parts.path.split("/") + query_values
     secrets = {*url_pieces, *map(unquote, url_pieces)}
     line = " ".join(quoting.without_secrets(body, secrets).split())

@@ -13,7 +13,7 @@ from pgctl.verdict.reading import Reading
 
 TOO_MANY_CONNECTIONS = "53300"
 """This is the SQLSTATE of that refusal."""
-_WORD = re.compile(r"[\w.:]+")
+_POSSIBLE_ADDRESS = re.compile(r"[\w.:]+")
 _WHO_IS_CONNECTED = (
     "SELECT usename, application_name, state, count(*) FROM pg_stat_activity GROUP BY 1, 2, 3 ORDER BY 4 DESC LIMIT 10"
 )
@@ -31,7 +31,8 @@ class Refusal(NamedTuple):
 def fix(login: Refusal, member: str, reading: Reading, password_advice: str = "") -> str:
     """Returns the fix for a refused login of this member's agent.
 
-    `password_advice` says how to change the password where it is checked. By default that is the role's, on the leader.
+    For a wrong password there are two fixes: correct it in the agent's file, or change it where the login is checked.
+    `password_advice` words the second one. By default it says to set the role's password on the leader.
     """
     for pattern, suggest_fix in _FIX_BY_MESSAGE:
         if re.search(pattern, login.message):
@@ -39,8 +40,10 @@ def fix(login: Refusal, member: str, reading: Reading, password_advice: str = ""
     if login.expired:
         sql = f"ALTER ROLE {pg_syntax.quoted(login.role)} VALID UNTIL $$infinity$$"
         return reading.command("query", "-r", "leader", "-c", sql)
-    correct = f"correct the password in the configuration file of {member}, and run `{reading.command('reload', member)}`"
-    return f"{correct}. Or {password_advice or how_to_set_password(login.role)}"
+    correct_file = (
+        f"correct the password in the configuration file of {member}, and run `{reading.command('reload', member)}`"
+    )
+    return f"{correct_file}. Or {password_advice or how_to_set_password(login.role)}"
 
 
 def how_to_set_password(role: str) -> str:
@@ -50,18 +53,18 @@ def how_to_set_password(role: str) -> str:
 
 def _add_hba_line(login: Refusal, reading: Reading) -> str:
     """Suggests a line for pg_hba.conf. It must come first, so that it also overrides a line that rejects the connection."""
-    kind = "replication" if login.replication else "all"
+    database = "replication" if login.replication else "all"
     role = login.role if re.fullmatch(r"\w+", login.role) else pg_syntax.quoted(login.role)
-    line = f"host {kind} {role} {_client_cidr(login.message)} scram-sha-256"
+    line = f"host {database} {role} {_client_cidr(login.message)} scram-sha-256"
     is_cluster_wide = reading.cluster is not None and "pg_hba" in reading.cluster.settings.postgresql
     in_file = f"in its configuration file, and then run `{reading.command('reload')}`"
     where = f"by running `{reading.command('edit-config')}`" if is_cluster_wide else in_file
     return f"begin postgresql.pg_hba with the line `{line}`, {where}"
 
 
-def _client_cidr(refusal: str) -> str:
+def _client_cidr(message: str) -> str:
     """Returns the first IP address in the server's message as a network of one host, or a placeholder."""
-    for word in _WORD.findall(refusal):
+    for word in _POSSIBLE_ADDRESS.findall(message):
         try:
             address = ip_address(word)
         except ValueError:

@@ -1,6 +1,7 @@
 """Gives the risk and the fix for each kind of problem that a member reports about itself. It does no I/O.
 
-No risk here says whether the member could be promoted. Only the election says that.
+A member publishes each problem as a sentence, and with it a `ProblemKind`. No risk here says whether the member could be
+promoted, because only the election can tell that.
 """
 
 from collections.abc import Mapping
@@ -19,6 +20,7 @@ class Meaning(NamedTuple):
     fix: str
     """This is a template. The function `fix` fills in its fields, such as `{reinit}`."""
     may_be_lost_writes: bool = False
+    """The problem may be the only sign that commits were lost, so an operator cannot accept its finding."""
 
 
 SEARCH_LOGS = "look for the cause in the server's log and in {log}"
@@ -97,7 +99,7 @@ def meaning_of_cause(member: Member | None, sentence: str) -> Meaning | None:
     A member in service gets one finding for each problem that it reports, worded "NAME: PROBLEM". A member out of service
     gets a single finding, and only a few kinds of problem can be the cause of that.
     """
-    is_in_service = _is_of_member_in_service(member, sentence)
+    is_in_service = _is_about_member_in_service(member, sentence)
     for problem, kind in _problems_with_kinds(member):
         is_cause = sentence.endswith(f": {problem}") if is_in_service else kind in _CAUSES_OF_ABSENCE
         if is_cause:
@@ -107,12 +109,13 @@ def meaning_of_cause(member: Member | None, sentence: str) -> Meaning | None:
 
 def may_be_lost_writes(member: Member | None, sentence: str) -> bool:
     """Returns whether the finding with this sentence may be the only sign of lost writes."""
-    if _is_of_member_in_service(member, sentence):
+    if _is_about_member_in_service(member, sentence):
         return (meaning_of_cause(member, sentence) or UNKNOWN).may_be_lost_writes
     return any(_MEANINGS.get(kind, UNKNOWN).may_be_lost_writes for _, kind in _problems_with_kinds(member))
 
 
-def _is_of_member_in_service(member: Member | None, sentence: str) -> bool:
+def _is_about_member_in_service(member: Member | None, sentence: str) -> bool:
+    """Returns whether the sentence has the form "NAME: PROBLEM", which only a member in service gets."""
     return member is not None and sentence.startswith(f"{member.name}: ")
 
 

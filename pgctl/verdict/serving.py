@@ -14,10 +14,11 @@ from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading
 
 FULL_WARNING_S = 12 * 3600.0
+"""A disk that will be full within this many seconds causes a warning."""
 FULL_ERROR_S = 3600.0
-"""A disk that will be full within these times causes a warning, or an error."""
+"""A disk that will be full within this many seconds causes an error."""
 
-_FIXES: dict[str, str] = {
+_FIX_BY_PROBE_FAILURE: dict[str, str] = {
     Cause.DISK: "check the storage of its host with `journalctl -k` and `iostat -x 1`",
     Cause.POSTMASTER: "see with `ps -o pid,stat,wchan,cmd` on its host what the postmaster waits for, such as a pipe",
     Cause.SESSIONS: "fix the file or parameter that the error names. The server's log has the details",
@@ -33,12 +34,14 @@ def probes(reading: Reading) -> Iterator[Finding]:
             yield Finding(
                 f"{answer.name} runs but does not serve clients",
                 f"for {show_duration(probe.for_s or 0)}: {probe.why}",
-                _FIXES.get(answer.probe_failure, reading.command("explain", answer.name)),
+                _FIX_BY_PROBE_FAILURE.get(answer.probe_failure, reading.command("explain", answer.name)),
                 answer.name,
             )
-        elif busy := probe.busy:
+        elif why_busy := probe.busy:
             fix = "if it is overloaded, end idle or blocking sessions, or use a pooler. The agent leaves a busy server alone"
-            yield Finding(f"{answer.name} opened no new session at the last probe", busy, fix, answer.name, Severity.WARNING)
+            yield Finding(
+                f"{answer.name} opened no new session at the last probe", why_busy, fix, answer.name, Severity.WARNING
+            )
 
 
 def wraparound(reading: Reading) -> Iterator[Finding]:
@@ -62,6 +65,8 @@ def _wraparound_fix(reading: Reading, member: str, usage: Wraparound) -> str:
         options = ("-d", database) if database else ()
         return reading.command("query", "-m", member, *options, "-c", sql)
 
+    # The *holder* is what holds back VACUUM. Its name is a pid, or the name of a prepared transaction or of a slot. Each
+    # command is built from that name, and only the one for the holder's kind is used.
     holder_literal = "'" + usage.holder_name.replace("'", "''") + "'"
     pid = usage.holder_name if usage.holder_name.isdecimal() else holder_literal
     terminate = query(f"SELECT pg_terminate_backend({pid})")
@@ -73,7 +78,7 @@ def _wraparound_fix(reading: Reading, member: str, usage: Wraparound) -> str:
         Holder.SLOT: f"let its consumer catch up, or run `{drop_slot}`",
         Holder.STANDBY: "end the oldest transaction on that standby",
     }
-    vacuum = query("VACUUM", usage.database)  # FULL needs a transaction ID, and FREEZE does more than is needed
+    vacuum = query("VACUUM", usage.database)  # not FULL, which needs a transaction ID, nor FREEZE, which takes longer
     return f"{advice_by_holder[usage.holder]}. Then run `{vacuum}`" if usage.holder in advice_by_holder else vacuum
 
 

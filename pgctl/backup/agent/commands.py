@@ -1,4 +1,9 @@
-"""Checks and carries out the requests to recover, and to hand the cluster over to the member that has recovered."""
+"""Checks and carries out the requests to recover, and to hand the cluster over to the member that has recovered.
+
+A point-in-time recovery of a whole cluster takes two requests. First a standby *recovers* its data to the recovery target.
+Then the leader *hands over* to that standby, the *candidate*. The `check_` functions validate a request when it arrives.
+`recover` and `hand_over` carry it out afterwards, and return None if the reply has to wait for a job or a new leader.
+"""
 
 from datetime import datetime
 
@@ -23,12 +28,14 @@ def _require_past(to: datetime, now: float) -> None:
 
 
 def check_target(change: ChangeRequest[Target]) -> None:
-    _require_past(change.body.to, change.wall)
-    cluster_of(change)  # refuses the request if the DCS cannot be read
+    """Refuses a recovery target in the future, and any request while the DCS cannot be read."""
+    _require_past(change.body.to, now=change.wall)
+    cluster_of(change)  # raises Refused without the DCS
 
 
 def check_recovery(change: ChangeRequest[Target]) -> None:
-    _require_past(change.body.to, change.wall)
+    """Refuses what `check_target` does, and a recovery on the leader unless that is the only member."""
+    _require_past(change.body.to, now=change.wall)
     cluster = cluster_of(change)
     if cluster.leader_name == change.snapshot.view.me and len(cluster.members) > 1:
         raise Refused(503, "I am the leader: point-in-time recovery runs on another member")
@@ -36,14 +43,14 @@ def check_recovery(change: ChangeRequest[Target]) -> None:
 
 def check_handover(change: ChangeRequest[FailoverRequest]) -> TimeLimit:
     """Refuses a recovery target in the future. Returns how long the request may wait: two cycles, or at least 20 s."""
-    _require_past(datetime.fromisoformat(change.body.restored_to), change.wall)
+    _require_past(datetime.fromisoformat(change.body.restored_to), now=change.wall)
     return TimeLimit(2 * max(10.0, change.snapshot.view.settings.loop_wait))
 
 
 def recover(executor: CommandExecutor, command: Command[Target], view: View) -> Reply | None:
     """Starts this member's recovery to the target. The job looks for a suitable backup before it changes anything."""
-    if (busy := executor.requests.busy_reason(view)) is not None:
-        return Reply(503, busy)
+    if (busy_reason := executor.requests.busy_reason(view)) is not None:
+        return Reply(503, busy_reason)
     request = RecoverRequest(executor.requests.next_id, command.body.to, by=command.requested_by)
     return executor.await_job(command, request, _reply_for_job)
 
@@ -52,24 +59,24 @@ def _reply_for_job(job: JobState) -> Reply | None:
     """Returns the answer to a request to recover, or None while the job is still checking the archive."""
     if job.ended and not job.ok:
         return Reply(503, f"recovery failed: {job.message}")
-    return Reply(200, "recovery started") if job.state is not None else None
+    has_begun_restore = job.state is not None  # the job sets the member's state once the archive has passed its checks
+    return Reply(200, "recovery started") if has_begun_restore else None
 
 
 def hand_over(executor: CommandExecutor, command: Command[FailoverRequest], _view: View) -> Reply | None:
     """Switches over to a member that has recovered. The cluster loses all later writes; this host keeps its data."""
     cluster = executor.read_cluster()
     request = command.body._replace(by=command.requested_by)
-    name = request.candidate or ""
+    candidate_name = request.candidate or ""
     if (blocker := handover_blocker(cluster, executor.name)) is not None:
         return Reply(409, blocker)
     # This raises if the present data could not be kept aside.
     executor.check_set_aside()
-    if command.operation is operations.CHECK_HANDOVER:
+    if command.operation is operations.CHECK_HANDOVER:  # a dry run ends here
         return Reply(200, "nothing is in the way")
-    member = cluster.member(name)
-    (candidate,) = executor.client.status(
-        [member or Member.from_addresses(cluster.scope, name, None)], budget=executor.budget(2.0)
-    )
+    # A member that the DCS does not list has no address, so its status says that it does not answer.
+    member = cluster.member(candidate_name) or Member.from_addresses(cluster.scope, candidate_name, None)
+    (candidate,) = executor.client.status([member], budget=executor.budget(2.0))
     if (blocker := candidate_blocker(candidate, request.restored_to)) is not None:
         return Reply(409, blocker)
     outcome = executor.write_request(cluster, request)

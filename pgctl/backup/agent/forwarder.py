@@ -1,6 +1,7 @@
 """Runs the primary's task that copies WAL to the second repository, and reports when that falls behind.
 
-The server archives only to the first repository. `forwarding` does the copying; this module decides when it begins again.
+The server archives only to the first repository. A `Forwarding` object finds the segments that the second one lacks, and
+copies them. This module makes a new such object after an error, after a change of timeline or credentials, and periodically.
 """
 
 import logging
@@ -29,10 +30,11 @@ _CURRENT_WITHIN = 20.0
 _BEHIND_AFTER = 60.0
 """A lag of this many seconds is reported. archive_timeout adds a minute, so two minutes of writes may then be missing."""
 _REPORT_EVERY = 30.0
+"""A lasting lag is reported again after this many seconds."""
 
 
 class Forwarder:
-    """Has the task that forwards WAL. Other threads may call only `is_current`."""
+    """Copies new WAL segments to the second repository every second, in `task`. Other threads may call only `is_current`."""
 
     def __init__(self, handle: RepositoryHandle) -> None:
         self.task = Task(
@@ -45,18 +47,19 @@ class Forwarder:
         )
         self._handle = handle
         self._clock = handle.services.clock
-        self._forwarding_key: object = None
-        """The WAL source and the digest of the keys that `_forwarding` was made for. A change starts it afresh."""
+        self._forwarding_made_for: object = None
+        """The WAL source, and the hash of the repository's credentials. If either changes, `_forwarding` is made again."""
         self._forwarding: Forwarding | None = None
         self._compared_at = 0.0
-        self._reported_at = 0.0
-        self._complete_at = 0.0
-        """The repository has all segments that were complete at this time. It starts at the time when forwarding began."""
-        self._caught_up = False
+        """When `_forwarding` was made. Each new one begins by comparing the two repositories."""
+        self._lag_reported_at = 0.0
+        self._had_all_wal_at = 0.0
+        """The lag counts from this time: when the last successful copy began, or else when forwarding did."""
+        self._last_copy_succeeded = False
 
     def is_current(self) -> bool:
         """Whether the repository gets each segment within seconds."""
-        return self._caught_up and self._clock.now() - self._complete_at < _CURRENT_WITHIN
+        return self._last_copy_succeeded and self._clock.now() - self._had_all_wal_at < _CURRENT_WITHIN
 
     def _wal_source(self, view: View) -> tuple[str, str, int] | None:
         """Returns the repository, system identifier and timeline to forward; None if this member forwards no WAL.
@@ -66,7 +69,8 @@ class Forwarder:
         server = view.server
         if server.phase is not Phase.PRIMARY or server.history is None or not self._handle.location(view):
             return None
-        if was_read(view) and not view.leads:
+        is_known_not_to_be_leader = was_read(view) and not view.leads
+        if is_known_not_to_be_leader:
             return None
         return self._handle.location(view), server.system_identifier or "", server.history.timeline
 
@@ -75,26 +79,26 @@ class Forwarder:
         view = self._handle.view()
         now = self._clock.now()
         wal_source = self._wal_source(view)
-        forwarding_key = (wal_source, self._handle.key_digest()) if wal_source else None
-        if forwarding_key != self._forwarding_key:
-            self._forwarding_key = forwarding_key
+        source_and_keys = (wal_source, self._handle.key_digest()) if wal_source else None
+        if source_and_keys != self._forwarding_made_for:
+            self._forwarding_made_for = source_and_keys
             self._forwarding = None
-            self._caught_up = False
-            self._complete_at = now
+            self._last_copy_succeeded = False
+            self._had_all_wal_at = now
         if wal_source is None:
             return
         try:
             self._forward(view, now)
         except ServerError as error:
             self._forwarding = None
-            self._caught_up = False
+            self._last_copy_succeeded = False
             # The copy was cancelled because the agent stops or the WAL source has changed, which is no failure.
             if self._handle.services.tasks.stopped() or self._wal_source(self._handle.view()) != wal_source:
                 return
             self._report_lag(str(error))
             raise
-        self._complete_at = now
-        self._caught_up = True
+        self._had_all_wal_at = now
+        self._last_copy_succeeded = True
         self._publish_error("")  # clears an earlier one
 
     def _forward(self, view: View, now: float) -> None:
@@ -123,13 +127,14 @@ class Forwarder:
     def _report_lag(self, reason: str) -> None:
         """Logs and publishes the lag if it has lasted long enough, and was not reported just before."""
         now = self._clock.now()
-        if now - self._complete_at > _BEHIND_AFTER and now - self._reported_at > _REPORT_EVERY:
-            self._reported_at = now
-            text = f"it lacks the WAL of at least the last {show_duration(now - self._complete_at)}: {reason}"
+        if now - self._had_all_wal_at > _BEHIND_AFTER and now - self._lag_reported_at > _REPORT_EVERY:
+            self._lag_reported_at = now
+            text = f"it lacks the WAL of at least the last {show_duration(now - self._had_all_wal_at)}: {reason}"
             log.warning("%s", self._handle.ordinal.about(text))
             self._publish_error(text)
 
     def _publish_error(self, error: str) -> None:
+        """Stores the error in the repository's state in the DCS, if it differs from the one there."""
         view = self._handle.view()
         if was_read(view) and self._handle.state(view).archiving_error != error:
             with suppress(StoreUnreachable, OutcomeUnknown):  # the next tick tries again

@@ -3,7 +3,7 @@
 One cluster *owns* a repository. For each timeline its primary adds a *record*: a file whose name has the owner and the
 timeline (see `ownership`). To *claim* a repository is to check the owner, and to add such a record. A cluster that finds
 another owner is *displaced*. A member that must not write has the repository marked *read-only*, which makes its
-archive_command fail.
+archive_command fail. The *draft* is the record that this primary would add, before it has a number and an owner.
 """
 
 import logging
@@ -40,14 +40,18 @@ from pgctl.primitives.errors import ServerError
 log = logging.getLogger(__name__)
 
 _PARTNER_UNREACHABLE_AFTER = 10.0
-_CLAIMING = {ordinal: threading.Lock() for ordinal in Ordinal}
+"""The paired cluster counts as unreachable after this many seconds without an answer."""
+_CLAIM_LOCKS = {ordinal: threading.Lock() for ordinal in Ordinal}
 """Checks, backups and requests claim from different threads, and none may decide by a listing that is outdated."""
 
 
 def is_claim_current(
     handle: RepositoryHandle, view: ReadView, tool: PgBackRest, archive: Archive, names: Collection[str]
 ) -> bool:
-    """Returns whether the archive's file `names` show that `claim` has nothing to do, which saves a second listing."""
+    """Returns whether `claim` would have nothing to do.
+
+    `names` are the files in the archive, which the caller has listed already. `claim` would have to list them again.
+    """
     state = handle.state(view)
     history = view.server.history
     # A requested take-over, a displaced cluster and a read-only mark are all for `claim` to resolve.
@@ -55,9 +59,9 @@ def is_claim_current(
         return False
     draft = ownership.draft_record(view.cluster, history.timeline, histories.highest_timeline(names))
     last_record = max(ownership.parse_records(names), default=None)
-    is_recorded = ownership.next_record(last_record, draft._replace(owner=state.owner)) is None
+    needs_no_new_record = ownership.next_record(last_record, draft._replace(owner=state.owner)) is None
     return (
-        is_recorded
+        needs_no_new_record
         and state.highest_timeline == draft.highest
         and not _history_files_to_repair(tool, archive, history, names)
     )
@@ -68,7 +72,7 @@ def claim(handle: RepositoryHandle, tool: PgBackRest, archive: Archive) -> None:
 
     Raises ServerError, also if another cluster is the owner; StoreUnreachable, OutcomeUnknown.
     """
-    with _CLAIMING[handle.ordinal]:
+    with _CLAIM_LOCKS[handle.ordinal]:
         names = inventory.list_names(tool.ask, archive.path)
         view = handle.view()
         history = view.server.history
@@ -78,16 +82,17 @@ def claim(handle: RepositoryHandle, tool: PgBackRest, archive: Archive) -> None:
         last_record = max(records, default=None)
         draft = ownership.draft_record(view.cluster, history.timeline, histories.highest_timeline(names))
 
-        def change(state: RepositoryState) -> RepositoryState:
-            new_state = ownership.state_after_claim(state, last_record, draft, tool.repository.digest, secrets.token_hex(6))
+        def with_claim(state: RepositoryState) -> RepositoryState:
+            new_owner_id = secrets.token_hex(6)
+            new_state = ownership.state_after_claim(state, last_record, draft, tool.repository.digest, new_owner_id)
             return new_state._replace(highest_timeline=draft.highest, partner_term=ownership.partner_term(records, draft))
 
-        state = handle.update(change)
+        state = handle.update(with_claim)
         if state.displaced_by:
             tool.set_read_only(True)
             raise ServerError(f"another cluster owns it ({state.displaced_by}), so this one does not write to it")
-        for number, text in _history_files_to_repair(tool, archive, history, names).items():
-            tool.push_text(continuity.history_name(number), text)
+        for timeline, text in _history_files_to_repair(tool, archive, history, names).items():
+            tool.push_text(continuity.history_name(timeline), text)
         if (record := ownership.next_record(last_record, draft._replace(owner=state.owner))) is not None:
             tool.push_text(record.name, "pgctl reads only the name of this file.\n")
             log.info("%s  timeline=%d", handle.ordinal.about("recorded the timeline in the repository"), history.timeline)
@@ -101,18 +106,19 @@ def _history_files_to_repair(
 ) -> dict[int, str]:
     """Returns timeline → text of the history files that are missing or wrong in the archive.
 
-    The file of the current timeline is read and compared, because another cluster that has skipped or opened the same number
-    may have overwritten it.
+    For an earlier timeline it is enough that a file exists. The file of the current timeline is also read and compared,
+    because another cluster with the same data may have archived a different file under that name.
     """
-    present = histories.timelines_with_history_file(names)
-    missing = plain_restore.missing_histories(archive, history, present)
+    timelines_with_file = histories.timelines_with_history_file(names)
+    missing_files = plain_restore.missing_histories(archive, history, timelines_with_file)
     # There is nothing to compare if the file is absent, or if the timeline has no ancestors and so needs no file.
-    if history.timeline not in present or not history.switches:
-        return missing
-    with suppress(ServerError):  # a damaged one is replaced too
-        if contents.read_history(tool.ask, archive, continuity.history_name(history.timeline)).switches == history.switches:
-            return missing
-    return {history.timeline: timelines.show(history), **missing}
+    if history.timeline not in timelines_with_file or not history.switches:
+        return missing_files
+    with suppress(ServerError):  # a file that cannot be read is replaced too
+        archived_history = contents.read_history(tool.ask, archive, continuity.history_name(history.timeline))
+        if archived_history.switches == history.switches:
+            return missing_files
+    return {history.timeline: timelines.show(history), **missing_files}
 
 
 def describe_other_owner(
@@ -120,7 +126,8 @@ def describe_other_owner(
 ) -> str | None:
     """Describes the timeline of another cluster that owns the repository. Raises ServerError.
 
-    Returns None if there is no other owner, or if that shows no sign of life and this cluster continues its history.
+    Returns None if there is no other owner. It also returns None if this cluster is the other one's successor: this cluster
+    continues the other's history without losing WAL, and none of the other's members still runs.
     """
     archive_histories = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
     last_record = archive_histories.last_record
@@ -128,9 +135,10 @@ def describe_other_owner(
         return None
     their_history = archive_histories.history(last_record.timeline)
     is_continued = their_history in timelines.lineage(history) and not archive_histories.loses_wal(their_history, history)
-    # This cluster does not continue the owner's history, or was displaced already. Then no sign of life is needed.
+    # In these two cases the other cluster counts as the owner, whether it still runs or not.
     if not is_continued or state.displaced_by:
         return archive_histories.describe(their_history)
+    # The *service* is what the owner has stored about itself in the repository. It includes the addresses of its members.
     their_service = service.last_known([archive], tool.repository.passphrase)
     our_urls = [member.api_url or "" for member in cluster.members]
     sign_of_life = signs_of_life.find_running_member(
@@ -142,7 +150,7 @@ def describe_other_owner(
 def guard_standby(handle: RepositoryHandle, view: ReadView) -> None:
     """Marks a standby's repository read-only if it must not archive right after a promotion. Raises ServerError."""
     read_only = must_await_claim(view, handle.ordinal)
-    if read_only is not None and handle.key_digest():
+    if read_only is not None and handle.key_digest():  # the digest is empty while this member lacks the credentials
         handle.tool(handle.services.server.instance).set_read_only(read_only)
 
 
@@ -155,9 +163,10 @@ def must_await_claim(view: ReadView, ordinal: Ordinal) -> bool | None:
     """
     if view.server.phase is not Phase.STANDBY or ordinal not in repository.configured_locations(view.settings.postgresql):
         return None
-    # A standby that holds the leader lock is being promoted, and `claim` is about to set or remove its mark.
     if view.settings.standby_cluster is None:
-        return None if view.leads else bool(view.cluster.backup.of(ordinal).displaced_by)
+        if view.leads:  # this standby is being promoted, and `claim` is about to set or remove its mark
+            return None
+        return bool(view.cluster.backup.of(ordinal).displaced_by)
     pair = view.settings.pair
     is_forced_promotion = pair is not None and pair.is_primary and pair.term.forced
     if pair is None or is_forced_promotion:

@@ -1,4 +1,8 @@
-"""Runs the jobs that read backups: point-in-time recovery, and the replay of archived WAL before a promotion."""
+"""Runs the jobs that read backups: point-in-time recovery, and the replay of archived WAL before a promotion.
+
+Each job runs outside the agent's loop, and returns its result as a sentence. `steps` gives it the local server, and the
+steps that all jobs share, such as a shutdown. `steps.tell` reports progress, and `steps.tell_state` sets the member's state.
+"""
 
 import logging
 from collections.abc import Callable
@@ -27,26 +31,29 @@ from pgctl.primitives.errors import NotBegun, ServerError
 
 log = logging.getLogger(__name__)
 
-restored_from: list[str] = []
-"""Its only item, if it has one, names the archive of this agent's last restore.
+_SHUTDOWN_WITHIN = 60.0
 
-`pgctl recover` asks for that name. It cannot read it in the job's result, which is kept for only one cycle.
+restored_from: list[str] = []
+"""The name of the archive of this agent's last restore, as the only item. The list is empty before the first restore.
+
+`pgctl recover` asks the agent for that name, because the job's result, which has it too, is kept for only one cycle.
 """
 
 
 def replay_repositories(steps: Steps, job: ReplayRepositories) -> str:
     """Replays the WAL that the repositories have beyond this standby's, before a standby cluster is promoted.
 
-    It follows only the timelines of the paired cluster. A later timeline of this cluster itself was abandoned.
+    The replay follows only timelines that the paired cluster (the partner) has begun. If the archive has a later timeline
+    that this cluster itself has begun, that one was abandoned.
     """
-    ordinals = repository.configured_locations(job.conf.postgresql)
+    locations = repository.configured_locations(job.conf.postgresql)
     reconfigure = partial(_change_restore_command, steps)
 
     def is_partner_timeline(timeline: int) -> bool:
         # Each cluster of a pair may open only its own timeline numbers, so all others are the partner's.
         return not job.pair.may_open(timeline)
 
-    return catch_up.run(steps.server, job.conf, ordinals, is_partner_timeline, reconfigure)
+    return catch_up.run(steps.server, job.conf, locations, is_partner_timeline, reconfigure)
 
 
 def _change_restore_command(steps: Steps, conf: ServerConfig) -> None:
@@ -56,7 +63,7 @@ def _change_restore_command(steps: Steps, conf: ServerConfig) -> None:
     needs_restart = files.known_major(server.instance.data_dir) < version.RESTORE_COMMAND_RELOADS
     if needs_restart and server.is_running() and not steps.cancelled():
         server.check_restart(conf)
-        steps.shut_down(60.0, steps.holdup_watcher(), drain=True)
+        steps.shut_down(_SHUTDOWN_WITHIN, steps.holdup_watcher(), drain=True)
         steps.start(conf, steps.after(PROMOTE_WITHIN))
 
 
@@ -68,14 +75,15 @@ def recover_in_place(steps: Steps, job: Recover) -> str:
     """
     used_source = None
     if (history := job.line) is not None:
-        used_source = _restore_from_any_archive(steps, job, history, lambda restore: _restore_in_place(steps, job, restore))
-    conf = replace(job.conf, standby=False)
-    instance = steps.server.configured(conf)
+        used_source = _restore_from_any_archive(steps, job, history, partial(_restore_in_place, steps, job))
+    replay_conf = replace(job.conf, standby=False)
+    instance = steps.server.configured(replay_conf)
     postmasters.stop(instance)
-    invalid_databases = recover.replay(instance, conf, job.timeline)
+    invalid_databases = recover.replay(instance, replay_conf, job.timeline)
     steps.tell("starting the server")
     start_result = steps.start_standby(job.conf)
-    recover.require_valid(invalid_databases, job.to)  # only now: the user may want the other databases
+    # An invalid database fails the job only after the start, because the user may want the other databases.
+    recover.require_valid(invalid_databases, job.to)
     return _result_with_source(used_source, start_result)
 
 
@@ -91,13 +99,14 @@ def recover_beside_primary(steps: Steps, job: RecoverBeside) -> str:
         steps.tell_state(State.RUNNING)
         recover_beside.restore(server.configured(job.conf), restore, job.conf, job.timeline)
 
-    used_source = _restore_from_any_archive(steps, job, job.line or TimelineHistory(1), run_restore)
+    history = job.line or TimelineHistory(1)
+    used_source = _restore_from_any_archive(steps, job, history, run_restore)
     server.checkpoint(deadline=steps.after(PROMOTE_WITHIN))
     # Until here the job has left the running server alone. From now on it has the server and its data to itself.
     steps.take(Owns.DATA)
     steps.tell_state(State.RESTARTING)
     with steps.poolers_paused():
-        steps.shut_down(60.0)
+        steps.shut_down(_SHUTDOWN_WITHIN)
     old_data_path = _swap_data(server, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
     steps.start_primary(job.conf, steps.after(PROMOTE_WITHIN))
     return _result_with_source(used_source, f"the data from before the recovery is in {old_data_path}")
@@ -108,7 +117,7 @@ def _restore_from_any_archive(
 ) -> Source:
     """Checks the backup and the WAL of one archive after the other, and restores from the first one that can serve.
 
-    `history` is today's history. Raises ServerError, and NotBegun if nothing was changed.
+    `history` is the cluster's current timeline history. Raises ServerError, and NotBegun if nothing was changed.
     """
     instance = steps.server.configured()
     goal = Goal(job.to, history, job.served, job.leader)
@@ -129,13 +138,14 @@ def _restore_from_any_archive(
 
 def _result_with_source(used_source: Source | None, result: str) -> str:
     """Returns the result of the job, which names the repository that was used if there are two."""
-    had_choice = isinstance(used_source, sources.OwnRepository) and used_source.fallback_directory is not None
-    if not had_choice:
+    has_two_repositories = isinstance(used_source, sources.OwnRepository) and used_source.fallback_directory is not None
+    if not has_two_repositories:
         return result
     return f"restored from {used_source}; {result}" if result else f"restored from {used_source}"
 
 
 def _restore_in_place(steps: Steps, job: Recover, restore: Restore) -> None:
+    """Stops the server, and replaces its data with the backup. The WAL is not replayed yet. Raises ServerError."""
     server = steps.server
     steps.tell_state(State.CREATING_REPLICA)
     steps.stop_at_once()

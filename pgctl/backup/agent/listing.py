@@ -1,4 +1,7 @@
-"""Lists the base backups in the archive: on request, and periodically on the leader for the time of the last one."""
+"""Lists the base backups in the archive: on request, and periodically on the leader for the time of the last one.
+
+A cluster may have several archives, each of which is a `Source`: its own repositories, or those of another backup tool.
+"""
 
 from dataclasses import replace
 from datetime import datetime
@@ -22,12 +25,13 @@ from pgctl.postgresql.run import Cancelled
 from pgctl.postgresql.server import Server
 from pgctl.primitives.errors import ServerError
 
-_INTERVAL = 600.0
+_LAST_BACKUP_INTERVAL = 600.0
 """Seconds between two checks for the last backup, while this member is the leader."""
 _FIRST_DELAY = 10.0
 
 
-def _goal(services: SharedServices, to: datetime) -> Goal:
+def _recovery_goal(services: SharedServices, to: datetime) -> Goal:
+    """Returns the recovery target together with the cluster's timelines and its leader, from the last reading of the DCS."""
     cluster = services.published_state.last_cluster
     assert cluster is not None, "the request was checked"
     view = with_reading(services.published_state.last_view, cluster)
@@ -35,20 +39,21 @@ def _goal(services: SharedServices, to: datetime) -> Goal:
 
 
 def check_archive(services: SharedServices, command: Command[Target]) -> ArchiveCheck:
-    return dry_run.poll(services, command.body.check, _goal(services, command.body.to))
+    """Returns the progress or the result of a dry run, which checks that the archive can reach the recovery target."""
+    return dry_run.poll(services, command.body.check, _recovery_goal(services, command.body.to))
 
 
 def list_for_target(services: SharedServices, command: Command[Target]) -> BackupList:
     """Lists the backups of the first archive that can reach the recovery target, with the history that leads there."""
-    goal = _goal(services, command.body.to)
+    goal = _recovery_goal(services, command.body.to)
     instance = services.instance()
     archives = sources.all_configured(instance)
 
     def list_source(source: Source) -> BackupList:
         backups = read_backups(services.server, services.tasks.stopped, source).backups
         history = base_backup.find_history(instance, goal, backups, source)
-        # `choose` raises without a suitable backup, so that the next archive is tried. If there is only one archive, the
-        # command explains the lack itself.
+        # `choose` is called only because it raises if no backup is suitable, so that the next archive is tried. A single
+        # archive is listed even then, and `pgctl recover` explains to the user why none of its backups will do.
         if len(archives) > 1:
             base_backup.choose(instance, goal, source, backups, history)
         return BackupList(str(source), backups, history)
@@ -71,7 +76,9 @@ def task(services: SharedServices) -> Task:
             if base_backup.has_archive(services.server.configured().options):
                 raise
 
-    return Task("last backup", read_last_backup, _INTERVAL, is_needed, delay=_FIRST_DELAY, covered_by=("backup",))
+    return Task(
+        "last backup", read_last_backup, _LAST_BACKUP_INTERVAL, is_needed, delay=_FIRST_DELAY, covered_by=("backup",)
+    )
 
 
 def read_backups(server: Server, cancelled: Cancelled, source: Source | None = None) -> BackupList:
@@ -81,7 +88,7 @@ def read_backups(server: Server, cancelled: Cancelled, source: Source | None = N
     outside the loop. Raises ServerError, also if no archive is configured.
     """
     instance = replace(server.configured(), cancelled=cancelled)
-    is_second_repository = source is not None and source.lags
+    is_second_repository = source is not None and source.lags  # only the second repository gets its WAL late
     if is_second_repository:  # the time of the last backup is noted only for the first one
         _, backups = base_backup.read_backups(instance, source)
         return BackupList(str(source), backups)

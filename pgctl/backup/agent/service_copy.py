@@ -34,16 +34,17 @@ class ServiceCopy:
     ) -> None:
         self._read_configuration = read_configuration
         self._claimed_tool = claimed_tool
+        """Returns pgBackRest for the repository, after making sure that this cluster is the repository's owner."""
         self._clock = clock
-        self._stored_for: object = None
-        """The service, the keys and the last backup as of the last successful `refresh`."""
+        self._last_inputs: object = None
+        """The service, the hash of the credentials, and the last backup, as of the last successful `refresh`."""
         self._failed_at: float | None = None
         self.error = ""
-        """Why the copy is out of date. One failure does not count: somebody's own pgBackRest may have had the lock."""
+        """Why the copy is out of date. A single failure is not shown: an operator's pgBackRest may have held the lock."""
 
     def forget(self) -> None:
-        """Has the next `refresh` read the repository, which a backup or another primary has changed."""
-        self._stored_for = None
+        """Makes the next `refresh` read the repository again. Call it when a backup or another primary has changed that."""
+        self._last_inputs = None
         self._failed_at = None
         self.error = ""
 
@@ -56,25 +57,29 @@ class ServiceCopy:
         if self._failed_at is not None and self._clock.now() < self._failed_at + _RETRY_AFTER:
             return
         try:
-            current = service.with_members(_read_service(_settings_for(cluster, ordinal), configuration), cluster)
-            stored_for = (current, state.configuration, state.last_backup)
-            if stored_for != self._stored_for:
-                store(self._claimed_tool(), current, cluster.known_identifier or "")
-            self._stored_for = stored_for
+            settings = _settings_to_store(cluster, ordinal)
+            current_service = service.with_members(_read_service(settings, configuration), cluster)
+            credentials_digest = state.configuration
+            inputs = (current_service, credentials_digest, state.last_backup)
+            if inputs != self._last_inputs:
+                store(self._claimed_tool(), current_service, cluster.known_identifier or "")
+            self._last_inputs = inputs
             self._failed_at = None
             self.error = ""
         except PgctlError as failure:
             error = f"the repository lacks the last settings: {failure}"
-            if self._failed_at is not None and error != self.error:
+            has_failed_before = self._failed_at is not None
+            if has_failed_before and error != self.error:
                 log.error("%s", ordinal.about(error))
                 self.error = error
             self._failed_at = self._clock.now()
 
 
-def _settings_for(cluster: Cluster, ordinal: Ordinal) -> Mapping[str, object]:
+def _settings_to_store(cluster: Cluster, ordinal: Ordinal) -> Mapping[str, object]:
     """Returns the settings to store in this repository.
 
-    A cluster that is rebuilt from the second repository has it as its first, and must keep its retention.
+    A cluster that is rebuilt from the second repository uses that repository as its first. So the copy in the second
+    repository has the second's retention under the setting of the first.
     """
     settings = dict(cluster.config or {})
     if ordinal is Ordinal.SECOND:
@@ -86,7 +91,7 @@ def _read_service(settings: Mapping[str, object], configuration: Configuration) 
     """Returns the service, with the CA if `pgctl setup` made one. Raises PgctlError."""
     if not renewal.has_ca(configuration):
         return service.from_configuration(settings, configuration)
-    # An unfinished restore still needs the copy that the repository has.
+    # The copy in the repository must not be overwritten while an unfinished restore still needs it.
     if configuration.bootstrap is not None and configuration.bootstrap.method == origin.BOOTSTRAP_METHOD:
         raise PgctlError("`pgctl setup --from-backup` has not ended; run it again")
     layout = admission.layout_of(configuration)
@@ -103,14 +108,15 @@ def store(tool: PgBackRest, current: Service, identifier: str) -> None:
     archives = contents.read_archives(tool.ask)
     passphrase = tool.repository.passphrase
     if not archives or archives[-1].identifier != identifier or not archives[-1].stored_backups:
-        return  # the checks report it, or a backup is due
+        return  # the repository's checks report other data, and a missing backup will be taken
     label = archives[-1].stored_backups[-1].backup.label
-    older_copies = service.sealed_by_label(archives)
-    if not _is_sealed_copy_of(older_copies.pop(label, ""), current, passphrase):
+    copy_by_label = service.sealed_by_label(archives)
+    newest_copy = copy_by_label.pop(label, "")  # this leaves the copies on older backups
+    if not _is_sealed_copy_of(newest_copy, current, passphrase):
         tool.annotate(label, service.ANNOTATION, service.seal(current, passphrase))
         log.info("stored the settings, with CA and passwords, in the repository  backup=%s", label)
-    for older_label in older_copies:
-        with suppress(ServerError):  # the newest one counts, and the next change tries again
+    for older_label in copy_by_label:
+        with suppress(ServerError):  # harmless: only the newest copy is read, and the next change tries again
             tool.annotate(older_label, service.ANNOTATION, "")
 
 

@@ -17,6 +17,7 @@ import click
 from pgctl.backup import former, origin, repository
 from pgctl.backup.cli import from_backup, questions
 from pgctl.backup.kinds import RepositoryOptions
+from pgctl.backup.repository import Repository
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
@@ -74,19 +75,28 @@ def bootstrap(
         source = from_backup.repository_as_of(source, times.parse_past(as_of, context.local_time()))
         plan = from_backup.choose_restore(context, source, target, label, timeline)
         if not (copy or take_over) and (sign_of_life := from_backup.find_sign_of_life(context, source)):
-            # Refusing would be unsafe: nobody reads the error, and the agent retries until the old cluster happens not to
-            # answer. Then it would restore without --copy.
+            # A refusal would be unsafe here. Nobody would read the error, and the agent would retry until the former cluster
+            # happened not to answer. That attempt would then restore without --copy, although the former cluster still runs.
             context.warn(f"the old cluster still runs ({sign_of_life}), so --copy is implied; --take-over would replace it")
             copy = True
-        directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command
-        for name, text in repository.render_files(source, directory, {"pg1-path": data_dir}).items():
-            _write(directory / name, text)
+        config_dir = _write_pgbackrest_config(source, data_dir)
         context.hint_if_interrupted = f"Empty {data_dir} before the next attempt."
-        _restore(origin.bootstrap_method(plan, directory, data_dir, copy=copy), data_dir)
-        _keep_former_settings(directory, data_dir)
+        _restore_files(origin.bootstrap_method(plan, config_dir, data_dir, copy=copy), data_dir)
+        _keep_former_settings(config_dir, data_dir)
 
 
-def _restore(method: Mapping[str, object], data_dir: Path) -> None:
+def _write_pgbackrest_config(source: Repository, data_dir: Path) -> Path:
+    """Writes pgBackRest's configuration and credentials into a new temporary directory, and returns its path.
+
+    The directory is not removed, because the server's restore_command needs it after this command has ended.
+    """
+    config_dir = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))
+    for name, text in repository.render_files(source, config_dir, {"pg1-path": data_dir}).items():
+        _write_durably(config_dir / name, text)
+    return config_dir
+
+
+def _restore_files(method: Mapping[str, object], data_dir: Path) -> None:
     """Runs the bootstrap method's command, and writes its recovery settings into postgresql.auto.conf.
 
     The agent removes them from there when the recovery has ended.
@@ -95,11 +105,11 @@ def _restore(method: Mapping[str, object], data_dir: Path) -> None:
     recovery = {name: str(value) for name, value in json_values.fields(method["recovery_conf"]).items()}
     path = data_dir / "postgresql.auto.conf"
     escaped = {name: value.replace("\\", "\\\\").replace("'", "''") for name, value in recovery.items()}
-    _write(path, "".join(f"{name} = '{value}'\n" for name, value in escaped.items()), "a")
-    _write(data_dir / "recovery.signal", "")
+    _write_durably(path, "".join(f"{name} = '{value}'\n" for name, value in escaped.items()), mode="a")
+    _write_durably(data_dir / "recovery.signal", "")
 
 
-def _write(path: Path, text: str, mode: str = "w") -> None:
+def _write_durably(path: Path, text: str, mode: str = "w") -> None:
     """Writes the text and syncs it to disk. A new file can be read by its owner alone. Raises OSError."""
     with open(path, mode, encoding="utf-8", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         file.write(text)
@@ -107,14 +117,15 @@ def _write(path: Path, text: str, mode: str = "w") -> None:
         os.fsync(file.fileno())
 
 
-def _keep_former_settings(directory: Path, data_dir: Path) -> None:
+def _keep_former_settings(config_dir: Path, data_dir: Path) -> None:
     """Writes the former cluster's settings beside the data directory, as a file for `pgctl edit-config --apply`."""
-    # The restore has copied the backup's settings and its pg_hba.conf into `directory`.
+    # The restore has copied the backup's settings and its pg_hba.conf into `config_dir`.
     settings_text, pg_hba_text = (
-        host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER_SETTINGS_FILES
+        host.text_of(str(config_dir / f"former-{name}")) or "" for name in origin.FORMER_SETTINGS_FILES
     )
-    patch = former_settings(former.with_pg_hba(json_values.fields(json_values.load(settings_text)), pg_hba_text))
-    _write(Path(f"{data_dir}.former-settings.json"), json_values.dump(patch))
+    settings = json_values.fields(json_values.load(settings_text))
+    patch = former_settings(former.with_pg_hba(settings, pg_hba_text))
+    _write_durably(Path(f"{data_dir}.former-settings.json"), json_values.dump(patch))
 
 
 def former_settings(settings: Mapping[str, object]) -> dict[str, object]:

@@ -86,9 +86,11 @@ def enable(
     has_other_archive_command = any(check.foreign_archive for check in checks.values())
     # Only the first repository is filled by archive_command. The agent forwards WAL to the second.
     if ordinal is Ordinal.FIRST and has_other_archive_command and not replaces:
-        _confirm_replacement()
-    if (other_owner := checks[leader.name].other_history) and not take_over:
-        _confirm_take_over(context, other_owner)
+        _confirm_new_archive_command()
+    # If another cluster owns the repository, the leader describes that cluster's timeline history.
+    other_owners_history = checks[leader.name].other_history
+    if other_owners_history and not take_over:
+        _confirm_take_over(context, other_owners_history)
     setup.install(leader)
     _store_settings(context, current_cluster, ordinal, new_repository, retention_patch)
     needs_restart = any(check.needs_restart for check in checks.values())
@@ -111,23 +113,30 @@ def _store_settings(
         patch["postgresql"] = repository.patch_to_enable(new_repository.location, cluster.settings.postgresql)
     else:
         patch["postgresql"] = {repository.SETTINGS[ordinal]: new_repository.location}
-    settings_operations.change(context, cluster, patch, "backups")
+    settings_operations.change(context, cluster, patch, action="backups")  # Ctrl-C reports `action` as requested
+    _set_interrupt_message(context, cluster.scope, ordinal)
+
+
+def _set_interrupt_message(context: CommandContext, scope: str, ordinal: Ordinal) -> None:
+    """Sets what the user is told after Ctrl-C from now on: that backups are on, and how to turn them off."""
+    # The setup is complete, so this one entry replaces those that its single steps have added.
     context.sent_requests[:] = ["backups, beginning with the first one: see `pgctl backup list`"]
-    second = " --second" if ordinal is Ordinal.SECOND else ""
-    context.withdrawal_hint = f"`pgctl backup disable {cluster.scope}{second}` turns them off."
+    second_option = " --second" if ordinal is Ordinal.SECOND else ""
+    context.withdrawal_hint = f"`pgctl backup disable {scope}{second_option}` turns them off."
 
 
 def _report_first_backup(
     context: CommandContext, cluster: Cluster, ordinal: Ordinal, new_repository: Repository, *, wait: bool
 ) -> None:
     """Says that backups are on, and follows the first one if `wait` is set. `cluster` was read before they were on."""
-    also = "" if ordinal is Ordinal.FIRST else f", also in {new_repository.location}"
-    context.print_message(f"{cluster.scope} archives its WAL, and takes backups by itself{also}.")
+    also_in_second = "" if ordinal is Ordinal.FIRST else f", also in {new_repository.location}"
+    context.print_message(f"{cluster.scope} archives its WAL, and takes backups by itself{also_in_second}.")
     if not wait:
         context.print_message("The first backup is only requested: `pgctl backup list` shows its progress and its result.")
     else:
-        earlier_runs = cluster.backup.of(ordinal).runs
-        context.print_message(runs.describe(runs.follow(context, cluster.scope, ordinal, INCREMENTAL, earlier_runs)))
+        earlier_run_count = cluster.backup.of(ordinal).runs
+        first_backup = runs.follow(context, cluster.scope, ordinal, INCREMENTAL, earlier_run_count)
+        context.print_message(runs.describe(first_backup))
 
 
 def _retention_patch(ordinal: Ordinal, text: str | None) -> dict[str, object]:
@@ -185,6 +194,7 @@ class _RepositorySetup:
             context.print_message(
                 "Keep it outside the cluster. It cannot be changed, and no backup can be read without it.", ""
             )
+        # After Ctrl-C, the user is told that this was requested.
         context.sent_requests.append("a part of the setup. The same command, with this passphrase, continues it")
         self._require_passed(self._send([leader], operations.CREATE_REPOSITORY))
         update_state(context, self._cluster.scope, self._ordinal, self._with_new_keys)
@@ -195,7 +205,10 @@ class _RepositorySetup:
         # What is known of a repository at another location does not apply to the new one.
         base_state = state if state.repository == self._repository.location else schedule.without_repository(state)
         return base_state._replace(
-            configuration=self._repository.digest, proposed="", take_over=True, requested=base_state.requested or INCREMENTAL
+            configuration=self._repository.digest,  # the agents accept only keys with this digest
+            proposed="",
+            take_over=True,
+            requested=base_state.requested or INCREMENTAL,
         )
 
     def _propose(self, leader: Member) -> dict[str, HostCheck]:
@@ -206,6 +219,7 @@ class _RepositorySetup:
         return self._send([leader], operations.CHECK_REPOSITORY)
 
     def _send(self, members: Sequence[Member], step: Operation[Proposal, HostCheck]) -> dict[str, HostCheck]:
+        """Sends the repository to the members for one step, and returns their answers. A failed request gives an error."""
         checks = {}
         for result in member_operations.send(self._context, members, step, Proposal(self._repository, self._ordinal)):
             if check := result.read(step):
@@ -264,25 +278,27 @@ def update_state(
     raise OutcomeUnknown("members keep changing the state of the backups", hint="Try again.")
 
 
-def _confirm_replacement() -> None:
+def _confirm_new_archive_command() -> None:
     hint = "To stop that, and archive to this repository instead: --replace-archive-command."
     if not (prompt.is_interactive() or prompt.assumes_yes()):
         raise RequestRefused("the cluster has an archive_command of its own, and nothing was changed", hint=hint)
     prompt.confirm("The cluster has an archive_command of its own, whose archive would get no more WAL. Replace it?", hint)
 
 
-def _confirm_take_over(context: CommandContext, other_owner: str) -> None:
+def _confirm_take_over(context: CommandContext, other_owners_history: str) -> None:
     hint = "Name another path. Or, if this cluster is the service and the other one is to stop archiving, add --take-over."
     if not (prompt.is_interactive() or prompt.assumes_yes()):
-        raise RequestRefused("another cluster owns the repository, and nothing was changed", detail=other_owner, hint=hint)
-    context.print_message(f"Another cluster owns the repository: {other_owner}.")
+        raise RequestRefused(
+            "another cluster owns the repository, and nothing was changed", detail=other_owners_history, hint=hint
+        )
+    context.print_message(f"Another cluster owns the repository: {other_owners_history}.")
     prompt.confirm("That one would stop archiving, and restores would get this cluster's data. Take it over?", hint)
 
 
 def _offer_restart(
     context: CommandContext, cluster: Cluster, checks: dict[str, HostCheck], should_restart: bool | None
 ) -> bool:
-    """Restarts the servers whose archive_mode is off, if the user wants that. Returns whether they were."""
+    """Restarts the servers whose archive_mode is off, if the user wants that. Returns whether they restarted."""
     question = "archive_mode needs a restart of the servers. Restart them now, the leader's last? [y/N]: "
     if should_restart is None and prompt.assumes_yes():
         should_restart = True
@@ -292,10 +308,10 @@ def _offer_restart(
     if not should_restart:
         context.warn(f"there are no backups until the servers restart, for archive_mode: `{command}`. The first one follows")
         return False
-    names = [name for name, check in checks.items() if check.needs_restart]
+    members_to_restart = [name for name, check in checks.items() if check.needs_restart]
 
     def is_restart_pending(latest: Cluster) -> bool:
-        return all(member.pending_restart for member in latest.members if member.name in names)
+        return all(member.pending_restart for member in latest.members if member.name in members_to_restart)
 
     # `restart --pending` skips a member whose agent has not applied the new archive_mode yet.
     context.read_until(cluster.scope, context.deadline(_APPLIED_WITHIN), is_restart_pending)
@@ -326,25 +342,27 @@ def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, forc
         return
     locations = repository.configured_locations(current_cluster.settings.postgresql)
     if ordinal is Ordinal.FIRST:
+        ordinals_to_disable = list(locations)  # disabling the first repository disables the second too
         question = f"What {current_cluster.scope} writes from now on could not be restored. Stop its backups?"
         patch = repository.patch_to_disable(current_cluster.settings.postgresql)
-        result = f"takes no more backups. Those in {' and '.join(locations.values())}"
+        result = f"takes no more backups. Those in {' and '.join(locations.values())} stay until you delete them."
     else:
+        ordinals_to_disable = [ordinal]
         question = f"What {current_cluster.scope} writes from now on would be in {locations[Ordinal.FIRST]} alone. Continue?"
         patch = {repository.SETTINGS[ordinal]: None}
-        result = f"has no second repository any more. The backups in {locations[ordinal]}"
+        result = f"has no second repository any more. The backups in {locations[ordinal]} stay until you delete them."
     if not force:
         prompt.confirm(question)
-    settings_operations.change(context, current_cluster, {"postgresql": patch}, "no backups")
+    # After Ctrl-C, the user is told that `action` was requested, and is shown the hint.
+    settings_operations.change(context, current_cluster, {"postgresql": patch}, action="no backups")
     context.withdrawal_hint = "`pgctl backup enable` turns them on again."
     if membership.is_leading(current_cluster.leader_member):
-        # Disabling the first repository disables the second too.
-        _await_disabled(context, current_cluster.scope, list(locations) if ordinal is Ordinal.FIRST else [ordinal])
-    context.print_message(f"{current_cluster.scope} {result} stay until you delete them.")
+        _await_disabled(context, current_cluster.scope, ordinals_to_disable)
+    context.print_message(f"{current_cluster.scope} {result}")
 
 
 def _await_disabled(context: CommandContext, scope: str, ordinals: Sequence[Ordinal]) -> None:
-    """Waits until the leader has dropped these repositories, with their findings. Raises OutcomeUnknown."""
+    """Waits until the leader has removed these repositories from the backups' state in the DCS. Raises OutcomeUnknown."""
 
     def is_disabled(cluster: Cluster) -> bool:
         return not any(cluster.backup.of(ordinal).repository for ordinal in ordinals)

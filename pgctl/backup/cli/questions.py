@@ -54,7 +54,7 @@ def read_repository(
     the DCS identifies the keys. `needs_permanent_keys` means that the cluster keeps using the keys, so temporary ones will
     not do. Call this before root becomes another user, who could not read root's files. Raises UsageError, PgctlError.
     """
-    extra = dict(map(tuning.read_option, cli_options.extra))
+    extra_options = dict(map(tuning.read_option, cli_options.extra))
     without_keys = Repository(repository.read_location(text), passphrase="", options={}, salt=salt)
     kind = without_keys.parts.kind  # the kind of storage, such as S3, SFTP or a directory
     _require_applicable(without_keys.location, kind, cli_options)
@@ -70,12 +70,15 @@ def read_repository(
     passphrase = _read_passphrase(sources)
     ca = _read_ca(cli_options.ca_file)
     # `access` has the credentials, as options of pgBackRest and as key files. --option overrides those options.
-    access = kind.read_access(sources, {**without_keys.parts.options, **extra})
-    return without_keys._replace(passphrase=passphrase, options={**access.options, **extra}, ca=ca, key_files=access.files)
+    access = kind.read_access(sources, {**without_keys.parts.options, **extra_options})
+    return without_keys._replace(
+        passphrase=passphrase, options={**access.options, **extra_options}, ca=ca, key_files=access.files
+    )
 
 
 def _require_applicable(location: str, kind: Kind, cli_options: RepositoryOptions) -> None:
     """Raises UsageError for an option that would have no effect."""
+    # These are fields of `RepositoryOptions`. The last two apply to any kind of storage; `extra` holds --option.
     applicable = (*kind.applicable_options, "passphrase_file", "extra")
     inapplicable = [
         f"--{name.replace('_', '-')}" for name, value in cli_options._asdict().items() if value and name not in applicable
@@ -107,10 +110,14 @@ def _ask(what: str, option: str) -> str:
 
 
 def ask_secret(what: str, option: str) -> str:
-    """Asks without echo. Raises UsageError where nobody can answer."""
+    """Asks for a secret without echo, with `what` as the prompt.
+
+    Raises UsageError where nobody can answer. The error's hint names `option`, which takes the secret from a file.
+    """
     try:
         if prompt.is_interactive():
             return kinds.require_one_line(getpass.getpass(f"{what}: ", stream=sys.stderr), "the answer")
     except EOFError:
         pass
-    raise UsageError(f"{what[0].lower()}{what[1:]} is needed", hint=f"Name a file that holds it: {option} PATH.")
+    uncapitalized = what[0].lower() + what[1:]
+    raise UsageError(f"{uncapitalized} is needed", hint=f"Name a file that holds it: {option} PATH.")

@@ -1,6 +1,9 @@
 """Performs a point-in-time recovery in a second directory while the server runs, and then swaps the data.
 
-The old data are kept. They are put back if the agent dies before the new ones are in place.
+This is how the only member of a cluster recovers. `restore` fills a sibling of the data directory, where a *second server*
+replays the WAL. The caller then stops the real server, calls `mark_replaced`, sets the old data aside, and calls `move_in`.
+
+The old data are kept. If the agent dies before the new ones are in place, `clean_up_after_crash` puts the old ones back.
 """
 
 import logging
@@ -44,10 +47,12 @@ def restore(instance: Instance, plan: Restore, conf: ServerConfig, timeline: int
     server_options = (f"--data_directory={second.data_dir}", "--shared_buffers=32MB")
     _remove_second_instance(instance)
     try:
-        recover.restore(second, plan, "it is made again", permission=None)
+        recover.restore(second, plan, reason="it is made again", permission=None)
         invalid_databases = recover.replay(second, conf, timeline, server_options)
-        if invalid_databases:  # those that are invalid in today's data too were not lost by the recovery
-            recover.require_valid(invalid_databases - recover.invalid_databases(instance), plan.to)
+        if invalid_databases:
+            # A database that is invalid on the running server too was not lost by the recovery, and is no reason to fail.
+            newly_invalid = invalid_databases - recover.invalid_databases(instance)
+            recover.require_valid(newly_invalid, plan.to)
     except ServerError:
         _remove_second_instance(instance)
         raise
@@ -56,14 +61,15 @@ def restore(instance: Instance, plan: Restore, conf: ServerConfig, timeline: int
 def clean_up_after_crash(instance: Instance) -> None:
     """Cleans up after a crash. Raises ServerError.
 
-    It kills the second server, whose data the next attempt removes. If the crash interrupted the exchange, it puts the old
+    It kills the second server, whose data the next attempt removes. If the crash interrupted the swap, it puts the old
     data back, which are still complete. It also removes an unfinished restore from the data directory.
     """
     _kill_second_server(instance)
     data_dir = instance.data_dir
-    replaced = [path for path in set_aside.kept_directories(data_dir) if (path / _REPLACED_MARK).exists()]
-    if replaced and not (data_dir / files.PG_CONTROL).exists():
-        set_aside.take_back(data_dir, replaced[-1])
+    marked_old_data = [path for path in set_aside.kept_directories(data_dir) if (path / _REPLACED_MARK).exists()]
+    # pg_control is the sign of a complete data directory, whether it holds the old data or the new ones.
+    if marked_old_data and not (data_dir / files.PG_CONTROL).exists():
+        set_aside.take_back(data_dir, marked_old_data[-1])
         log.warning("point-in-time recovery was interrupted: the server keeps its current data")
     unmark_replaced(data_dir)
     if (data_dir / files.PG_CONTROL).exists():
@@ -77,7 +83,7 @@ def _kill_second_server(instance: Instance) -> None:
 
 
 def _remove_second_instance(instance: Instance) -> None:
-    """Removes what an interrupted attempt left. Raises ServerError."""
+    """Kills the second server, and removes its data directory. Raises ServerError."""
     _kill_second_server(instance)
     if (data_dir := _second_instance(instance).data_dir).is_dir():
         files.remove_if_there(data_dir / files.PG_CONTROL)
@@ -105,6 +111,7 @@ def move_in(instance: Instance) -> None:
     for path in set_aside.kept_directories(instance.data_dir):
         unmark_replaced(path)
     config_files.write_signal_files(instance, standby=False)
+    # The recovery has begun a new timeline, whose history file and finished segments are not in the archive yet.
     archive.archive_own_timeline(instance, controldata.read(instance), keeps_timeline=True)
 
 

@@ -3,6 +3,9 @@
 The server that replays the WAL runs with none of the cluster's configuration. It archives nothing, starts no background
 worker and no subscription, and has only a socket inside its data directory. A new standby gets no restore_command for later:
 PostgreSQL would run that first and wait for it, so a repository that hangs would hold up a promotion.
+
+A *hole* is a range of WAL segments that the archive lacks. `Contents`, here called a listing, is one reading of the
+repository: its backups, its WAL and its holes. `tool` runs pgBackRest, and has a scratch directory for temporary files.
 """
 
 import logging
@@ -10,7 +13,7 @@ import math
 import os
 import re
 import shutil
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -62,30 +65,30 @@ class NewTablespace(ServerError):
 
 def _last_backup_and_segment(listing: Contents) -> tuple[Backup, str]:
     """Returns the last backup and the last segment. Raises ServerError unless the WAL between them is complete."""
-    period = listing.restorable.current
+    period = listing.restorable.current  # the backups whose WAL reaches the end of the archive
     if period is None:
         holes = listing.restorable.holes
         raise ServerError(f"the archive lacks WAL {holes[-1]}" if holes else "the repository has no backup of these data")
     return period.backups[-1], period.last
 
 
-def _replay(
-    tool: PgBackRest, restored: Instance, listing: Contents, settings: Mapping[str, str], prefix: Sequence[str] = ()
-) -> bool:
-    """Starts a server on `restored`, which replays the WAL up to the start of the last archived segment.
+def _segment_timeline(segment: str) -> int:
+    """Returns the timeline of a WAL segment, which is in the first eight hexadecimal digits of its name."""
+    return int(segment[:8], 16)
 
-    Returns whether the server runs afterwards. `settings` are further parameters, and `prefix` goes before the command.
-    """
+
+def _replay_parameters(tool: PgBackRest, restored: Instance, listing: Contents, target_action: str) -> dict[str, object]:
+    """Returns the parameters of an isolated server that replays the WAL up to the start of the last archived segment."""
     backup, last_segment = _last_backup_and_segment(listing)
     scratch = tool.scratch
     target_lsn = listing.start_lsn_of(last_segment)
-    timeline = int(last_segment[:8], 16)
+    timeline = _segment_timeline(last_segment)
     # A target within the backup cannot be reached. Recovery then stops as soon as the data are consistent.
     if target_lsn > backup.end_lsn:
         recovery_target = {"recovery_target_lsn": lsns.show(Lsn(target_lsn))}
     else:
         recovery_target = {"recovery_target": "immediate"}
-    parameters = {
+    parameters: dict[str, object] = {
         **start.managed_parameters(restored, ServerConfig(standby=True)),
         "config_file": str(scratch / "postgresql.conf"),
         "hba_file": str(scratch / "pg_hba.conf"),
@@ -105,15 +108,27 @@ def _replay(
         "restore_command": repository.restore_command(tool.directory),
         "recovery_target_timeline": "current" if timeline == backup.timeline else str(timeline),
         **recovery_target,
-        **settings,
+        "recovery_target_action": target_action,
     }
     if libraries := restored.options.parameters.get("shared_preload_libraries"):  # they may have WAL records of their own
         parameters["shared_preload_libraries"] = str(libraries)
+    return parameters
+
+
+def _replay(
+    tool: PgBackRest, restored: Instance, listing: Contents, *, target_action: str, command_prefix: Sequence[str] = ()
+) -> bool:
+    """Starts a server on `restored`, and waits until it has replayed the archived WAL, or has exited.
+
+    `target_action` is its recovery_target_action, `promote` or `shutdown`. Returns whether the server runs afterwards.
+    """
+    parameters = _replay_parameters(tool, restored, listing, target_action)
+    scratch = tool.scratch
     files.write(scratch / "postgresql.conf", "")
     files.write(scratch / "pg_hba.conf", "local all all trust\n")
     files.write(restored.data_dir / "recovery.signal", "")
     command = [
-        *prefix,
+        *command_prefix,
         restored.program("postgres"),
         "-D",
         str(restored.data_dir),
@@ -124,11 +139,13 @@ def _replay(
     pid = run.detach(
         command, scratch / "server.log", clock=restored.clock, environment=environment, until=restored.after(_TIMEOUT)
     )
-    return start.wait_until_ready(restored, pid, None, Instant(math.inf), lambda: _report_segment(restored))
+    return start.wait_until_ready(
+        restored, pid, stale=None, deadline=Instant(math.inf), recovering=lambda: _report_segment(restored)
+    )
 
 
 def _report_segment(restored: Instance) -> None:
-    """Reports the segment that the title of the startup process names. A replay without progress would count as stuck."""
+    """Reports as progress which segment the startup process shows in its title, so that the job does not count as stuck."""
     for title in postmasters.titles(postmasters.find(restored)).values():
         if segment := re.search(r": startup .*\b([0-9A-F]{24})\b", title):
             restored.progress(f"replaying WAL: {segment[1]}")
@@ -161,7 +178,8 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
     """
     instance = tool.instance
     data_dir = tool.scratch / "data"
-    listing = read_once_holes_close(tool, _await_restorable_history(tool, read_history))
+    history = _await_restorable_history(tool, read_history)
+    listing = read_once_holes_close(tool, history)
     backup, last_segment = _last_backup_and_segment(listing)
     if listing.archive.stored_backup(backup).has_checksum_errors:
         raise ServerError(
@@ -169,7 +187,7 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
         )
     tool.make_scratch()
     reserve_bytes = _require_disk_space(tool, backup)
-    _await_position(instance, max(listing.start_lsn_of(last_segment), backup.end_lsn))
+    _await_own_server(instance, max(listing.start_lsn_of(last_segment), backup.end_lsn))
     current_tablespaces = set(os.listdir(instance.data_dir / "pg_tblspc"))
     tool = _with_disk_watch(tool, min_free_bytes=reserve_bytes // 2)
     low_priority = pgbackrest.low_priority(instance)
@@ -178,7 +196,8 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
         raise NewTablespace("a tablespace is newer than the last backup")
     files.write(data_dir / "postgresql.auto.conf", "")
     restored = tool.instance.at(data_dir)
-    if not _replay(tool, restored, listing, {"recovery_target_action": "promote"}, low_priority):
+    is_running = _replay(tool, restored, listing, target_action="promote", command_prefix=low_priority)
+    if not is_running:
         raise _recovery_error(tool)
     instance.progress("checking the databases")
     _check_databases(restored)
@@ -212,7 +231,12 @@ def _with_disk_watch(tool: PgBackRest, *, min_free_bytes: int) -> PgBackRest:
 
 
 def _await_restorable_history(tool: PgBackRest, read_history: Callable[[], TimelineHistory]) -> TimelineHistory:
-    """Returns the cluster's history if a rebuild would choose it, or raises ServerError. A new primary gets some time."""
+    """Returns the cluster's timeline history, once a restore from the repository alone would follow that history.
+
+    After the loss of the whole cluster, the restore has to work out from the archive which timeline to follow. The test
+    must fail if that would be the wrong one. A new primary needs a moment to record its timeline in the archive, so this
+    function tries for a while before it raises ServerError.
+    """
     instance = tool.instance
     deadline = instance.after(_HOLE_CLOSES_WITHIN)
     while True:
@@ -232,25 +256,31 @@ def read_once_holes_close(tool: PgBackRest, history: TimelineHistory) -> Content
     """Reads the repository, and gives a hole after the last backup some time to close. Raises ServerError.
 
     Segments do not always arrive in order. A new primary archives its own before those that its predecessor has left, and
-    a busy one uploads several at once. So only the holes of the first reading are awaited.
+    a busy one uploads several at once.
+
+    On a busy server each new reading may show a new hole, and the wait would never end. So the function waits only for
+    the holes that its first reading has found. A later hole is taken for an upload in progress, and is ignored.
     """
     instance = tool.instance
     cache: ListingCache = {}
     listing = tool.read_contents(tool.read_current(), history, cache)
-    last_awaited = max((hole.last for hole in listing.restorable.holes), default="")
+    last_awaited_segment = max((hole.last for hole in listing.restorable.holes), default="")
     deadline = instance.after(_HOLE_CLOSES_WITHIN)
     while True:
-        ends_in_hole = listing.restorable.current is None and bool(listing.restorable.holes)
-        if not ends_in_hole or instance.cancelled() or instance.clock.now() >= deadline:
+        has_hole_after_last_backup = listing.restorable.current is None and bool(listing.restorable.holes)
+        if not has_hole_after_last_backup or instance.cancelled() or instance.clock.now() >= deadline:
             return listing
         instance.progress("waiting for WAL to reach the archive")
         instance.clock.sleep(_LISTING_INTERVAL)
         listing = tool.read_contents(tool.read_current(), history, cache)
-        listing = listing._replace(restorable=listing.restorable.ignoring_hole_after(last_awaited))
+        listing = listing._replace(restorable=listing.restorable.ignoring_hole_after(last_awaited_segment))
 
 
-def _await_position(instance: Instance, lsn: int) -> None:
-    """Waits until this member's own server has come as far as the test will, and so knows its tablespaces."""
+def _await_own_server(instance: Instance, lsn: int) -> None:
+    """Waits until this member's own server has replayed up to `lsn`. Raises RestoreTestDeclined if it stops advancing.
+
+    The own server then has every tablespace that the test's WAL could create, so the test can check for new ones.
+    """
     sql = "SELECT NOT pg_is_in_recovery() OR pg_last_wal_replay_lsn() >= %s::pg_lsn, pg_last_wal_replay_lsn()"
     replayed_before = None
     deadline = instance.after(_TIMEOUT)
@@ -326,20 +356,22 @@ def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
     with files.writing(instance.data_dir):
         for leftover in instance.data_dir.glob(f"{staging.PREFIX}*"):  # the server of an interrupted clone
             leftovers.end_all_in(instance, leftover)
+        # pgBackRest restores tablespaces itself, so none are staged. `major` serves only to check staged tablespaces.
         staged = staging.prepare(instance.data_dir, tablespaces=[], major=0)
         restored = instance.at(staged)
         try:
             tool.restore(backup.label, staged)
             listing = read_once_holes_close(tool, history)  # hours may have passed
             _require_no_gap_to_source(instance, source, listing)
-            _replay(tool, restored, listing, {"recovery_target_action": "shutdown"})
+            # This server exits whether its replay succeeds or fails, so only pg_control shows which has happened.
+            _replay(tool, restored, listing, target_action="shutdown")
             if (control := controldata.read(restored)) is None or control.state != "shut down in recovery":
                 raise _recovery_error(tool)
             files.remove_if_there(staged / "recovery.signal")
             staging.finish(staged)
         finally:
             _stop(restored)
-            staging.discard(instance.data_dir, [])
+            staging.discard(instance.data_dir, [])  # no tablespaces were staged
             tool.clear_scratch()
 
 
@@ -353,7 +385,7 @@ def _await_keys(instance: Instance, ordinal: Ordinal) -> None:
 def _require_no_gap_to_source(instance: Instance, source: Upstream, listing: Contents) -> None:
     """Raises ServerError unless the source still has the WAL that follows the archive's."""
     _, last_segment = _last_backup_and_segment(listing)
-    if int(last_segment[:8], 16) != listing.history.timeline:
+    if _segment_timeline(last_segment) != listing.history.timeline:
         raise ServerError(f"the archive has no WAL of timeline {listing.history.timeline} yet")
     # The name of the source's oldest segment, without its timeline.
     sql = "SELECT min(right(name, 16)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'"
@@ -361,5 +393,6 @@ def _require_no_gap_to_source(instance: Instance, source: Upstream, listing: Con
     with connection.remote(instance, source, instance.section.superuser, deadline) as conn:
         oldest_on_source = conn.row(sql, None, deadline)[0]
     archive_end_lsn = listing.start_lsn_of(last_segment) + listing.archive.segment_size
-    if listing.start_lsn_of(last_segment[:8] + oldest_on_source) > archive_end_lsn:
+    source_start_lsn = listing.start_lsn_of(last_segment[:8] + oldest_on_source)  # any timeline gives the same LSN
+    if source_start_lsn > archive_end_lsn:
         raise ServerError(f"the archive ends at {last_segment}, and {source.name} no longer has the WAL after it")

@@ -12,10 +12,11 @@ from pgctl.model.wal.timelines import TimelineHistory
 
 
 class Backup(NamedTuple):
-    """A complete base backup. Recovery from it can reach any recovery target from `ended` on, in seconds since 1970."""
+    """A complete base backup."""
 
     label: str
     ended: float
+    """When the backup ended, in seconds since 1970. That is the earliest recovery target that it can reach."""
     timeline: int
     end_lsn: Lsn
     size: int = 0
@@ -38,7 +39,8 @@ class BackupList(NamedTuple):
 def current_history(cluster: Cluster) -> TimelineHistory:
     """Returns the history of the cluster's current timeline. The timeline is 0 if it is unknown."""
     leader = cluster.leader_member
-    timeline = (leader.timeline if leader is not None else None) or cluster.history.timeline
+    leader_timeline = leader.timeline if leader is not None else None
+    timeline = leader_timeline or cluster.history.timeline
     return cluster.history.timeline_history._replace(timeline=timeline)
 
 
@@ -58,7 +60,8 @@ def oldest(backups: Sequence[Backup], history: TimelineHistory) -> Backup | None
 def is_in_history(backup: Backup, history: TimelineHistory) -> bool:
     """Whether recovery from the backup can follow this timeline history. Any backup can if the timeline is unknown.
 
-    `/history` may lack the oldest timelines, so any timeline before its first counts as an ancestor.
+    The history comes from the DCS's key `/history`, which may lack the oldest timelines. So a backup of any timeline before
+    the first listed one is accepted too.
     """
     oldest_known = min((switch.timeline for switch in history.switches), default=history.timeline)
     is_ancestor = timelines.can_follow(timelines.with_ordered_switches(history), backup.timeline, backup.end_lsn)

@@ -1,6 +1,9 @@
 """Has the rules of a point-in-time recovery.
 
-Each is inserted into one of the core's tables. The id `restored.30` means the table `restored`, at position 30.
+Each is inserted into one of the core's tables. The id `restored.30` means the table `restored`, at position 30. The
+table `restored` decides for a member that recovers, or whose data are at a recovery target. `lead` decides for the leader.
+
+A recovery ends by beginning a new timeline. So the member first *claims* a free timeline number in the DCS.
 """
 
 from dataclasses import replace
@@ -27,6 +30,7 @@ def recovery_requested(view: View) -> bool:
 
 @fact("the cluster is to continue from the data here", "the cluster is not to continue from the data here")
 def chosen_for_recovery(view: ReadView) -> bool:
+    """An operator has asked that this member become the leader with its recovered data, and nothing here prevents that."""
     request = view.cluster.failover_request
     is_requested = request is not None and request.candidate == view.me and request.restored_to != ""
     return is_requested and candidates.own_blocker_on_request(view) is None
@@ -71,9 +75,9 @@ def recover_beside(view: ReadView) -> Plan:
         leader=served.leader_upstream(view),
         conf=upstreams.primary_conf(view),
     )
-    claim = timeline_claim.claim(view, job.timeline)
+    claim_effects = timeline_claim.claim(view, job.timeline)
     return reconcile.extend_plan(
-        reconcile.leader_routine(view), *claim, StartJob(job), reason=f"to {request.to.isoformat()}"
+        reconcile.leader_routine(view), *claim_effects, StartJob(job), reason=f"to {request.to.isoformat()}"
     )
 
 
@@ -116,7 +120,8 @@ RULES = (
         [recovery_pending],
         waiting.wait_soon,
     ),
-    # The last member cannot step out of the cluster as in restored.30, so it serves until the data is restored.
+    # In restored.30 a standby stops its server to recover. The only member of a cluster has nobody to serve in its place,
+    # so it stays the primary until the data is restored in a second directory.
     rule(
         "lead.82",
         "point-in-time recovery is requested, and this member is alone: restore beside the server, and change over",

@@ -104,7 +104,7 @@ def choose_step(view: ReadView, slot: Slot, definition: WantedSlot | None, *, le
         return Step.RENEW
     if slot.type == wanted_slots.PHYSICAL:
         return _step_for_physical(view, slot, leading=leading)
-    # Nothing would ever advance a standby's copy of a lost slot.
+    # If the leader has lost a logical slot, nothing would ever advance this standby's copy of it, although that is sound.
     is_copy_of_lost_slot = view.another_leads and slot.wal_status != "lost" and slot.name in lost_slots.names(view)
     return Step.DROP if is_copy_of_lost_slot else Step.KEEP
 
@@ -126,16 +126,16 @@ def _step_for_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
 def _fills_disk(view: ReadView, slot: Slot) -> bool:
     """Returns whether a member's slot retains more WAL than there is free space.
 
-    Giving it up at that point leaves enough disk space until the next checkpoint.
+    The slot is given up that early because only the next checkpoint removes the WAL, and the disk must last until then.
 
-    A synchronous standby's slot never counts: its position is the evidence of what that standby has confirmed.
+    A synchronous standby's slot is never given up, because its position is the evidence of what that standby has confirmed.
     """
     disk = view.server.disk
     sync = view.cluster.sync
     if disk is None or slot.restart_lsn is None:
         return False
-    retained = local_position(view) - max(slot.restart_lsn, owner_position(view, slot.name))
-    if retained <= max(disk.wal_free, LITTLE_WAL):
+    retained_bytes = local_position(view) - max(slot.restart_lsn, owner_position(view, slot.name))
+    if retained_bytes <= max(disk.wal_free, LITTLE_WAL):
         return False
     return slot.name in wanted_slots.member_slot_names(view) and slot.name not in map(slot_name, sync.standbys)
 
@@ -148,8 +148,9 @@ def differs_from_definition(slot: Slot, definition: WantedSlot) -> bool:
 def _may_recreate_unusable(view: ReadView, slot: Slot) -> bool:
     """Returns whether the slot is unusable, and may be created again.
 
-    A logical slot is created again only on a standby, and only if the leader's is sound. Otherwise the new slot would
-    give its consumer a gap instead of an error.
+    A physical slot always may. A logical slot is created again only on a standby, and only if the leader has a sound slot
+    of that name, which the leader shows by publishing its position in `/status`. Otherwise the consumer would continue
+    from the new slot and miss changes, when it should get an error.
     """
     if slot.wal_status != "lost" and not logical_slots.is_broken(view, slot):
         return False
@@ -158,14 +159,15 @@ def _may_recreate_unusable(view: ReadView, slot: Slot) -> bool:
 
 
 def _is_managed_by_postgresql(view: ReadView, slot: Slot) -> bool:
-    """Returns whether this is a failover slot, which the agent leaves to PostgreSQL and the operator.
+    """Returns whether the agent must leave the slot alone, because it is a failover slot (PostgreSQL 17).
 
-    The exception is one that keeps PostgreSQL from synchronizing the leader's slot of that name.
-
-    In a standby cluster a lost slot only retains WAL, and should go. But PostgreSQL lets nobody drop one that it has
-    synchronized.
+    There are two cases in which the agent does manage a failover slot:
+    - A standby cluster has no use for a slot that is recorded as lost, since it only retains WAL. The agent may drop it,
+      unless PostgreSQL has synchronized it: PostgreSQL lets nobody drop such a slot.
+    - A standby's own slot keeps PostgreSQL from synchronizing the leader's slot of the same name.
     """
-    if view.settings.standby_cluster is not None and slot.name in lost_slots.names(view):
+    is_lost_in_standby_cluster = view.settings.standby_cluster is not None and slot.name in lost_slots.names(view)
+    if is_lost_in_standby_cluster:
         return slot.synced
     return slot.failover and not logical_slots.blocks_slot_sync(view, slot)
 
@@ -182,7 +184,8 @@ def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
     if wanted_slots.is_ignored(view, slot) or _owner_should_stream_from_here(view, slot.name, leading=leading):
         return None
     if leading and slot.name in wanted_slots.member_slot_names(view) and slot.name not in wanted_slots.owners(view):
-        # The owner is absent. If it is the former leader, its position in `/status` is beyond the WAL that its rewind needs.
+        # The owner is absent, and may be the former leader. Its rewind would need WAL from before its position in `/status`,
+        # so the slot must stay where it is.
         return None
     target = min(owner_position(view, slot.name), local_position(view))
     if slot.name == slot_name(view.cluster.leader_name or ""):

@@ -1,6 +1,8 @@
 """A job is long work, described as a value. The effect `StartJob` asks for one, and at most one runs at a time.
 
-`makes_writable` marks jobs after which the server accepts writes: they are refused when the lease is nearly out.
+A job's `conf` is the configuration with which it starts the server. To *set data aside* is to keep them under another name.
+
+After some jobs the server accepts writes (`makes_writable`). They are refused when the leader's lease is nearly over.
 """
 
 from dataclasses import dataclass
@@ -18,7 +20,7 @@ from pgctl.model.wal.lsns import Lsn
 
 
 class Owns(IntEnum):
-    """Says what a job controls alone, so that the rules do not touch it. Owning the data includes owning the server."""
+    """Says what a job has to itself, so that the rules leave that alone. Owning the data includes owning the server."""
 
     NOTHING = 0
     SERVER = 1
@@ -67,7 +69,7 @@ class Job:
 
     @property
     def is_withdrawable(self) -> bool:
-        """Whether the job begins with a preparation that changes nothing, and reports when that is over."""
+        """Whether an operator can still withdraw the request during the job's first phase, which changes nothing."""
         return isinstance(self, Stop | Restart | Rebuild)
 
     @property
@@ -82,7 +84,7 @@ class Job:
 
     @property
     def runs_own_server(self) -> bool:
-        """Whether a server that runs on the data meanwhile may be the job's own, which need not let the agent in."""
+        """Whether the job may run a temporary server on the data. The agent must not expect to log in to that one."""
         return False
 
     @property
@@ -118,17 +120,17 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event=EventKind.REINITIA
     requested: bool = False
     """An operator has requested the job, so data that cannot be renamed is removed."""
     only_copy: bool = False
-    """The leader may lack acknowledged commits of this data, so even a request removes it only with `loss_accepted`."""
+    """This data may be the only copy of acknowledged commits, so even a request removes it only with `loss_accepted`."""
     keep_data: bool = False
     """The operator was told that the data are kept until the clone works."""
     loss_accepted: bool = False
-    """The operator has overridden the gate `irreversible`."""
+    """The operator accepts the loss of commits that only this member has, so `ha.irreversible` does not object."""
     wal_end: WalEnd | None = None
     """The replaced data are kept until the clone has WAL up to here."""
     identifier: str = ""
     """This is the source's system identifier. It is given if the source's data is of another major version."""
     former: bool = False
-    """The data is of the former major version, and all of it was carried over. It is kept until the upgrade ends."""
+    """The data is from before a major upgrade, and the new version has all its rows. It is kept until the upgrade ends."""
 
     @property
     def must_set_aside(self) -> bool:
@@ -181,11 +183,14 @@ class Restart(Job, name="restart", owns=Owns.SERVER, event=EventKind.RESTART, st
     stop_timeout: float = 300
     """The stop may take this much of `timeout`. After that the server is stopped in immediate mode, and killed."""
     firm: bool = False
-    """An operator has set the timeout, so it also ends a shutdown checkpoint that makes progress."""
+    """The timeout is a hard limit, because an operator has set it. Otherwise a checkpoint that makes progress extends it."""
     at_once: bool = False
     """The server serves no clients, so it is stopped in immediate mode if it runs at all."""
     standbys: tuple[str, ...] = ()
-    """Commits will wait for these standbys. A standby connects again only after it has replayed all its WAL."""
+    """The synchronous standbys, for which commits will wait after the restart.
+
+    A standby connects again only after it has replayed all its WAL, so the job lets these catch up before it stops.
+    """
 
     @property
     def primary(self) -> bool:
@@ -207,25 +212,26 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event=EventKind.STOP, state=State
     """
 
     keep: bool = False
-    """The next leader does not have this data, so it must be set aside instead of rewound."""
+    """The data must be kept: the next leader does not have it, so it is later set aside instead of rewound."""
     mode: StopMode = StopMode.FAST
     checkpoint: bool = False
     checkpoint_timeout: float = CHECKPOINT_WITHIN
     handover: bool = False
     optional: bool = False
-    """The stop is for a switchover, which is given up if it would keep clients waiting."""
+    """The job may give up and leave the server running. That is so in a switchover that would keep clients waiting."""
     candidate: str = ""
     """The member that is to take over, and so must receive all WAL."""
     to_partner: bool = False
-    """The candidate is a member of another cluster."""
+    """The candidate is a member of the paired cluster, the partner."""
     resume_poolers: bool = False
-    """The partner does not resume the poolers here, so this job does. HAProxy then holds their connections."""
+    """This job resumes the paused poolers, because the other cluster does not. HAProxy then holds their connections."""
     other_site: bool = False
-    """The candidate is at another site, so the link to it may be narrow."""
+    """The candidate is at another site, so the network to it may be slow."""
     longest_replay: float = LONGEST_REPLAY
+    """A switchover is given up if the candidate would need more than this many seconds to replay its remaining WAL."""
     timeout: float = 0
     firm: bool = False
-    """An operator has set the timeout of this planned stop, so it also ends a shutdown checkpoint that makes progress."""
+    """The timeout is a hard limit, because an operator has set it. Otherwise progress extends it in a planned stop."""
 
     @property
     def serves_at_first(self) -> bool:

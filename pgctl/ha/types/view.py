@@ -2,6 +2,9 @@
 
 A view is made once a cycle, out of readings; the rules see it and nothing else, so the same view always gives the same
 decision.
+
+The *lease* is the time for which the leader lock is certain to be this member's. The *fence* stops a primary shortly before
+its lease ends. A *job* is long work beside the loop, such as a start or a clone. The *memory* is what earlier cycles left.
 """
 
 from collections.abc import Mapping
@@ -69,7 +72,7 @@ class JobState:
     state: State | None = None
     """The member key shows this state while the job runs, if the kind of job does not determine one."""
     poolers: str = ""
-    """This text says what happened to the poolers that were to hold their clients during the job."""
+    """This says whether the connection poolers could be paused, so that their clients waited during the job."""
     disconnected: tuple[str, ...] = ()
     """Each text describes a client that the job has disconnected, because the client delayed it."""
     not_begun: bool = False
@@ -105,7 +108,7 @@ class MemberRequest:
     by: str = field(default="", kw_only=True)
     fulfilled_by: ClassVar[tuple[type[Job], ...]]
     detaches: ClassVar[bool] = False
-    """The member leaves the cluster to fulfil this kind of request."""
+    """To fulfil this kind of request, the member stops following the leader, as for a point-in-time recovery."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +153,7 @@ class MemberConfig:
     port: int = 0
     """This is the configured port, which the server uses from its next start."""
     two_passwords: bool = False
-    """The upstream may expect a different replication password than it did the last time."""
+    """The replication password is being changed, so the upstream may expect either the previous or the new one."""
     warnings: tuple[str, ...] = ()
     """Each warning names something that this host's configuration lacks, although it works."""
     memory: int = 0
@@ -196,7 +199,9 @@ class View:
     """This is all that one cycle knows. If the DCS could not be read, `cluster` is None and `dcs_problem` says why."""
 
     now: Instant
+    """The time of this cycle by the monotonic clock, with which all durations are measured."""
     wall: Wall
+    """The same moment by the wall clock, in seconds since 1970."""
     host: MemberConfig
     server: ServerState = ServerState(Phase.HUNG)
     cluster: Cluster | None = None
@@ -204,18 +209,20 @@ class View:
     peers: tuple[PeerStatus, ...] | None = None
     """The answers of the other members. It is None if this cycle has not asked them."""
     upstream_history: TimelineHistory | None = None
-    """The timeline history of the server to follow. It is None if it was not read, or could not be."""
+    """The timeline history of the server that this standby is to follow. It is None if it was not read, or could not be."""
     upstream_history_read: bool = False
     """This cycle has tried to read that history."""
     missing_wal: str = ""
     """The WAL segment that this standby waits for, if it no longer exists anywhere."""
     may_join_sync: bool = False
-    """The leader's commits wait for this standby, or may do so, although `/sync` does not list it yet."""
+    """The leader may already use this standby as a synchronous one, although the DCS's key `/sync` does not list it yet."""
     activity: str | None = None
-    """This describes what a stop of this primary would interrupt. It is empty if nothing, and None if that is unknown."""
+    """The clients' work that a stop of this primary would interrupt, in words. It is empty if none, and None if unknown."""
     job: JobState | None = None
+    """The job that is running, or that has ended since the last cycle."""
     lease: Lease = Lease()
     member_request: MemberRequest | None = None
+    """An operator's pending request to this member, such as a restart."""
     promise: Promise | None = None
     """This member's promise not to take over, made to a leader that cannot reach the DCS (failsafe mode)."""
     failsafe_answers: FailsafeAnswers | None = None
@@ -227,11 +234,14 @@ class View:
     forgotten: frozenset[str] = frozenset()
     """An operator has asked this leader to forget these members, so it retains nothing for them."""
     silent: frozenset[str] = frozenset()
-    """The hosts of these members answer no probe (`sync.host_loss`)."""
+    """The members whose whole host seems to be lost, because it answers no network probe (`sync.host_loss`)."""
     hazard: str = ""
     """The `hazards.Hazard` that the agent has found on this member, or empty if there is none."""
     lost_promotion: str = ""
-    """The name of the member whose promotion the DCS has lost. `replication.outdated_dcs` has corrected `cluster` for it."""
+    """A DCS that was set back to an older state may not know of the last promotion. This names the promoted member then.
+
+    `replication.outdated_dcs` has already corrected `cluster` for that promotion.
+    """
     contact: Contact = Contact()
     """What the agent has last heard from the other cluster of a pair."""
     memory: Memory = Memory()
@@ -290,7 +300,7 @@ class View:
         return self.memory.of(kind)
 
     def began(self, at: Instant | None) -> Instant:
-        """Returns when a condition began that holds now. That is `at` if it held before, and otherwise now."""
+        """Returns since when a condition has held. `at` is its remembered beginning, or None if it begins in this cycle."""
         return self.now if at is None else at
 
     def since(self, at: Instant | None) -> float:

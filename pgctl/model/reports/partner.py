@@ -2,6 +2,10 @@
 
 A pair is a primary cluster and a standby cluster at two sites; each is the other's partner. A term is a numbered period in
 which one of them may accept writes (`pair_setting.Term`). The names of the fields of `Report` and `Link` are published.
+
+A member needs evidence that its cluster is still the primary one, since the partner may have taken over. Whoever gives such
+evidence *vouches* for the cluster, and a member that has it is *cleared*. A member notes in `Contact.vouched_at` when it got
+evidence from others. It passes the age of its latest evidence on to the other members in `Report.cleared_ago`.
 """
 
 from collections.abc import Mapping
@@ -40,7 +44,7 @@ class Report(NamedTuple):
     member: str
     term: Term = Term()
     reads_dcs: bool = False
-    """Whether the term is the one that is stored now. Otherwise it is the last that the member has read."""
+    """Whether the member can read its DCS, so that `term` is current. Otherwise `term` is the last that it has read."""
     leader: str = ""
     members: Mapping[str, Address] = MappingProxyType({})
     running: int = 0
@@ -51,7 +55,7 @@ class Report(NamedTuple):
     is_fenced: bool = False
     """The member knows that the partner has taken over, and neither its server nor its leader's is a primary any more."""
     cleared_ago: float | None = None
-    """Seconds since the member last had evidence that its cluster is the primary one; None if it has none."""
+    """The age in seconds of the member's latest evidence that its cluster is the primary one; None if it has none."""
     obstacle: str = ""
     """Why the member's cluster could not take part in a planned switch now."""
     requests: int = 0
@@ -68,7 +72,7 @@ class Report(NamedTuple):
     """The position from which the member's server retains WAL for the standby cluster."""
     lag: Lag | None = None
     repositories: tuple[str, ...] = ()
-    """The hashes of the keys of the cluster's first and second backup repository."""
+    """The hashes of the credentials of the cluster's first and second backup repository."""
     highest_timeline: int = 0
     """The highest timeline that the member knows of in those repositories, of whichever cluster."""
     settings: Mapping[str, object] | None = None

@@ -1,4 +1,8 @@
-"""Defines a member's answer to a status request. An agent compares candidates by it, and the command line shows it."""
+"""Defines a member's answer to a status request. An agent compares candidates by it, and the command line shows it.
+
+Several fields concern failsafe mode, in which a leader that cannot reach the DCS stays the primary. For that, every other
+member *promises* the leader not to take over for a limited time.
+"""
 
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -46,7 +50,7 @@ class PeerStatus:
     replay_held: bool = False
     """The member's replay is paused or delayed on purpose. Only a promotion would end that."""
     checkpointer_busy: bool | None = None
-    """The member's restartpoint would keep it from turning on synchronous commits after a promotion."""
+    """The member is making a restartpoint. After a promotion, commits would not become synchronous until that ends."""
     timeline: int | None = None
     wal_end: WalEnd | None = None
     """The end of the WAL on disk, for a server that is in recovery or about to start it."""
@@ -78,9 +82,9 @@ class PeerStatus:
     last_promotion: History = History()
     """The last entry of the DCS's `/history`, as the member has recorded it in its data directory."""
     unbound: bool | None = None
-    """The member is certain that no promise binds it. In failsafe mode, members promise the leader not to take over."""
+    """The member is certain that none of its failsafe promises is still in effect, so it is free to take over."""
     may_lead_in: float | None = None
-    """The seconds until any such promise has expired that the member may have made before its host booted."""
+    """After a reboot, a member cannot tell whether it had made a promise. In this many seconds, any would have expired."""
     failsafe: bool | None = None
     """The member is the leader in failsafe mode, or has promised such a leader not to take over."""
     knows_failsafe_handover: bool = False
@@ -124,10 +128,14 @@ class PeerStatus:
         return bool(self.state) and not (is_before_first_cycle and self.state == State.STOPPED)
 
     def senders_to(self, name: str) -> tuple[WalSender, ...]:
+        """Returns this member's WAL senders that serve the standby with that name."""
         return tuple(sender for sender in self.senders or () if sync.is_shown_as(name, sender.application_name))
 
     def lacks(self, position: int) -> int:
-        """Returns the bytes of WAL that the member lacks up to this flushed position, or 0 if they complete no record."""
+        """Returns how many bytes of WAL the member lacks up to `position`, which another server has flushed.
+
+        It returns 0 if `position` lies inside the member's last, incomplete record, because those bytes hold no commit.
+        """
         completes_no_record = position < (self.next_record_end or 0)
         if completes_no_record:
             return 0

@@ -1,4 +1,4 @@
-"""The desired state of a server: whom it follows, which names must confirm, which slots exist.
+"""The desired state of a server: its upstream, its synchronous standbys, and its replication slots.
 
 `ha` decides these values; `postgresql` turns them into files and statements. They hold no path and no password.
 """
@@ -34,7 +34,7 @@ class Upstream:
     database: str = "postgres"
     remote: bool = False
     foreign_configuration: bool = False
-    """Its configuration files must not take effect in a clone."""
+    """The server's configuration files must not take effect in a clone of it."""
 
 
 class Replacement(NamedTuple):
@@ -66,36 +66,52 @@ class ServerConfig:
     standby: bool = True
     upstream: Upstream | None = None
     withheld: Upstream | None = None
-    """The upstream that the standby gets once its agent has compared the two servers. It is not configured until then."""
+    """An upstream that is left out of the configuration for now, in maintenance mode (`ha.reset_guard`).
+
+    The agent must first compare the two servers' WAL, to rule out that pg_resetwal was run on the upstream. If the agent
+    stops before that, it configures this upstream, because the standby would otherwise never connect.
+    """
     held_back: bool = False
-    """The standby must receive no WAL, because pg_resetwal was run on its upstream. Its data directory is marked so."""
+    """That comparison has shown that pg_resetwal was run on the upstream, so the standby must receive no WAL from it.
+
+    Unlike `withheld`, this lasts beyond the agent's process, because it is marked in the data directory.
+    """
     sync_names: str | None = None
     """The value of synchronous_standby_names. None leaves it to the operator's own parameter, and "" removes it."""
     hot_standby_feedback: bool = False
     sync_slots: bool = False
-    """The standby's server keeps failover slots in step (PostgreSQL 17), unless the operator says otherwise."""
+    """This turns on sync_replication_slots (PostgreSQL 17), unless the operator has set that parameter."""
     confirm_slots: tuple[str, ...] = ()
-    """Physical slots whose standbys must have a change before a logical consumer gets it (PostgreSQL 17)."""
+    """synchronized_standby_slots (PostgreSQL 17): these slots' standbys get each change before a logical consumer does."""
     copy_slots: tuple[str, ...] = ()
     """The logical slots that are copied from `leader` before this standby starts, because it cannot create them itself."""
     leader: Upstream | None = None
+    """The leader's server, from which `copy_slots` are read. A cascading standby has another server as its `upstream`."""
     member_slots: tuple[str, ...] = field(default=(), compare=False)
-    """Slots whose WAL is given up if the server could not start otherwise, as its disk is full."""
+    """The other members' slots. The WAL that they retain is given up if a full disk keeps the server from starting."""
     closed: bool = False
-    """Only the agents' roles may log in, and sessions begin read-only."""
+    """Clients are kept out: pg_hba.conf admits only the agents' roles, and default_transaction_read_only is on."""
     read_only: bool = False
-    """Sessions begin read-only, so that libpq tries its next host. Commits wait for `sync_names` by default."""
+    """Clients may log in, but should not write. It turns two parameters on.
+
+    With default_transaction_read_only, a libpq client that asks for a writable server tries its next host. With
+    synchronous_commit, a client that writes all the same waits for the standbys in `sync_names`.
+    """
     archive: bool = True
-    """If false, WAL is kept and archived once this is true again."""
+    """If false, archive_command is empty. The server then keeps its WAL, and archives it once this is true again."""
     discard_log: bool = False
-    """WAL is never archived, because no server must be restored from it."""
+    """The server discards its WAL unarchived (archive_command is `true`), because nothing must be restored from that WAL."""
     postgresql: Mapping[str, object] = field(default_factory=empty_mapping)
     """The section `postgresql` of `/config`. It is merged with that of the member's own file when it is applied."""
     restore_command: str | None = None
     archive_cleanup_command: str | None = None
     recovery_min_apply_delay: str | None = None
     archive_tells_timelines: bool = False
-    """The timelines are a remote primary's, so the archive knows them and the DCS does not."""
+    """restore_command may fetch timeline history files. Otherwise it fetches only WAL segments.
+
+    Normally the DCS says which timeline to follow, and a history file in the archive may be that of a restored copy. In a
+    standby cluster the timelines are the remote primary's, and only the archive knows them.
+    """
     timelines: KnownTimelines | None = field(default=None, compare=False)
     """The cluster's timelines, if known, for a standby that starts."""
     archive_timeline: int = 0
@@ -144,9 +160,9 @@ class SlotPlan:
     create: tuple[WantedSlot, ...] = ()
     advance: tuple[tuple[str, Lsn], ...] = ()
     notes: tuple[str, ...] = ()
-    """Remarks for people."""
+    """Sentences for the operator, such as why a slot is dropped."""
     clear_xmin: tuple[str, ...] = ()
-    """The slots that are to hold back VACUUM no more."""
+    """The slots whose xmin is cleared, so that they no longer hold back VACUUM."""
     give_up: tuple[str, ...] = ()
     """Those slots in `advance` whose members still need the WAL that is released."""
 
@@ -166,6 +182,7 @@ class LogicalPlan:
     check_failover: tuple[str, ...] = ()
     """These are checked for whether they are failover slots on `leader`."""
     leader: Upstream | None = None
+    """The leader's server, which is queried for the three fields above."""
     make_synced: tuple[str, ...] = ()
     """This standby's own slots that are to be replaced by synchronized ones."""
 

@@ -98,7 +98,7 @@ class WalEnd(NamedTuple):
 
 
 UNKNOWN_END = WalEnd(0, Lsn(0))
-"""Stands for the end of a server's WAL until that has been read."""
+"""A placeholder for the end of a server's WAL, as long as that has not been read."""
 
 
 REPLACED_FILES = "files"
@@ -241,10 +241,11 @@ class ServerState:
     detached: bool = False
     """This standby has neither a WAL receiver nor a primary_conninfo."""
     upstream_lsn: Lsn | None = None
-    """How far the upstream has written, as a standby last heard from it."""
+    """For a standby: the end of its upstream's WAL, as the upstream last reported it."""
     senders: tuple[WalSender, ...] = ()
     slots: tuple[Slot, ...] = ()
     sync_names: str = ""
+    """The value of synchronous_standby_names."""
     synchronous_commit: str = "on"
     local_commits: str = ""
     """What lowers synchronous_commit so that commits wait for no standby, in words: the server, a database or a role."""
@@ -274,10 +275,11 @@ class ServerState:
     held_back: bool = False
     """The data directory is marked to receive no WAL, because pg_resetwal was run on this standby's upstream."""
     standby_signal: bool = False
+    """The data directory has the file standby.signal, so the server starts as a standby."""
     replace_diverged: bool = True
-    """remove_data_directory_on_diverged_timelines is not off."""
+    """Diverged data may be replaced by a clone: remove_data_directory_on_diverged_timelines is not off."""
     replace_unrewound: bool = True
-    """remove_data_directory_on_rewind_failure is not off."""
+    """Data may be replaced by a clone after a failed rewind: remove_data_directory_on_rewind_failure is not off."""
     port: int | None = None
     """The port of the running server; the configured one counts from its next start."""
     kept_settings: Mapping[str, object] | None = None
@@ -288,9 +290,10 @@ class ServerState:
     """The last line of `/history`, as it was kept beside the data."""
     kept_names: KeptNames = KeptNames()
     unfinished: bool = False
-    """The data belongs to a new cluster whose bootstrap was interrupted."""
+    """The data directory is marked as unfinished, because a bootstrap or a recovery has not come to its end."""
     disk: DiskSpace | None = field(default=None, compare=False)
     wraparound: Wraparound | None = field(default=None, compare=False)
+    """How close the server is to the wraparound of its transaction IDs or multixact IDs."""
     waits_for_disk: bool = field(default=False, compare=False)
     """A process is writing WAL at this moment, or waits for one that is."""
     probe: ProbeResult = ProbeResult()
@@ -300,7 +303,10 @@ class ServerState:
     prepared_upgrade: str = ""
     """The system identifier of a new version's data directory that is prepared beside this one."""
     upgraded_copy: str = ""
-    """The system identifier of a clone of the new version's server, which may replace this data."""
+    """During a live upgrade, a standby clones the new version's server into a directory beside its own data.
+
+    This is the system identifier of that clone, or empty without one. The clone may later replace the standby's data.
+    """
     archive_failure: str = ""
     """The segment on which the archiver failed last, if it has archived none since; known from PostgreSQL 15 on."""
     archived_at: float | None = None
@@ -320,7 +326,9 @@ class ServerState:
     history: TimelineHistory | None = None
     """The history of the data's timeline; None if no file has it."""
     replaced_data: ReplacedData | None = None
+    """The former data that a clone has replaced, as long as they are kept for it."""
     kept_data: tuple[KeptData, ...] = ()
+    """The former copies of the data that still take up disk space on this host."""
     restorable: bool = False
     """There is no data, and a method in create_replica_methods can restore it without a leader."""
     problem: str = ""
