@@ -42,7 +42,7 @@ def test_an_interrupted_clone_with_a_mapped_tablespace_is_repeated(pair, tmp_pat
     def lose_power(staged):
         for link in (staged / "pg_tblspc").iterdir():  # pg_basebackup makes them after it has sent the tablespaces
             link.unlink()
-        patch.setattr(staging, "discard", lambda data_dir, spaces: None)
+        patch.setattr(staging, "discard", lambda data_dir, tablespaces: None)
         raise PowerCut
 
     with monkeypatch.context() as patch, pytest.raises(PowerCut):
