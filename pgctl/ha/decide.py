@@ -121,7 +121,8 @@ def _next_cycle_at(view: View, plan: Plan) -> Instant:
     if (host_loss_confirmed_in := host_loss.wake_in(view)) is not None:
         waits.append(host_loss_confirmed_in)
     if (failover_quicker_in := crash_recovery.time_until_failover_is_quicker(view)) is not None:
-        # Once a failover counts as quicker (0), the leader keeps checking whether a standby is ready for it.
+        # The leader's server has crashed. At 0 a failover already counts as quicker than crash recovery, and the leader
+        # keeps checking whether a standby is ready for it.
         waits.append(failover_quicker_in or crash_recovery.FAILOVER_DURATION)
     if any(isinstance(effect, WriteConf) for effect in plan.effects):
         waits.append(PROBE_AFTER_CONF)

@@ -66,7 +66,7 @@ def has_lock_just_vanished(view: View) -> bool:
 
 
 def record_vanished_lock(view: View, now: Instant) -> LeaderLease:
-    """Returns the memory after the leader key has just vanished. `now` must be later than the reading that showed it."""
+    """Returns the memory after the leader key has just vanished. `now` must be read after the DCS, not before."""
     lasts_until = view.recall(LeaderLease).lasts_until
     vanished_early = lasts_until is not None and now < lasts_until
     return LeaderLease(vanished_at=now if vanished_early else None)

@@ -14,12 +14,14 @@ instead. These conditions ensure that:
   withdraw that promise, and by doing so it also proves that it is alive.
 * There is one exception. In strict mode, a leader without another standby never withdraws the promise, and commits wait for
   this member. Then the new data must come from the leader itself, so that it has all WAL that this member has confirmed.
-* The leader must not be about to list the member. It first puts a standby into synchronous_standby_names, and lists it
-  three cycles later at the earliest. So a streaming standby reads that parameter after `/sync`, and must not find its name.
+* The leader must not be about to list the member. The leader adds a standby to its synchronous_standby_names at least three
+  cycles before it lists that standby in `/sync`. So a streaming standby checks both: first `/sync`, and then the leader's
+  synchronous_standby_names. Its name must be in neither.
 * The leader must answer. A job that copies from the leader asks it before it touches anything. If the job has another
   source, the leader must have answered in this cycle.
 * The leader's WAL must continue this member's. A higher position does not show that if pg_resetwal has been run there. Only
-  an operator can then choose between the two copies, and a requested clone sets this one aside.
+  an operator can then choose between the two copies. If the operator requests a reinitialization, this member's old data
+  directory is kept beside the new one.
 * The data that a clone has replaced is kept until the clone has as much WAL as that data had.
 """
 
@@ -49,6 +51,7 @@ class Withheld(NamedTuple):
     """The agent remembers since when the gate has held back a job that gives up the data here, and the latest reason."""
 
     since: Instant | None = None
+    """`actions.data.withhold` sets this when the gate first objects, and `observe_withheld` clears it."""
     objection: str = ""
 
 
@@ -102,9 +105,10 @@ def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
     leader = view.cluster.leader_name
     if leader is None:
         return "there is no leader, so no other member is known to have its commits"
-    # After pg_resetwal on the leader this data may be the only copy. Only a requested clone that keeps it may proceed.
-    sets_data_aside = isinstance(job, Rebuild) and job.requested and job.only_copy
-    if divergence.upstream_was_reset(view) and not sets_data_aside:
+    # After pg_resetwal on the leader this data may be the only copy of some commits. A job that is marked `only_copy` keeps
+    # the old data directory instead of deleting it. Such a job may proceed, if an operator has requested it.
+    keeps_old_data_on_request = isinstance(job, Rebuild) and job.requested and job.only_copy
+    if divergence.upstream_was_reset(view) and not keeps_old_data_on_request:
         return divergence.AFTER_RESET
     if view.leads:
         # The leader of a standby cluster may copy from the remote primary. A job without a source fails, and does no harm.
@@ -166,16 +170,16 @@ def wal_to_replace(view: View) -> WalEnd | None:
     return own_data.wal_end(view)
 
 
-def observe(view: View) -> Withheld:
-    """Returns the memory of the gate's wait for this cycle. The wait ends when a job begins, or when none is needed."""
+def observe_withheld(view: View) -> Withheld:
+    """Returns the memory of a job that the gate holds back. It is cleared when a job begins, or when none is needed."""
     reinit_requested = isinstance(view.member_request, ReinitRequest)
     data_is_in_use = view.follows or view.leads
     needs_no_job = data_is_in_use and not reinit_requested
     return Withheld() if view.job is not None or needs_no_job else view.recall(Withheld)
 
 
-def problem(view: View) -> str | None:
-    """Returns a message that says what the gate waits for, once the wait is longer than usual."""
+def long_wait_message(view: View) -> str | None:
+    """Returns a message for the operator if the gate has held back a job for longer than usual, or else None."""
     withheld = view.recall(Withheld)
     if withheld.since is None or view.since(withheld.since) < REPORTED_AFTER:
         return None

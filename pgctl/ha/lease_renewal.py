@@ -1,8 +1,8 @@
 """This module decides when to renew the lease. It is a generator that does no I/O, and a thread of the agent drives it.
 
-Invariant. A leader's lease is renewed only while its loop works. Renewals stop when no cycle has ended for a TTL, so a stuck
-leader loses the leader lock within two. A follower's lease carries only its member key, and is always renewed. This module
-decides when to renew; the driver records the result.
+Invariant. A leader's lease is renewed only while its loop works. Renewals stop when no cycle has ended for one TTL, and the
+lease ends one TTL later. So a stuck leader loses the leader lock within two TTLs. A follower's lease carries only its member
+key, and is always renewed.
 
 With most kinds of DCS a renewal is due every quarter of the TTL, so three may be missed. An unanswered renewal is repeated:
 at once after a timeout, else in a moment.
@@ -82,18 +82,22 @@ def is_loop_stuck(status: LeaseStatus) -> bool:
 
 
 def renewal_interval(status: LeaseStatus) -> float:
-    """Returns the seconds from an answered renewal to the next one. If the lease has ended, the cycle replaces it."""
-    # If a cycle is to trigger the renewal (`is_due_after_cycle`), this timer is only a fallback, and may run longer.
+    """Returns the seconds from an answered renewal to the next one. A lease that has ended is replaced by the cycle."""
+    usual_interval = max(MIN_INTERVAL, status.duration / 4 - status.round_trip)
     if not status.after_readings:
-        share_of_lease = 1 / 4
-    elif status.leading:
-        share_of_lease = 9 / 20  # this outlasts a `loop_wait` of 4 s with a TTL of 10 s, so that the cycle comes first
-    else:
-        share_of_lease = 1 / 2  # only a follower's member key is at stake
-    usual_interval = status.duration / 4 - status.round_trip
-    # A postponed renewal must leave time for two attempts, each with two requests.
-    postponed_interval = status.duration * share_of_lease - 4 * status.round_trip
-    return max(MIN_INTERVAL, usual_interval, postponed_interval)
+        return usual_interval
+    # With this kind of DCS a cycle triggers the renewal (`is_due_after_cycle`). The timer is only a fallback, so it is
+    # postponed. A DCS that is too slow for that gets the usual interval.
+    return max(usual_interval, _postponed_interval(status))
+
+
+def _postponed_interval(status: LeaseStatus) -> float:
+    """Returns the longest that a renewal may wait for a cycle to trigger it."""
+    # A leader's share outlasts a `loop_wait` of 4 s with a TTL of 10 s, so that the cycle comes first. A follower's may be
+    # larger, because only its member key is at stake.
+    share_of_lease = 9 / 20 if status.leading else 1 / 2
+    time_for_two_attempts = 4 * status.round_trip  # each attempt makes two requests
+    return status.duration * share_of_lease - time_for_two_attempts
 
 
 def is_due_after_cycle(status: LeaseStatus, at_last_renewal: LeaseStatus) -> bool:
@@ -116,17 +120,21 @@ def retry_interval(ttl: float) -> float:
 
 
 def renewal_timeout(status: LeaseStatus, margin: float) -> Seconds:
-    """Returns the seconds that one renewal may take.
-
-    A leader's renewal gets half of the time until the primary's shutdown, so that an unanswered renewal leaves time for a
-    second one. The timeout is at most a fifth of the lease, and within that limit at least half of the fence's `margin`.
-    """
+    """Returns the seconds that one renewal may take, which is at most a fifth of the lease. `margin` is the fence's."""
     longest = max(MIN_INTERVAL, status.duration / 5)
     if not status.leading or status.now >= status.deadline:
         return Seconds(longest)
-    # A slow DCS gets three times as long as the last renewal took. But that stays just below one margin, because near the
-    # end of the lease the fence must keep getting the agent's heartbeat, which is written between renewals.
-    needed_by_slow_dcs = min(3 * status.round_trip, 0.9 * margin)
-    shortest = max(margin / 2, needed_by_slow_dcs)
+    # A leader's renewal gets half of the time until the primary's shutdown, to leave time for a second attempt.
     time_until_shutdown = status.deadline - status.now - 2 * margin
-    return Seconds(min(longest, max(shortest, time_until_shutdown / 2)))
+    timeout = max(time_until_shutdown / 2, _shortest_timeout(status, margin))
+    return Seconds(min(longest, timeout))
+
+
+def _shortest_timeout(status: LeaseStatus, margin: float) -> float:
+    """Returns the seconds that a leader's renewal gets even if the shutdown is near. That is usually half a margin.
+
+    A slow DCS gets three times as long as the last renewal took. But that stays just below one margin, because near the end
+    of the lease the fence must keep getting the agent's heartbeat, which is written between renewals.
+    """
+    needed_by_slow_dcs = min(3 * status.round_trip, 0.9 * margin)
+    return max(margin / 2, needed_by_slow_dcs)

@@ -21,13 +21,13 @@ from pgctl.model.server.server_state import Phase
 
 
 def standby_conf(view: View) -> ServerConfig:
-    """Returns the configuration of the standby that runs here. It has no upstream while that must first be compared.
+    """Returns the configuration of the standby that runs here. It has no upstream while a comparison is outstanding.
 
     In a pause a primary may return without a leader lock, so the upstream is remembered as `withheld`. Otherwise the standby
     gets an upstream again only from a reading of the DCS that has a leader, as `failover.vote` requires.
     """
     conf = upstreams.standby_conf(view)
-    if conf.upstream is None or not was_read(view) or not _must_wait(view, conf.upstream):
+    if conf.upstream is None or not was_read(view) or not _must_compare_first(view, conf.upstream):
         return conf
     return replace(conf, upstream=None, withheld=conf.upstream if view.settings.pause else None)
 
@@ -38,7 +38,7 @@ def upstream_without_lock(view: ReadView) -> Upstream | None:
     return upstreams.observe(view).upstream if is_needed else None
 
 
-def _must_wait(view: ReadView, upstream: Upstream) -> bool:
+def _must_compare_first(view: ReadView, upstream: Upstream) -> bool:
     """Returns whether the standby must not connect to `upstream` until its agent has compared the two servers."""
     leader = view.cluster.leader_name
     upstream_is_a_standby = leader not in (None, upstream.name)
@@ -46,8 +46,8 @@ def _must_wait(view: ReadView, upstream: Upstream) -> bool:
     if not _has_no_stream(view) or was_compared or upstream_is_a_standby:
         return False
     if view.server.detached:
-        # The standby has no upstream now. It gets one only under a leader that is not being repaired, and has not failed
-        # to answer.
+        # The standby has no upstream now. It stays without one if the upstream has failed to answer, if there is no leader,
+        # or if the leader may be under repair.
         upstream_did_not_answer = view.upstream_history_read  # its history was asked for, and there is none
         return upstream_did_not_answer or leader is None or _operator_may_be_at_work(view)
     # The standby still has its upstream. It keeps it if a requested switchover or failover is due.
@@ -56,8 +56,8 @@ def _must_wait(view: ReadView, upstream: Upstream) -> bool:
 
 def _has_no_stream(view: View) -> bool:
     """Returns whether a standby runs here and does not stream. The members of a standby cluster are exempt."""
-    is_idle = view.server.phase is Phase.STANDBY and view.server.replication_state != "streaming"
-    return is_idle and remote_primary.standby_cluster(view) is None
+    is_standby_without_stream = view.server.phase is Phase.STANDBY and view.server.replication_state != "streaming"
+    return is_standby_without_stream and remote_primary.standby_cluster(view) is None
 
 
 def _operator_may_be_at_work(view: ReadView) -> bool:

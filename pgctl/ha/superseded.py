@@ -30,6 +30,7 @@ class Clearance(NamedTuple):
     """The agent remembers when it last had evidence that its cluster is the primary one."""
 
     at: Instant | None = None
+    """This member last had evidence of its own at this time."""
     keys_count_from: Instant | None = None
     """From this time on, a member key that shows a running primary is evidence.
 
@@ -102,7 +103,8 @@ def is_superseded(view: View) -> bool:
 def stays_primary(pair: Pair, term: Term) -> bool:
     """Returns whether this is the primary cluster, and stays that in `term`.
 
-    It does in its stored term, and in a later one by which the partner has withdrawn its emergency promotion.
+    A primary cluster stays primary in its stored term. It also does in a later term that is a *withdrawal*, by which the
+    partner has called off its emergency promotion, and has named this cluster as the primary one again.
     """
     if not pair.is_primary:
         return False
@@ -122,7 +124,7 @@ def has_handed_over_wal(view: View, term: Term) -> bool:
 
 
 def objection(view: View, effects: tuple[Request[Answer], ...]) -> str | None:
-    """Returns why these effects must not open the server for writes now, or None if they may, or do not."""
+    """Returns why the server must not be opened for writes now. Returns None if it may be, or if no effect opens it."""
     pair = view.settings.pair
     if pair is None or not any(isinstance(effect, StartJob) and effect.job.makes_writable for effect in effects):
         return None
@@ -147,9 +149,8 @@ def without_opening_for_writes(effects: tuple[Request[Answer], ...]) -> tuple[Re
 def may_have_abandoned_commits(view: View) -> bool:
     """Returns whether the data here may have commits that an emergency promotion of the partner has left behind.
 
-    Such data is set aside, and never rewound. Timelines that the partner has opened since hold no commit of this cluster.
-    After a planned switch, the timeline that was handed over counts too, because the servers may connect before this agent
-    hears of an emergency promotion.
+    Such data is set aside, and never rewound. The data's timeline decides: one that the partner has opened since its
+    promotion holds no commit of this cluster.
     """
     pair = view.settings.pair
     if pair is None:
@@ -162,7 +163,9 @@ def may_have_abandoned_commits(view: View) -> bool:
     if pair.is_primary:
         return False
     if pair.term.forced:
-        # The partner was promoted in an emergency. The timelines up to then count, and any with one of this cluster's
-        # numbers: the two clusters open alternate ones.
-        return timeline <= pair.term.timeline or pair.may_open(timeline)
-    return 0 < timeline == pair.term.timeline  # the timeline that a planned switch has handed over
+        # The partner was promoted in an emergency. The two clusters open timelines with alternate numbers.
+        predates_promotion = timeline <= pair.term.timeline
+        return predates_promotion or pair.may_open(timeline)
+    # A planned switch has handed over this timeline. It counts too, because the partner may have been promoted in an
+    # emergency after all, and the servers may connect before this agent hears of that.
+    return 0 < timeline == pair.term.timeline

@@ -56,7 +56,7 @@ OBSERVERS: tuple[Observer, ...] = (
     candidates.observe,
     slow.observe,
     release.observe,
-    irreversible.observe,
+    irreversible.observe_withheld,
     wanted_slots.observe,
     logical_slots.observe,
     lost_slots.observe,

@@ -31,11 +31,11 @@ class Vacancy(NamedTuple):
     former_lease_until: Instant | None = None
     """If the DCS has lost all keys, the former leader may believe in its lease until this time."""
     awaiting_since: Instant | None = None
-    """Since this time this member waits for another whose server still recovers."""
+    """Since this time this member delays its promotion for another member, whose server still recovers."""
     others_unready_at: Instant | None = None
-    """This member has a restored backup, and at this time it last saw another that could not take over yet."""
+    """This member has a restored backup. At this time it last saw another member that was not yet ready to be promoted."""
     fetching_since: Instant | None = None
-    """Since this time this member fetches WAL from one that may not be promoted."""
+    """Since this time this member fetches WAL from another member that may not be promoted."""
     paused_at: Instant | None = None
     """The cluster was last known to be paused at this time."""
 
@@ -56,11 +56,16 @@ def observe(view: View) -> Vacancy:
         keys_lost = last_cluster.status.optime and not cluster.status.optime
         vacancy = vacancy._replace(former_lease_until=Instant(view.now + last_cluster.settings.ttl) if keys_lost else None)
     awaiting_since = None if cluster.settings.pause else vacancy.awaiting_since
-    return vacancy._replace(since=view.began(vacancy.since), awaiting_since=awaiting_since)
+    return vacancy._replace(since=_leaderless_since(view, vacancy), awaiting_since=awaiting_since)
+
+
+def _leaderless_since(view: View, vacancy: Vacancy) -> Instant:
+    """Returns when this agent first saw that there is no leader. If no such time is remembered, that is now."""
+    return view.began(vacancy.since)
 
 
 def duration(view: View) -> float:
-    """Returns the seconds for which there has been no leader."""
+    """Returns the seconds for which there has been no leader, or 0 if there is one."""
     return view.since(view.recall(Vacancy).since)
 
 
@@ -70,7 +75,7 @@ def former_leader_may_write(view: View) -> bool:
     lease_end = vacancy.former_lease_until
     former_leader = vacancy.former_leader
     if view.lost_promotion:  # this names the member whose promotion the DCS has lost
-        lease_end = Instant(view.began(vacancy.since) + view.settings.ttl)
+        lease_end = Instant(_leaderless_since(view, vacancy) + view.settings.ttl)
         former_leader = view.lost_promotion
     if lease_end is None or view.now >= lease_end or former_leader == view.me:
         return False
@@ -85,7 +90,7 @@ def former_leader_may_be_unfenced(view: View) -> bool:
     Its leader key would then have vanished within two TTLs of the pause.
     """
     vacancy = view.recall(Vacancy)
-    return vacancy.paused_at is not None and view.began(vacancy.since) - vacancy.paused_at < 2 * view.settings.ttl
+    return vacancy.paused_at is not None and _leaderless_since(view, vacancy) - vacancy.paused_at < 2 * view.settings.ttl
 
 
 def former_leader_lsn(view: ReadView) -> Lsn | None:
@@ -100,4 +105,5 @@ def former_leader_lsn(view: ReadView) -> Lsn | None:
         return None
     member_keys = [member for member in (*cluster.members, *vacancy.known_members) if member.name == former_leader]
     reported_lsns = [key.xlog_location or 0 for key in member_keys if key.timeline in (None, view.server.timeline)]
-    return Lsn(max(cluster.status.optime, *reported_lsns, 0)) or None
+    furthest_lsn = Lsn(max(cluster.status.optime, *reported_lsns, 0))
+    return furthest_lsn or None  # 0 means that no position was reported

@@ -126,7 +126,7 @@ class MemberRequests:
             return reply_for_job(view.job)
         if not self.is_current(request_id):
             return None  # its job is not in a view yet, or the request has ended and its command will time out
-        if isinstance(self.current, ReinitRequest) and irreversible.problem(view) is not None:
+        if isinstance(self.current, ReinitRequest) and irreversible.long_wait_message(view) is not None:
             return self._defer(self.current, view)
         if self._refusal is not None:
             return Reply(503, self._refusal)

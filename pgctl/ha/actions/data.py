@@ -81,7 +81,7 @@ def withhold(view: View, objection: str) -> Plan:
     view = replace(view, memory=view.memory.put(Withheld(since, objection)))
     may_follow = view.follows and not server_facts.diverged(view)
     plan = reconcile.standby_routine(view) if was_read(view) and may_follow else reconcile.publish_only(view)
-    alarm = irreversible.problem(view) is not None
+    alarm = irreversible.long_wait_message(view) is not None
     return replace(plan, wake_in=waiting.SOON, wake_on_members=True, reason=objection, alarm=alarm)
 
 

@@ -65,7 +65,7 @@ def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
         (exhaustion.disk_problem(view), ProblemKind.FULL_DISK),
         (_restored_data_problem(view), ProblemKind.RESTORED),
         (view.memory.needs_operator, ProblemKind.NEEDS_DECISION),
-        (irreversible.problem(view), ProblemKind.NEEDS_DECISION),
+        (irreversible.long_wait_message(view), ProblemKind.NEEDS_DECISION),
         (_abandoned_data_problem(view), ProblemKind.ABANDONED_DATA),
         (failure, ProblemKind.FAILURE),
         (name_problem, ProblemKind.NAME),

@@ -80,23 +80,24 @@ def goal(view: ReadView, published: PublishedVoters) -> Goal:
     chosen = frozenset(chosen_names(view))
     if not chosen and view.settings.synchronous_mode_strict:
         return _goal_without_standby(view, published)
-    return planner.goal_for(chosen, _confirmations(view, chosen), quorum=quorum_mode(view))
+    return planner.goal_for(chosen, _confirmations_needed(view, chosen), quorum=quorum_mode(view))
 
 
-def _confirmations(view: ReadView, chosen: Names) -> int:
+def _confirmations_needed(view: ReadView, chosen: Names) -> int:
     """Returns how many of the chosen standbys must confirm a commit in quorum mode.
 
-    A neighbour of the primary that is added for a switchover must not take the place of the copy in another site. So
-    commits wait for one more standby while it is there.
+    That is usually `synchronous_node_count`. But a neighbour that is added for a switchover could let the neighbours confirm
+    a commit alone, without a copy in another site. Commits then wait for one standby more than there are neighbours.
     """
     node_count = view.settings.synchronous_node_count
     remote = {member.name for member in view.cluster.members if member.name in chosen and _is_remote(view, member)}
     if not remote or not quorum_mode(view):
         return node_count
     usual_neighbours = set(_usual_standbys(view)) - remote
-    # Only if the usual neighbours are too few to confirm a commit does each commit have a copy in another site to preserve.
-    has_remote_copy = len(usual_neighbours) < node_count
-    return max(node_count, len(chosen - remote) + 1) if has_remote_copy else node_count
+    if len(usual_neighbours) >= node_count:  # they can confirm a commit alone anyway, so there is no remote copy to preserve
+        return node_count
+    chosen_neighbours = chosen - remote
+    return max(node_count, len(chosen_neighbours) + 1)
 
 
 def _is_remote(view: View, member: Member) -> bool:
@@ -111,7 +112,7 @@ def _site_allows(view: View, member: Member) -> bool:
 def _goal_without_standby(view: ReadView, published: PublishedVoters) -> Goal:
     """Keeps the published standbys, so that commits wait for them in strict mode.
 
-    A member is taken out if it is to be forgotten and so will never confirm a commit, or if its site rules it out.
+    A member is taken out if an operator has asked the leader to forget it, or if its site rules it out.
     """
     ruled_out = (member.name for member in view.cluster.members if not _site_allows(view, member))
     unwanted = {name.lower() for name in (*view.forgotten, *ruled_out)}
@@ -256,34 +257,32 @@ def _can_confirm(view: ReadView, member: Member, position: Lsn) -> bool:
     if view.server.problem and member.replication_state != "streaming":
         return False
     return not (
-        _would_hold_up_commits(view, member, position) or member.name in slow.stalled(view) or _cascades(view, member)
+        _would_hold_up_commits(view, member, position) or member.name in slow.stalled(view) or _should_cascade(view, member)
     )
 
 
 def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
-    """Returns the key by which the best standby sorts first. False sorts before True, and the criteria are, in order:
-
-    not slow; may be promoted; no hazard on its host; in another site (by default); its tags' priorities; not added only for
-    a switchover; synchronous already, in PostgreSQL and then in `/sync`; the most WAL; and the name.
-    """
+    """Returns the key by which the best standby sorts first. The first criterion matters most, and False is better."""
     member = standby.member
+    is_neighbour_by_default_rule = view.settings.synchronous_cross_site is None and not _is_remote(view, member)
+    is_only_for_switchover = member.name == view.recall(AddedCandidate).name
     return (
         *_slowness_rank(view, member),
         member.tags.nofailover,
-        bool(member.hazard),
-        view.settings.synchronous_cross_site is None and not _is_remote(view, member),
+        bool(member.hazard),  # something other than its WAL would make it a bad primary
+        is_neighbour_by_default_rule,
         -member.tags.sync_priority,
         -member.tags.failover_priority,  # only a synchronous standby is promoted
-        member.name == view.recall(AddedCandidate).name,
-        _SYNC_STATE_RANK.get(standby.sender.sync_state, 2),
-        not view.cluster.sync.is_standby(member.name),
+        is_only_for_switchover,
+        _SYNC_STATE_RANK.get(standby.sender.sync_state, 2),  # those that PostgreSQL waits for already stay
+        not view.cluster.sync.is_standby(member.name),  # and so do those that `/sync` lists
         -standby.position,
         member.name,
     )
 
 
 def _slowness_rank(view: ReadView, member: Member) -> tuple[bool, ...]:
-    """Returns what makes a standby the last choice in any site. Present evidence ranks above remembered evidence."""
+    """Returns whether the standby is slow now, whether its replay hangs, and whether it was slow lately, as a sort key."""
     return member.name in slow.overdue(view), member.replay_hangs, member.name in slow.standbys(view)
 
 
@@ -308,7 +307,7 @@ def _within_allowed_lag(view: View, standbys: Sequence[Standby]) -> list[Member]
     return [standby.member for standby in standbys if lag(reference, standby.position) <= allowed_lag]
 
 
-def _cascades(view: ReadView, member: Member) -> bool:
+def _should_cascade(view: ReadView, member: Member) -> bool:
     """Returns whether the member should stream from another standby, which is fed by this primary."""
     seen: set[str] = set()
     source = member.tags.replicatefrom

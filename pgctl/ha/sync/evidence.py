@@ -34,13 +34,13 @@ class SyncEvidence(NamedTuple):
     server_run: _ServerRun | None = None
     names: str = ""
     switched_on: bool = False
-    """Commits waited for other names before these, so PostgreSQL has switched the waiting on."""
+    """The checkpointer has already switched on the waiting for standbys, because commits waited under the earlier names."""
     wal_mark: Lsn | None = None
     """The server's WAL position when all of its processes had taken up the names."""
     proven: frozenset[str] = frozenset()
     """These standbys have flushed up to `wal_mark`."""
     nudges: int = 0
-    """The standbys were made to answer so many times under these names."""
+    """Under these names the leader has so often made its standbys report their positions (`next_step.nudge_standbys`)."""
     run_since: Instant | None = None
     """This run of the server was first seen at that time."""
     role_since: Instant | None = None
@@ -89,7 +89,7 @@ def _is_same_postmaster(run: _ServerRun | None, earlier_run: _ServerRun | None) 
 def provable(view: View) -> bool:
     """Returns whether a standby can be proven as soon as it has caught up.
 
-    That needs a server that answers, and no checkpoint that keeps it from waiting for standbys.
+    The server must answer, and its checkpointer must have switched on the waiting for standbys, or be free to do so.
     """
     evidence = view.recall(SyncEvidence)
     waiting_is_on = evidence.switched_on or evidence.wal_mark is not None

@@ -1,8 +1,11 @@
 """Decides when a promoted server is asked for its first checkpoint on the new timeline. Pure.
 
-Before version 16, pg_rewind cannot use the server until then, and PostgreSQL would spread that checkpoint over minutes. But
-only the checkpointer turns on the waiting for standbys, and during an immediate checkpoint it does not read its
-configuration. The request also makes a running restartpoint immediate. So the synchronous standby comes first.
+Before version 16, pg_rewind cannot use the server until that checkpoint has ended. PostgreSQL would spread it over minutes,
+so the agent requests an immediate one.
+
+But commits wait for standbys only after the checkpointer has read a synchronous_standby_names that is not empty, and it does
+not read its configuration during an immediate checkpoint. The request also makes a running restartpoint immediate. So the
+request is put off until commits wait for a synchronous standby, or until none can be expected.
 """
 
 from typing import NamedTuple
@@ -17,8 +20,8 @@ STARTS_WITHIN = 2.0
 """Seconds after a promotion in which the former primary begins to start as a standby, unless it needs a rewind."""
 CONNECTS_WITHIN = 30.0
 """Seconds that a standby has to connect. It may have WAL to replay first, or may itself be waiting for a rewind."""
-_ALWAYS_LOOKS_BUSY_BEFORE = 140000
-"""Earlier versions do not show the pauses of a spread checkpoint, so only its end proves that commits wait."""
+_FIRST_VERSION_SHOWING_PAUSES = 140000
+"""Before this version the checkpointer is never seen idle during a checkpoint, so only its end proves that commits wait."""
 
 
 class CheckpointRequest(NamedTuple):
@@ -35,7 +38,7 @@ def is_outstanding(view: View) -> bool:
 
 
 def is_due(view: ReadView) -> bool:
-    """Returns whether that checkpoint is to be requested now."""
+    """Returns whether the first checkpoint is to be requested now."""
     return is_outstanding(view) and not _standby_comes_first(view)
 
 
@@ -43,7 +46,7 @@ def restartpoint_is_in_the_way(view: View) -> bool:
     """Returns whether this standby could not turn on the waiting for standbys if it were promoted now."""
     server = view.server
     waiting_is_off = view.settings.synchronous and server.phase is Phase.STANDBY and not server.sync_names
-    return waiting_is_off and not server.checkpointer_idle and server.version >= _ALWAYS_LOOKS_BUSY_BEFORE
+    return waiting_is_off and not server.checkpointer_idle and server.version >= _FIRST_VERSION_SHOWING_PAUSES
 
 
 def _standby_comes_first(view: ReadView) -> bool:
@@ -57,11 +60,11 @@ def _standby_comes_first(view: ReadView) -> bool:
     commits_wait = bool(evidence.names) and checkpointer_has_taken_up_names
     if not view.settings.synchronous or commits_wait:
         return False
-    is_unprovable = bool(evidence.names) and view.server.version < _ALWAYS_LOOKS_BUSY_BEFORE
+    proof_needs_checkpoint = bool(evidence.names) and view.server.version < _FIRST_VERSION_SHOWING_PAUSES
     standby_is_coming = any(
         member.state in (State.RUNNING, State.STARTING) and sync_eligibility.may_confirm(view.cluster, member)
         for member in view.cluster.members
         if member.name != view.me
     )
-    patience = CONNECTS_WITHIN if standby_is_coming and not is_unprovable else STARTS_WITHIN
-    return view.since(evidence.role_since) < patience
+    longest_delay = CONNECTS_WITHIN if standby_is_coming and not proof_needs_checkpoint else STARTS_WITHIN
+    return view.since(evidence.role_since) < longest_delay

@@ -13,28 +13,30 @@ commit. So a false suspicion costs a failover, and no such commit.
 Proof. P is the primary, and S a standby that `/sync` lists at revision r, with a quorum of 0.
 
 * While `/sync` is at r, P acknowledges no commit that S has not received (`sync.planner`). P stops waiting for S only after
-  it has read a `/sync` without S that names P as leader. Only P writes that, and on the revision that it has read.
-  Without the DCS it keeps the names that it ran with (`sync.next_step`).
-* S is promoted only after it has written itself into `/sync` as leader, on revision r (`sync.promotion`).
-  It acquires the leader lock on the same revision.
-* The DCS applies one write upon r. If that is P's, S is not promoted. If it is that of S, P waits for S for as long as it
-  runs as a primary: it writes `/sync` again only under a new leader lock, which it does not keep once `/sync` names another.
+  it has read a `/sync` that names P as leader and does not list S. Only P writes such a value, and the DCS accepts the write
+  only if `/sync` still has the revision that P has read. Without the DCS, P keeps waiting for S (`sync.next_step`).
+* S is promoted only after it has written itself into `/sync` as leader (`sync.promotion`). That write, and its acquisition
+  of the leader lock, succeed only if `/sync` is still at r.
+* So only one of the two writes succeeds. If P's does, S is not promoted. If that of S does, P waits for S for as long as P
+  runs as a primary. To write `/sync` again P would need a new leader lock, which it gives up once `/sync` names another.
 * The promotion ends the WAL receiver of S, and replays all that it has received. So S has each commit that it has confirmed,
   and confirms none afterwards.
 
-Neither the lease nor the probes appear in this. The lease proves something else, that only one server is writable: P could
-serve reads, and commits that do not wait, beside its successor. So P stops itself in time. If it reads the DCS, it sees that
-its key is gone. If it reaches neither the DCS nor another member's host, its fence stops it before S may delete the key.
-What remains is a P that was paused, whose agent is dead, or that reaches some host and not the DCS. Its lease ends that.
+This proof needs neither the lease nor the probes. The lease proves something else: that only one server is writable. Beside
+its successor, P could still serve reads, and commits that do not wait for a standby. So P stops itself in time. If it can
+read the DCS, it sees that its key is gone. If it reaches neither the DCS nor another member's host, its fence stops it
+before S may delete the key. In three cases P runs until its lease ends: it was frozen, its agent is dead, or it reaches some
+host but not the DCS.
 
-The times, from the last answered probe, with T for `host_silence_timeout`:
+These are the times since the last answered probe, with T for `host_silence_timeout`:
 
-    0.55 T              the leader suspects its standby; CONFIRM_AFTER later it replaces it, and so wins if only their
-                        link is cut
-    T - PROBE_INTERVAL  an isolated leader is stopped: a standby's last answer may have been PROBE_INTERVAL earlier
-    T - CONFIRM_AFTER   a standby suspects its leader; at T it deletes the key
+    0.55 T              The leader suspects its standby, and replaces it CONFIRM_AFTER later. So if only the link between
+                        the two is cut, the leader acts first.
+    T - PROBE_INTERVAL  An isolated leader is stopped. That is early enough even if the standby's count began one probe
+                        before the leader's.
+    T - CONFIRM_AFTER   A standby suspects its leader. At T it deletes the leader key.
 
-They are counted in probes, not read from a clock, as a stall of this process proves nothing about another host.
+These times are counted in probes, not read from a clock, as a stall of this process proves nothing about another host.
 """
 
 from collections.abc import Mapping
@@ -90,7 +92,7 @@ class Suspicion(NamedTuple):
     dcs_read: bool = False
     """This member has read the DCS since the host fell silent, so it is not itself partitioned."""
     since: Instant | None = None
-    """The time `CONFIRM_AFTER` runs from then, which is the start of the first cycle after one that has read the DCS."""
+    """The wait of `CONFIRM_AFTER` began at this time, in the cycle after the one that set `dcs_read`."""
     refuted: bool = False
     """The host lives, and something drops the probes. They then count for nothing until it answers one again."""
 
@@ -163,7 +165,8 @@ def _suspicion(view: View, name: str, previous: Suspicion | None) -> Suspicion:
         first_missed_probe_at = Instant(view.now - _suspected_after(view) + PROBE_INTERVAL)
         return Suspicion(signs, silent_since=first_missed_probe_at, dcs_read=was_read(view))
     earlier_signs = previous.signs_of_life
-    if any(now > before > 0 for now, before in zip(signs, earlier_signs, strict=True)):  # 0 stands for unknown
+    has_sign_grown = any(now > before > 0 for now, before in zip(signs, earlier_signs, strict=True))  # 0 means unknown
+    if has_sign_grown:
         return previous._replace(refuted=True)
     latest_signs = SignsOfLife(
         signs.wal_position or earlier_signs.wal_position, signs.leader_revision or earlier_signs.leader_revision
@@ -171,7 +174,9 @@ def _suspicion(view: View, name: str, previous: Suspicion | None) -> Suspicion:
     suspicion = previous._replace(signs_of_life=latest_signs)
     if not was_read(view):
         return suspicion if _is_confirmed(view, suspicion) else suspicion._replace(dcs_read=False, since=None)
-    return suspicion._replace(dcs_read=True, since=view.began(suspicion.since) if suspicion.dcs_read else None)
+    if not suspicion.dcs_read:
+        return suspicion._replace(dcs_read=True, since=None)
+    return suspicion._replace(since=view.began(suspicion.since))  # the wait begins now, unless it has begun before
 
 
 def _signs_of_life(view: View, name: str) -> SignsOfLife:
@@ -184,6 +189,7 @@ def _signs_of_life(view: View, name: str) -> SignsOfLife:
 
 
 def _is_confirmed(view: View, suspicion: Suspicion) -> bool:
+    """Returns whether the wait of CONFIRM_AFTER has begun and is over, without a sign of life."""
     return not suspicion.refuted and view.since(suspicion.since) >= CONFIRM_AFTER
 
 
@@ -219,5 +225,5 @@ def may_depose(view: ReadView) -> bool:
     """Returns whether the leader's host is lost, and the proof of fast failover holds for this member."""
     cluster = view.cluster
     is_synchronous = cluster.sync.leads(cluster.leader_name or "") and cluster.sync.is_standby(view.me)
-    is_in_effect = cluster.leader_member is not None and fast_failover.obstacle(cluster) is None
-    return cluster.leader_name in lost(view) and is_synchronous and is_in_effect
+    fast_failover_applies = cluster.leader_member is not None and fast_failover.obstacle(cluster) is None
+    return cluster.leader_name in lost(view) and is_synchronous and fast_failover_applies

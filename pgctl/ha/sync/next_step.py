@@ -61,6 +61,7 @@ class OwnSyncWrites(NamedTuple):
     """This leader has overwritten these revisions of `/sync`, so a reading that still has one of them may be old."""
 
     upon: tuple[Revision, ...] = ()
+    """`/sync` had these revisions just before the writes."""
 
 
 class NamesInEffect(NamedTuple):
@@ -104,10 +105,10 @@ def choose(view: ReadView) -> SyncStep:
     if revision in view.recall(OwnSyncWrites).upon:
         reason = "the DCS may not show the last write yet"
         return SyncStep(written.sync_names, WriteSync(cluster.sync, revision), pending=True, reason=reason)
-    return _step(view, written.sync_names, revision)
+    return _step_from_planner(view, written.sync_names, revision)
 
 
-def _step(view: ReadView, running: str, revision: Revision) -> SyncStep:
+def _step_from_planner(view: ReadView, running: str, revision: Revision) -> SyncStep:
     """Returns the planner's next step, for a server that runs with the names that were last written."""
     current = current_sync(view)
     goal = sync_candidates.goal(view, current.published)

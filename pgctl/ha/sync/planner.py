@@ -2,25 +2,32 @@
 
 Invariant. Any member that may be promoted by what `/sync` says has every commit that was ever acknowledged to a client.
 
-Proof. P is the primary and the leader that `/sync` names. V are the published voters, and q is the number of votes that a
-candidate needs from others. So a winner and those it hears are q + 1 members of V + P, and it is behind none of them.
-PostgreSQL acknowledges a commit once P and k of the standbys S have flushed it. Two things make a published (V, q) safe:
+The planner changes two things, one at a time. `/sync` *publishes* the *voters*, which are the standbys that may be promoted.
+And synchronous_standby_names, "the names", lists the standbys that PostgreSQL waits for. The proof uses these letters:
 
-  commits to come    any q + 1 of V + P meet any k of S, or P: |V + S| <= q + k (`overlap`)
-  commits of before  any q + 1 of V + P meet R, or P: |V - R| <= q, where R are members proven to have flushed all that
-                     was acknowledged before (S, k) came into effect
+  P     the primary, which `/sync` names as the leader
+  V, q  the published voters, and the number of votes that a candidate needs from others (the *quorum*)
+  S, k  the names in effect, and how many of those standbys must flush a commit before PostgreSQL acknowledges it
+  R     the *proven* standbys: they have flushed every commit that was acknowledged before (S, k) came into effect
 
-Priority mode is the same invariant with q = 0: each of V may be promoted alone, so all of S must confirm. Hence the steps:
+Proof. The winner of an election and those who vote for it are q + 1 members of V and P, and the winner is behind none of
+them. So it has a commit if one of those q + 1 has it. P has every commit. For any q + 1 voters, two conditions ensure it:
 
-  any (S, k) that overlaps with what is published may be put into effect, at any time
-  (V, q) may be published when it overlaps with the (S, k) in effect, and R enforces it; R need not be asked when the member
-  that wins by it could have won before: q' >= q + |V' - V|
-  no voters, q = 0: may always be published, for then only P itself may win, and P has everything
+1. Future commits. At least one of the q + 1 voters is among the k standbys that have flushed the commit. That is certain if
+   V and S together have at most q + k members. We then say that (V, q) and (S, k) *overlap*.
+2. Earlier commits. At least one of the q + 1 voters is proven. That is certain if at most q voters are outside R.
 
-The last one makes the planner total: from any state, a broken or interrupted one too, it leads to the goal in three steps,
-at the price of a moment without a candidate. So it is taken only where no other way is open. If commits wait for a lost
-standby anyway, they wait a moment longer, until its replacement is proven; one write then exchanges the two. Worked
-sequences are in tests/unit/ha/test_sync_planner.py.
+Priority mode is the case q = 0: each voter may be promoted alone, so all of S must confirm. These steps are therefore safe:
+
+* Put into effect any (S, k) that overlaps with what is published.
+* Publish a (V, q) that overlaps with the (S, k) in effect, and fulfils condition 2. No standby needs to be proven if q grows
+  by at least the number of added voters, because whoever wins then has enough votes from the former voters too.
+* Publish no voters, with q = 0. This is always safe, because then only P may win.
+
+Through the last step, any state leads to the goal in three steps, even a broken or interrupted one. Its price is a moment
+without a candidate, so it is taken only where no other way is open. If commits wait for a lost standby anyway, they wait a
+moment longer, until its replacement is proven; one write then exchanges the two. Worked sequences are in
+tests/unit/ha/test_sync_planner.py.
 
 Every step also leaves one of V and S inside the other (`nested`). The proof does not need that, but Patroni expects it of a
 primary that it takes over.
@@ -61,7 +68,7 @@ class CurrentSync(NamedTuple):
 
 
 class Goal(NamedTuple):
-    """This is the desired state. Its two halves overlap."""
+    """This is the desired state. Its voters and its names overlap."""
 
     published: PublishedVoters
     required: RequiredStandbys
@@ -89,18 +96,18 @@ def next_step(current: CurrentSync, goal: Goal) -> PublishedVoters | RequiredSta
     if current.published != goal.published and may_publish(goal.published, current):
         return goal.published
     if not overlap(current.published, current.required):
-        return PublishedVoters()
+        return PublishedVoters()  # `/sync` promises more than PostgreSQL ensures, so the promise is withdrawn
     if current.required == goal.required:
         return _publish_proven(current, goal)
     if overlap(current.published, goal.required) and nested(current.published.voters, goal.required.names):
         return goal.required
-    return _with_new_voters(current, goal) or _intermediate(current, goal)
+    return _with_new_voters(current, goal) or _intermediate_step(current, goal)
 
 
 def overlap(published: PublishedVoters, confirming: RequiredStandbys) -> bool:
-    """Returns whether the invariant holds for the commits to come.
+    """Returns whether the invariant holds for future commits, which is condition 1 of the proof.
 
-    The leader is the primary, so neither half names it. Without voters `/sync` promises nothing.
+    The leader is the primary, so it is in neither set. Without voters `/sync` promises nothing.
     """
     return not published.voters or len(published.voters | confirming.names) <= published.quorum + confirming.needed
 
@@ -122,7 +129,7 @@ def may_publish(wanted: PublishedVoters, current: CurrentSync) -> bool:
 
 
 def _publish_proven(current: CurrentSync, goal: Goal) -> PublishedVoters | None:
-    """Publishes those of the goal's standbys that are proven already, if each of them may win alone."""
+    """Returns those of the goal's voters that are proven already, if they can be published and each may win alone."""
     if goal.published.quorum != 0:
         return None
     proven = PublishedVoters(goal.published.voters & current.proven)
@@ -130,7 +137,7 @@ def _publish_proven(current: CurrentSync, goal: Goal) -> PublishedVoters | None:
 
 
 def _drop_unwanted_voters(current: CurrentSync, goal: Goal) -> PublishedVoters | None:
-    """Removes unwanted voters, and keeps the number of votes."""
+    """Returns the published voters without those that the goal lacks, or None if that is no change or is not safe."""
     kept = current.published.voters & goal.published.voters
     fewer = PublishedVoters(kept, min(current.published.quorum, len(kept)))
     return fewer if kept and fewer != current.published and may_publish(fewer, current) else None
@@ -149,34 +156,62 @@ def _with_new_voters(current: CurrentSync, goal: Goal) -> PublishedVoters | None
     return widened if overlap(widened, goal.required) and may_publish(widened, current) else None
 
 
-def _intermediate(current: CurrentSync, goal: Goal) -> PublishedVoters | RequiredStandbys | None:
-    """Returns a step for the case that neither half of the goal overlaps with the present state.
+def _intermediate_step(current: CurrentSync, goal: Goal) -> PublishedVoters | RequiredStandbys | None:
+    """Returns a step for the case that neither the goal's voters nor its names can be applied yet.
 
-    Commits wait for more standbys for a while, if enough of them stream. Otherwise fewer voters are published.
+    It takes the first of the five ways below that is open. It returns None if the names of that way are in effect already,
+    and their standbys have yet to be proven.
     """
-    published = current.published
-    wanted = goal.published
-    for others in (NONE, current.required.names & current.streaming, published.voters & current.streaming, published.voters):
-        names = wanted.voters | others
-        needed = max(len(published.voters | names) - published.quorum, len(wanted.voters | names) - wanted.quorum, 1)
-        if needed <= len(names & current.streaming) and nested(published.voters, names):
-            enforcing_both = RequiredStandbys(names, needed)
-            return None if enforcing_both == current.required else enforcing_both
+    # 1. Commits wait for more standbys for a while, so that both the present voters and the goal's voters are safe.
+    if (names_for_both := _names_overlapping_both(current, goal)) is not None:
+        return _unless_in_effect(names_for_both, current)
+    # 2. The voters that the goal does not have leave.
     if fewer_voters := _drop_unwanted_voters(current, goal):
         return fewer_voters
+    # 3. The voters that do not stream leave. The others are exchanged afterwards.
     if (without_lost := _without_lost_voters(current)) is not None:
-        # They leave first, and the others are exchanged afterwards.
         if may_publish(without_lost.published, current):
             return without_lost.published
-        return None if without_lost.required == current.required else without_lost.required
-    with_replacements = _with_replacements(current, goal)
-    if with_replacements is None:
-        return PublishedVoters()
-    return None if with_replacements == current.required else with_replacements
+        return _unless_in_effect(without_lost.required, current)
+    # 4. Commits are blocked by lost standbys anyway, and stay blocked until the replacements are proven.
+    if (with_replacements := _with_replacements(current, goal)) is not None:
+        return _unless_in_effect(with_replacements, current)
+    # 5. As the last resort, no voters are published.
+    return PublishedVoters()
+
+
+def _unless_in_effect(required: RequiredStandbys, current: CurrentSync) -> RequiredStandbys | None:
+    return None if required == current.required else required
+
+
+def _names_overlapping_both(current: CurrentSync, goal: Goal) -> RequiredStandbys | None:
+    """Returns names that overlap with the present voters and with the goal's, or None if too few standbys stream for that.
+
+    The names are the goal's voters and some extra standbys. The first choice of extras that lets commits continue is taken.
+    """
+    published = current.published
+    choices_of_extras = (
+        NONE,
+        current.required.names & current.streaming,  # the standbys that can confirm commits now
+        published.voters & current.streaming,
+        published.voters,  # with the lost voters too, the names are sure to contain all voters (`nested`)
+    )
+    for extras in choices_of_extras:
+        names = goal.published.voters | extras
+        needed = max(_needed_to_overlap(published, names), _needed_to_overlap(goal.published, names), 1)
+        enough_stream = needed <= len(names & current.streaming)
+        if enough_stream and nested(published.voters, names):
+            return RequiredStandbys(names, needed)
+    return None
+
+
+def _needed_to_overlap(published: PublishedVoters, names: Names) -> int:
+    """Returns how many of `names` must confirm a commit to overlap with `published`. This solves condition 1 for k."""
+    return len(published.voters | names) - published.quorum
 
 
 def _without_lost_voters(current: CurrentSync) -> Goal | None:
-    """Returns the present quorum without the voters that do not stream, or None if it has none or cannot do without them."""
+    """Returns the present state without the voters that do not stream, or None if all stream or too few would remain."""
     published = current.published
     survivors = published.voters & current.streaming
     confirming = required_for(published).needed

@@ -20,7 +20,7 @@ from pgctl.primitives.units import Instant
 
 
 class ReleaseRequest(NamedTuple):
-    """This standby has asked since then that commits no longer wait for it, so that it can stop."""
+    """A standby that wants to stop remembers when it first asked the leader to take it out of `/sync`."""
 
     since: Instant | None = None
 

@@ -40,11 +40,11 @@ class Confirmations(NamedTuple):
     """This is what the leader remembers of its standbys' confirmations, by their names."""
 
     awaited: Awaited = MappingProxyType({})
-    """Each standby has yet to confirm this position."""
+    """Each standby has yet to confirm this position. If that takes too long, it is slow."""
     slow_at: Mapping[str, Instant] = MappingProxyType({})
     """Each standby was last found slow at this time."""
     unflushed: Awaited = MappingProxyType({})
-    """This is the next byte that each standby has to flush."""
+    """This is the next byte that each standby has to flush. If that takes too long, it is stalled."""
     stalled: frozenset[str] = frozenset()
     """These standbys have flushed nothing for half a `ttl`. The other half is for noticing it, and releasing them."""
 
@@ -55,21 +55,26 @@ def observe(view: View) -> Confirmations:
     if not view.settings.synchronous or server.phase is not Phase.PRIMARY or server.lsn is None:
         return Confirmations()
     previous = view.recall(Confirmations)
-    if server.problem:  # its positions are old: they make no standby slow or stalled, and clear none
+    if server.problem:
+        # The server has not answered, so the positions are old. They make no standby slow or stalled, and clear none.
         return previous._replace(awaited={}, unflushed={name: previous.unflushed[name] for name in previous.stalled})
     unflushed = _next_bytes_to_flush(view, previous.unflushed, server.lsn)
     stalled = frozenset(name for name, byte in unflushed.items() if view.since(byte.since) >= view.settings.ttl / 2)
     if not view.settings.maximum_delay_on_syncnode:
         return Confirmations(unflushed=unflushed, stalled=stalled)
     awaited = _positions_to_confirm(view, previous.awaited, server.lsn)
+    return Confirmations(awaited, _times_found_slow(view, previous, awaited), unflushed, stalled)
+
+
+def _times_found_slow(view: View, previous: Confirmations, awaited: Awaited) -> Mapping[str, Instant]:
+    """Returns when each standby was last found slow, for those that are slow now or were lately."""
     slow_before = {
         name: slow_at for name, slow_at in previous.slow_at.items() if view.since(slow_at) < SLOWNESS_REMEMBERED_FOR
     }
     slow_now = dict.fromkeys(_overdue(view, awaited), view.now)
     # The host of a drained member may be switched off, which says nothing about its disk once it is back.
     drained = view.cluster.drains if view.cluster is not None else {}
-    slow_at = {name: found_at for name, found_at in (slow_before | slow_now).items() if name not in drained}
-    return Confirmations(awaited, slow_at, unflushed, stalled)
+    return {name: found_at for name, found_at in (slow_before | slow_now).items() if name not in drained}
 
 
 def _next_bytes_to_flush(view: View, previous: Awaited, wal_end: Lsn) -> Awaited:
@@ -120,9 +125,10 @@ def stalled(view: View) -> frozenset[str]:
 
 
 def suspected(view: View, server: ServerState) -> bool:
-    """Returns whether commits wait for standbys that have not even confirmed the WAL that the primary had in `view`.
+    """Returns whether a probe between two cycles suggests that a slow standby holds up commits.
 
-    `server` is the result of a probe that was made after `view`.
+    `view` is that of the last cycle, and `server` is the result of the later probe. A standby is suspected if commits wait
+    for it, and it has not even confirmed the WAL that the primary had in that cycle.
     """
     if not server.commits_wait:
         return False
