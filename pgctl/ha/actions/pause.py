@@ -79,7 +79,7 @@ def start_again(view: View) -> Plan:
 
 def refuse_request(view: View) -> Plan:
     """Tells the operator why a restart or reinitialization cannot be carried out."""
-    why = job_facts.why_impossible(view) or ""
+    why = job_facts.why_request_is_impossible(view) or ""
     plan = leave(view) if was_read(view) else waiting.wait_soon(view)
     return replace(reconcile.extend_plan(plan, RefuseRequest(why)), reason=why)
 

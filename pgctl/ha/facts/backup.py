@@ -1,4 +1,8 @@
-"""These facts describe a backup that an operator restored into the data directory. `facts.server` says how to add one."""
+"""These facts describe a backup that an operator restored into the data directory. `facts.server` says how to add one.
+
+A backup is usually older than the other members' data. So unless its recovery has a *target*, such as a point in time, the
+other members *go first*: they get some time to take over, before this member may become the leader with the backup.
+"""
 
 from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
@@ -49,18 +53,21 @@ def restored(view: View) -> bool:
     _show_members_that_go_first,
 )
 def meant_to_lead(view: ReadView) -> bool:
-    """A recovery target shows that an operator wants a point-in-time recovery of the whole cluster.
+    """Holds if this member is to become the leader with the restored backup, for one of four reasons.
 
-    Without a target, this may be a lost member that was restored just when the leader failed. Then the other members go
-    first. One that `/sync` lists has every commit, and may still be booting. If the DCS does not know the cluster, it
-    cannot show which other members exist, so this member does not count as alone.
+    - The recovery has a target, which shows that an operator wants a point-in-time recovery of the whole cluster.
+    - A failover to this member is requested.
+    - This is the only member. Only a DCS that knows the cluster can show that.
+    - The other members have not taken over in time.
+
+    Otherwise this may be a lost member that was restored just when the leader failed, and the other members go first.
     """
     request = view.cluster.failover_request
-    requested = request is not None and request.candidate == view.me
+    is_requested_candidate = request is not None and request.candidate == view.me
     is_only_member = (
         not _members_that_go_first(view) and others_unready_at(view) is None and view.cluster.known_identifier is not None
     )
-    return _has_target(view) or requested or is_only_member or _takeover_overdue_by(view) > 0
+    return _has_target(view) or is_requested_candidate or is_only_member or _takeover_overdue_by(view) > 0
 
 
 @fact(
@@ -68,9 +75,13 @@ def meant_to_lead(view: ReadView) -> bool:
     "no member that `/sync` leaves out goes before the restored data",
 )
 def outlived(view: ReadView) -> bool:
-    """Holds for two ttl after the members in `/sync` should have taken over, if another member could take over instead."""
-    is_other_members_turn = 0 < _takeover_overdue_by(view) <= 2 * view.settings.ttl
-    if not is_other_members_turn or _has_target(view) or not view.cluster.synchronous:
+    """Holds while it is the turn of a substitute: a member with newer data than the backup, which `/sync` did not list.
+
+    The members in `/sync` have the first turn to take over. If none does, the substitutes get two ttl. Only after that is
+    the backup recovered.
+    """
+    is_substitutes_turn = 0 < _takeover_overdue_by(view) <= 2 * view.settings.ttl
+    if not is_substitutes_turn or _has_target(view) or not view.cluster.synchronous:
         return False
     return bool(takeover.substitutes_for_backup(view))
 
@@ -85,11 +96,13 @@ def _takeover_overdue_by(view: ReadView) -> float:
     time_to_take_over = 2 * view.settings.ttl
     time_to_boot = view.settings.primary_start_timeout
     unready_at = others_unready_at(view)
-    # This is how far into the time without a leader another member was still not ready. It counts only up to a limit.
-    unready_for = 0.0
+    time_to_get_ready = 0.0
     if unready_at is not None:
-        unready_for = min(leaderless_for - view.since(unready_at), time_to_take_over + time_to_boot)
-    time_allowed = max(unready_for + time_to_take_over, time_to_boot if _synchronous_members(view) else 0)
+        ready_for = view.since(unready_at)
+        # The limit keeps a member that never gets ready from holding up the recovery forever.
+        time_to_get_ready = min(leaderless_for - ready_for, time_to_take_over + time_to_boot)
+    least_time_allowed = time_to_boot if _synchronous_members(view) else 0
+    time_allowed = max(time_to_get_ready + time_to_take_over, least_time_allowed)
     return leaderless_for - time_allowed
 
 
@@ -105,10 +118,13 @@ def others_unready_at(view: ReadView) -> Instant | None:
     if another_recovers or (others_exist and view.cluster.known_identifier is None):
         return view.now
     remembered = view.recall(Vacancy)
-    return remembered.others_unready_at or (remembered.since if others_exist else None)
+    if remembered.others_unready_at:
+        return remembered.others_unready_at
+    # The others were never seen unready, so their time began when the cluster lost its leader.
+    return remembered.since if others_exist else None
 
 
-def others_first(view: ReadView) -> bool:
+def must_yield_to_others(view: ReadView) -> bool:
     """Returns whether a leader whose data was replaced by a backup must yield. The others may have all of its former WAL."""
     return not _has_target(view) and not view.server.unfinished and bool(_members_that_go_first(view))
 
@@ -130,7 +146,7 @@ def _synchronous_members(view: ReadView) -> set[str]:
 
 @fact("the recovery has not begun, or was interrupted", "the server is recovering", server_facts.show_phase)
 def recovery_due(view: View) -> bool:
-    """A server that an operator has started by hand is left to its own recovery."""
+    """Holds if the agent has to start the recovery. A server that an operator has started is left to its own recovery."""
     return view.server.phase is Phase.DOWN or view.server.unfinished
 
 
@@ -149,5 +165,8 @@ def recovery_hopeless(view: View) -> bool:
     "the leader's WAL is not known to have been reset, or a backup was restored here",
 )
 def readable_after_reset(view: View) -> bool:
-    """A restored backup may need WAL to become consistent, and must get none from such a leader."""
+    """Holds if the server may be started for reading, although pg_resetwal on the leader has made its data diverge.
+
+    A restored backup may not be started: it may need WAL to become consistent, and must get none from such a leader.
+    """
     return divergence.upstream_was_reset(view) and not restored(view)

@@ -1,4 +1,8 @@
-"""These facts describe the creation of the cluster. `facts.server` says how to add one."""
+"""These facts describe the creation of the cluster, its *bootstrap*. `facts.server` says how to add one.
+
+The key `initialize` in the DCS shows how far that is. It is absent at first. A member creates it with an empty value, as the
+*bootstrap lock*. In the end that member *records* the cluster: it writes the system identifier into the key.
+"""
 
 from typing import NamedTuple
 
@@ -31,7 +35,7 @@ class Creation(NamedTuple):
 
 
 def observe(view: View) -> Creation:
-    """Returns the memory for this cycle. This member stops its bootstrap if another one has taken `initialize` since."""
+    """Returns the remembered `Creation`, updated with what this cycle has read of the key `initialize`."""
     cluster = view.cluster
     creation = view.recall(Creation)
     if cluster is None:
@@ -47,7 +51,8 @@ def observe(view: View) -> Creation:
         if seen_revision == revision:
             return creation
     # The lock has a new revision. If this member had seen an earlier one, the lock is another member's now.
-    return creation._replace(bootstrap_lock_seen=(revision, view.now), bootstrapping=creation.bootstrapping and seen is None)
+    still_holds_lock = creation.bootstrapping and seen is None
+    return creation._replace(bootstrap_lock_seen=(revision, view.now), bootstrapping=still_holds_lock)
 
 
 def _show_initialize(view: View) -> str:
@@ -168,7 +173,10 @@ def free_to_bootstrap(view: ReadView) -> bool:
 
 
 def identifier_lost(view: ReadView) -> bool:
-    """Returns whether no member has recorded the identifier for two ttl. Then no primary and no old lease is left."""
+    """Returns whether the DCS lacks the system identifier, and has had no leader for two ttl.
+
+    By then a running primary would have recorded the identifier, and the lease of any former leader has ended.
+    """
     return leaderless_for_long(view) and not initialized(view) and free_to_bootstrap(view)
 
 

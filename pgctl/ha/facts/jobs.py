@@ -11,6 +11,9 @@ from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, ReinitRequest, RestartRequest, View, was_read
 from pgctl.model.server.server_state import Phase
 
+_MIN_SILENCE_OF_HUNG_SERVER = 5.0
+"""A server counts as hung once it has been silent for `retry_timeout`, and for at least this many seconds."""
+
 
 @fact("a job owns the server", "no job owns the server")
 def busy(view: View) -> bool:
@@ -67,15 +70,18 @@ def restart_requested(view: View) -> bool:
 
 @fact("the server serves no clients", "the server serves clients, or may still answer", server_facts.show_phase)
 def serves_nobody(view: View) -> bool:
-    """The server is down, is starting, is overdue to end, or does not answer. An operator need not wait for the probe."""
-    # A server counts as hung once it has been silent for `retry_timeout`, and for 5 s at least.
-    has_hung = view.since(view.recall(Serving).silent_since) > max(view.settings.retry_timeout, 5.0)
+    """Holds if the server is down, is starting, is overdue to end, or does not answer.
+
+    This is asked for an operator's restart, which need not wait until `primary_probe_timeout` declares the server failed.
+    """
+    silent_for = view.since(view.recall(Serving).silent_since)
+    has_hung = silent_for > max(view.settings.retry_timeout, _MIN_SILENCE_OF_HUNG_SERVER)
     return view.server.phase in (Phase.DOWN, Phase.STARTING) or server_facts.overdue_to_end(view) or has_hung
 
 
 @fact("the server last ran as a primary", "the server did not last run as a primary", server_facts.show_control)
 def was_primary(view: View) -> bool:
-    """A base backup that was never started has the pg_control of the primary, too."""
+    """pg_control alone does not show this: a new clone has the primary's pg_control too, but also has `standby.signal`."""
     return divergence.was_primary(view.server.control) and not view.server.standby_signal
 
 
@@ -104,23 +110,23 @@ def data_in_doubt(view: View) -> bool:
     return _why_data_must_not_start(view) is not None
 
 
-def why_impossible(view: View) -> str | None:
+def why_request_is_impossible(view: View) -> str | None:
     """Returns why a requested restart or reinitialization is impossible, and what to do. Returns None if it may work."""
     if restart_requested(view) and (doubt := _why_data_must_not_start(view)):
         return f"{doubt}; after `pgctl resume` the members find out which of them is to be the leader"
     if not was_read(view):
         return _why_impossible_without_dcs(view)
-    reinit = f"`pgctl reinit {view.cluster.scope} {view.me}`"
+    reinit_command = f"`pgctl reinit {view.cluster.scope} {view.me}`"
     if isinstance(view.member_request, ReinitRequest) and not cluster_facts.leader_can_be_cloned(view):
         return cluster_facts.leader_can_be_cloned.why_not(view)
     if not isinstance(view.member_request, RestartRequest):
         return None
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
-        return f"there is no data that a server could start on; {reinit} clones the leader"
+        return f"there is no data that a server could start on; {reinit_command} clones the leader"
     if cluster_facts.foreign_data(view):
         return "the data is another cluster's"
     if cluster_facts.diverged_from_leader(view):
-        return f"its data has diverged from the leader's; `pgctl resume` repairs it, {reinit} replaces it by a clone"
+        return f"its data has diverged from the leader's; `pgctl resume` repairs it, {reinit_command} replaces it by a clone"
     return None
 
 
@@ -138,4 +144,4 @@ def _why_impossible_without_dcs(view: View) -> str | None:
 
 @fact("the request cannot be carried out now", "nothing impossible is requested")
 def member_request_impossible(view: View) -> bool:
-    return why_impossible(view) is not None
+    return why_request_is_impossible(view) is not None

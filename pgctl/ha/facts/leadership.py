@@ -1,4 +1,8 @@
-"""These facts decide who is the next leader: what is requested, who may take over, and who is ahead."""
+"""These facts decide who is the next leader: what is requested, who may take over, and who is ahead.
+
+A *blocker* is a reason why a member is not eligible. `view.peers` has the other members' answers, and is None if this cycle
+has not asked them. A *substitute* is a member that would be eligible if `/sync` listed it.
+"""
 
 from collections.abc import Callable
 
@@ -42,7 +46,9 @@ def _show_request(view: ReadView) -> str:
         return f"the switchover that is requested is due in {show_duration(due_in_s)}"
     description = f"the request is from {request.leader or 'the leader'} to {request.destination or 'any eligible member'}"
     grace_is_over = vacancy.duration(view) > failover_requests.GRACE
-    return f"{description}, which has had its {show_duration(failover_requests.GRACE)}" if grace_is_over else description
+    if grace_is_over:  # the requested candidate has had its time to take over
+        return f"{description}, which has had its {show_duration(failover_requests.GRACE)}"
+    return description
 
 
 def _show_timelines(view: ReadView) -> str:
@@ -67,7 +73,12 @@ def _show_positions(view: View) -> str:
 
 def _show_blocker_from(find_blocker: Callable[[ReadView], Blocker | None]) -> Details[ReadView]:
     """Turns a function that finds a blocker into one that describes it."""
-    return lambda view: f"it {blocker.text}" if (blocker := find_blocker(view)) else ""
+
+    def show_blocker(view: ReadView) -> str:
+        blocker = find_blocker(view)
+        return f"it {blocker.text}" if blocker else ""
+
+    return show_blocker
 
 
 # --- switchover and failover requests ---------------------------------------------------------------------------------
@@ -138,9 +149,12 @@ def switchover_failed(view: ReadView) -> bool:
 
 @fact("a switchover is being prepared that is no longer requested", "no outdated switchover is being prepared")
 def preparation_outdated(view: ReadView) -> bool:
+    """The job that stops the primary for a switchover first prepares that beside the server, and can then be cancelled."""
     job = view.running.job if view.running is not None else None
-    # Only the stop for a switchover (`optional`) can be outdated, and only until it takes over the leader's primary.
-    if not isinstance(job, Stop) or not job.optional or view.busy or not view.leads or not server_facts.primary(view):
+    if not isinstance(job, Stop) or not job.optional:  # only the stop for a switchover is `optional`
+        return False
+    is_still_preparing = not view.busy and view.leads and server_facts.primary(view)
+    if not is_still_preparing:
         return False
     if job.to_partner:  # a switch to the cluster at the other site is requested in the settings, and not in `/failover`
         return view.settings.pair is None or not view.settings.pair.stopping
@@ -212,6 +226,7 @@ def eligible_without_leader(view: ReadView) -> bool:
     _show_blocker_from(candidates.own_blocker_for_any_data),
 )
 def free_to_lead(view: ReadView) -> bool:
+    """Holds if nothing keeps this member from being the leader, leaving aside how recent its data is."""
     return candidates.own_blocker_for_any_data(view) is None
 
 
@@ -220,7 +235,11 @@ def free_to_lead(view: ReadView) -> bool:
     "the lease of the former leader has ended",
 )
 def former_leader_may_accept_writes(view: ReadView) -> bool:
-    """The DCS may have lost all of its keys, or only that lease. Only a member in the election waits for the latter."""
+    """Holds in two cases, in both of which the former leader may not know yet that its leader lock is gone.
+
+    If the DCS has lost all of its keys, every member waits. If it has lost only the leader lock (`early_loss`), only a
+    member that takes part in the election waits.
+    """
     is_in_election = view.peers is not None or asked_to_lead(view)
     return vacancy.former_leader_may_write(view) or (is_in_election and early_loss.time_to_wait(view) > 0)
 
@@ -302,6 +321,7 @@ def candidate_available(view: ReadView) -> bool:
     server_facts.show_phase,
 )
 def recovery_too_slow(view: ReadView) -> bool:
+    """Holds only if the recovering server can be killed: its postmaster is known, and no job but its start owns it."""
     another_job_runs = view.busy and view.running is not None and not isinstance(view.running.job, StartPrimary)
     is_recovering = view.server.running and view.server.postmaster is not None
     return is_recovering and not another_job_runs and giving_way.failover_is_better(view)

@@ -37,7 +37,7 @@ _UNFIT_SERVER_GRACE = 5.0
 _USELESS_CLONE_BACKOFF = Backoff(10.0, 6 * 3600.0)
 """The waits between clones that have not helped.
 
-The second clone is a base backup of the leader. Any later one would be the same, and helps only if the cause passes.
+The second clone is a base backup of the leader. A later one is made in the same way, so it helps only if the cause is gone.
 """
 
 # --- details that explain why a fact does not hold --------------------------------------------------------------------
@@ -84,6 +84,7 @@ def show_start_failures(view: View) -> str:
 
 
 def show_ending(view: View) -> str:
+    """Says for how long the server has been due to end, to explain why it is not overdue yet."""
     since = view.recall(Progress).ending_since
     return show_phase(view) if since is None else f"it has had only {show_duration(view.now - since)} for that"
 
@@ -123,18 +124,20 @@ def _why_no_rebuild(view: View) -> str | None:
         return divergence.AFTER_RESET
     if outdated_dcs.may_leader_key_be_outdated(view):
         return outdated_dcs.describe(view)
-    if retries.rewind_failures and not view.server.replace_unrewound:
+    rewind_has_failed = bool(retries.rewind_failures)
+    if rewind_has_failed and not view.server.replace_unrewound:
         return "remove_data_directory_on_rewind_failure is off"
-    if not retries.rewind_failures and not view.server.replace_diverged:
+    if not rewind_has_failed and not view.server.replace_diverged:
         return "remove_data_directory_on_diverged_timelines is off"
     # A standby that misses WAL again right after a clone is not cloned over and over.
     if view.missing_wal and view.since(retries.cloned_at) < _USELESS_CLONE_BACKOFF.after(retries.clones - 1):
         return f"{retries.clones} clones in a row have not helped, and the next is made later"
-    if retries.rebuilds < MAX_FAILED_REBUILDS:
+    failed_rebuilds = retries.rebuilds
+    if failed_rebuilds < MAX_FAILED_REBUILDS:
         return None
-    if view.since(retries.rebuild_failed_at) > _repair_retry_delay(retries.rebuilds):
+    if view.since(retries.rebuild_failed_at) > _repair_retry_delay(failed_rebuilds):
         return None
-    return f"that has failed {retries.rebuilds} times, and is tried again later: {_show_last_failure(view)}"
+    return f"that has failed {failed_rebuilds} times, and is tried again later: {_show_last_failure(view)}"
 
 
 def _repair_retry_delay(failures: int) -> float:
@@ -216,6 +219,7 @@ def overdue_to_end(view: View) -> bool:
     "replay does not wait for a restart",
 )
 def replay_needs_restart(view: View) -> bool:
+    """A standby pauses its replay when the primary raises a limit such as `max_connections` above the standby's own."""
     # A parameter that `waits` lowers a limit, which a standby may do only after it has replayed the primary's change.
     needing_restart = {parameter.name for parameter in view.server.pending_restart if not parameter.waits}
     return view.server.phase is Phase.STANDBY and view.server.replay_paused and bool(needing_restart & NOT_BELOW_PRIMARY)
@@ -393,6 +397,7 @@ def diverged(view: View) -> bool:
     show_control,
 )
 def recovery_decides(view: View) -> bool:
+    """Holds if the data may or may not have diverged, which shows only once crash recovery has found the end of its WAL."""
     return divergence.is_unproven(view)
 
 

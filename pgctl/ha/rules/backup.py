@@ -2,8 +2,8 @@
 
 The recovery runs as configured, closed to clients. This member holds the leader lock meanwhile, and then is the primary on a
 new timeline; the others are rewound or reinitialized. If the recovery fails, the server's log says why: often the archive
-lacks WAL. Without a target another member takes over then, if one can. Otherwise correct the settings in
-`postgresql.auto.conf`, or remove `recovery.signal` to start the data as it is.
+lacks WAL. If a recovery without a recovery target keeps failing, another member takes over, if one can. In any other case,
+correct the settings in `postgresql.auto.conf`, or remove `recovery.signal` to start the data as it is.
 """
 
 from dataclasses import replace
@@ -22,6 +22,7 @@ from pgctl.ha.vacancy import Vacancy
 
 
 def acquire_lock_to_recover(view: ReadView) -> Plan:
+    """Acquires the leader lock, and gives as the reason how far the backup is to be recovered."""
     return replace(lead.acquire_lock(view), reason=str(view.server.to_recover))
 
 
@@ -38,26 +39,37 @@ def recover(view: ReadView) -> Plan:
 
 
 def yield_to_others(view: ReadView) -> Plan:
-    """Waits for a member with newer data to take over, and names such members in `/sync` if they are not listed."""
+    """Waits for a member with newer data than the backup to take over.
+
+    In synchronous mode a member is eligible only if `/sync` lists it, and none of the listed members has come up. So this
+    member writes the members with the most WAL into `/sync`, as substitutes for the listed ones.
+    """
     substitutes = takeover.substitutes_for_backup(view)
-    are_listed = all(view.cluster.sync.lists(name) for name in substitutes)
-    return wait(view) if are_listed else reconcile.extend_plan(wait(view), lead.name_candidates(view, substitutes))
+    if all(view.cluster.sync.lists(name) for name in substitutes):
+        return wait(view)
+    return reconcile.extend_plan(wait(view), lead.name_candidates(view, substitutes))
 
 
 def wait(view: ReadView) -> Plan:
-    """Waits, and notes when another member was last seen that could not take over yet."""
-    memory = view.memory.put(view.recall(Vacancy)._replace(others_unready_at=backup_facts.others_unready_at(view)))
-    return replace(waiting.wait_soon(view), memory=memory, reason=str(view.server.to_recover))
+    """Leaves the backup as it is, so that the other members have time to take over.
+
+    Their time only begins once they are ready, for example after their own crash recovery. So this remembers the last
+    moment at which one of them was not ready.
+    """
+    vacancy = view.recall(Vacancy)._replace(others_unready_at=backup_facts.others_unready_at(view))
+    return replace(waiting.wait_soon(view), memory=view.memory.put(vacancy), reason=str(view.server.to_recover))
 
 
 BACKUP = (
-    # Before backup.10: by now this member could acquire the lock itself, and the newer data would be lost.
+    # The backup is `outlived`: another member has data from after it was taken. This rule comes before backup.10, which
+    # would recover the backup as the leader, and so lose that data.
     rule(
         "backup.05",
         "no member that `/sync` names has come up, and another has newer data than the backup: let it take over",
         [backup_facts.outlived],
         yield_to_others,
     ),
+    # The backup becomes the cluster's data if an operator wants that, if this is the only member, or if no other took over.
     rule(
         "backup.10",
         "there is no leader, and a backup was restored here: acquire the leader lock, to recover it",

@@ -10,11 +10,13 @@ def wait_after_failure(id: str) -> Rule:
 
 
 def release_from_commits(id: str) -> Rule:
+    """The leader *releases* a synchronous standby by removing it from `/sync`, so that commits no longer wait for it."""
     sentence = "commits wait for this standby, which must stop: ask the leader to release it first"
     return rule(id, sentence, [server.about_to_stop, server.needed_for_commits], sync.request_sync_release)
 
 
 def release_backup(id: str) -> Rule:
+    """A restored backup lacks recent commits, so this member must leave `/sync` before it could win an election."""
     sentence = "a backup was restored here, and `/sync` says that this member has every commit: wait until it does not"
     return rule(id, sentence, [backup.restored, server.needed_for_commits], sync.request_sync_release)
 

@@ -41,14 +41,15 @@ CUT = (
         [server.members_agree, failsafe_handover.offer_withdrawn],
         server_jobs.interrupt,
     ),
-    # Before the rows that start a server: in a pause none is started unless an operator asks.
+    # This comes before the rules that start a server, because in a pause only an operator's request may start one.
     local_rule(
         "cut.10",
         "the cluster was paused when the DCS was last read: leave everything as it is",
         [cluster.paused],
         waiting.wait_soon,
     ),
-    # Before cut.30: only the rows with `members_agree` extend the lease, by the members' promises.
+    # `members_agree` means that the other members have just promised not to take over (failsafe mode). The next four rules
+    # extend the lease by those promises, so they come before cut.30, which does not.
     local_rule(
         "cut.11",
         "a member that reaches the DCS is asked to take over: shut the primary down to hand over",

@@ -19,7 +19,7 @@ def quiet(view: View) -> Plan:
 
 DOWN = (
     common.finish_bootstrap("down.05"),
-    # Before any start, which would use the older settings.
+    # Each member keeps a copy of the settings. This comes before any start, which would use the older ones in the DCS.
     rule(
         "down.07",
         "the DCS has older settings than the copy here: write the copy back",
@@ -29,7 +29,7 @@ DOWN = (
     # This comes before down.25, so that the back-off after a failure does not delay an operator's request.
     common.reinitialize("down.22"),
     common.wait_after_failure("down.25"),
-    # Without a leader there is no timeline to compare with, and no upstream.
+    # The server is not started yet, because without a leader it has no upstream, and no timeline to compare its own with.
     rule(
         "down.40",
         "this member has just handed over: wait for the new leader",
@@ -50,7 +50,7 @@ DOWN = (
         [cluster.diverged_from_leader, server.rebuild_allowed, cluster.leader_can_be_cloned],
         data.rebuild,
     ),
-    # After pg_resetwal on the leader, the server is started for reading. `reset_guard` lets it get no WAL.
+    # After pg_resetwal on the leader, the server is started for reading instead. `reset_guard` keeps all WAL from it.
     rule(
         "down.65",
         "the data has diverged from the leader's: an operator must reinitialize this member",

@@ -11,7 +11,7 @@ from pgctl.ha.types.rule import rule
 
 FOLLOW = (
     rule("follow.15", "the server is overdue to end: stop it", [server.overdue_to_end], server_jobs.stop_now),
-    # Before the rows that stop the server: commits on the primary would hang meanwhile.
+    # Before the rules that stop the server: commits on the primary would hang meanwhile.
     common.release_from_commits("follow.18"),
     common.reinitialize("follow.20"),
     common.restart("follow.30"),

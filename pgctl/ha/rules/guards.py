@@ -25,7 +25,7 @@ from pgctl.model.server.server_state import Phase
 
 @fact("the server accepts writes", "the server does not accept writes", server.show_phase)
 def accepts_writes(view: View) -> bool:
-    """A primary accepts writes, unless an upgrade has closed it to clients. Only the DCS can show that."""
+    """Holds for a primary, unless the upgrade plan in the DCS shows that a live upgrade has closed it to clients."""
     if view.cluster is None:
         return server.primary(view)
     closed_for_upgrade = view.cluster.upgrade.is_closed_to_clients(
@@ -36,7 +36,7 @@ def accepts_writes(view: View) -> bool:
 
 @fact("this member is known not to be the leader", "this member may be the leader", server.show_leader)
 def deposed(view: View) -> bool:
-    """A member whose data is at a recovery target is never the leader. Any other is judged by the DCS, outside a pause."""
+    """Holds if the data is at a recovery target, or if the DCS shows another leader or another system identifier."""
     if cluster.detached(view):
         return True
     if view.cluster is None or cluster.paused(view):  # in a pause, the operator is in charge of the servers
@@ -57,7 +57,7 @@ def stop_deposed(view: View) -> Plan:
 
 def _why_data_cannot_serve(view: ReadView) -> str | None:
     """Returns why the data here cannot serve the cluster, or None if it can."""
-    # Data that an upgrade has just converted has a new system identifier, and is not foreign while its commit is awaited.
+    # Data that pg_upgrade has just converted has a new system identifier, which the DCS is about to record as the cluster's.
     if cluster.foreign_data(view) and not view.cluster.upgrade.awaits_commit(view.server.system_identifier):
         return cluster.show_identifiers(view)
     if cluster.paused(view):  # in a pause, the operator is in charge of the servers
@@ -67,7 +67,7 @@ def _why_data_cannot_serve(view: ReadView) -> str | None:
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
         return view.recall(Retries).last_failure or server.show_phase(view)
     lock_predates_restore = server.lease_unconfirmed(view) and server.server_down(view) and backup.to_be_recovered(view)
-    if lock_predates_restore and backup.others_first(view):
+    if lock_predates_restore and backup.must_yield_to_others(view):
         return "a backup was restored here, and others may have newer data"
     return None
 
@@ -96,7 +96,11 @@ def stop_refused(view: View) -> Plan:
 
 @fact("the leader lock is not on this agent's lease", "the leader lock need not be reclaimed", server.show_lease)
 def lock_to_reclaim(view: View) -> bool:
-    """The lock may be on the lease of an earlier agent. Or the DCS is back, and this member still leads by failsafe mode."""
+    """Holds if this member is the leader, but must attach the leader lock to its agent's present lease.
+
+    That is needed after a restart of the agent, and when the DCS is back after an outage. During the outage this member
+    stayed the leader in failsafe mode, by the other members' promises not to take over.
+    """
     promises_stand = view.lease.failsafe and view.lease.seconds_left(view.now) > 0
     if view.busy or (promises_stand and server.handing_over(view)):
         # A job or a handover keeps the lock only if the members' promises have bridged an outage of the DCS. A job that has
@@ -160,7 +164,7 @@ GUARDS = (
         [server.holds_lock, useless_data, ~jobs.busy],
         release_for_data,
     ),
-    # A leader compares its data with the others' only while its server is down.
+    # The standby is stopped, because a leader compares its data with the others' only while its server is down.
     rule(
         "lame.03",
         "the leader lock is an earlier agent's, and the standby here may have stale data: stop it, and ask the others",

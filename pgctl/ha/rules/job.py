@@ -83,7 +83,8 @@ JOB = (
         [leadership.preparation_outdated],
         switchover.cancel_preparation,
     ),
-    # This row and the next keep a feature's rule in `lead` or `follow` from starting its job a second time.
+    # This rule and the next keep the tables `lead` and `follow` from being tried while a job runs beside the server. A
+    # feature's rule in those tables would start the same job a second time.
     rule(
         "job.80",
         "a job runs beside the primary: continue as the leader",
@@ -110,9 +111,9 @@ WITHHOLDING = local_rule(
     [],
     waiting.wait_soon,
 )
-"""`decide` uses this in place of a rule to whose effects `irreversible` objects, and makes the plan from the objection."""
+"""`decide` uses this in place of a rule that the gate `ha.irreversible` holds back. The gate's objection is the reason."""
 
 KEEPING_CLOSED = local_rule(
     "job.47", "another rule would open the server for writes, and the partner may accept them: wait", [], waiting.wait_soon
 )
-"""`decide` uses this in place of a rule to whose effects `superseded` objects, and makes the plan from the objection."""
+"""`decide` uses this in place of a rule that the gate `ha.superseded` holds back, so that only one site accepts writes."""

@@ -35,7 +35,7 @@ LEAD = (
         [server.standby, ~server.failed_recently],
         sync.prepare_and_promote,
     ),
-    # Every row below needs a running primary.
+    # Every rule below needs a running primary.
     rule(
         "lead.50",
         "the server is not ready, or the last attempt just failed: wait",

@@ -36,7 +36,7 @@ RACE = (
         [leadership.asked_to_lead, server.standby, leadership.eligible_on_request],
         lead.take_over,
     ),
-    # Before eligibility, which may depend on that WAL.
+    # This comes before race.50, because the fetched WAL may make this member eligible.
     rule(
         "race.45",
         "a member that may not be promoted has more WAL than any candidate: stream from it first",
@@ -56,7 +56,7 @@ RACE = (
         [server.standby, leadership.another_primary_answers],
         standby.follow_soon,
     ),
-    # A position that was read while WAL still arrived says nothing about who is ahead.
+    # Such a member may still receive WAL, so the position that it has reported does not show who is ahead.
     rule(
         "race.70",
         "a member has not yet noticed that the leader is gone: ask again",

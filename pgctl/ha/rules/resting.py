@@ -11,7 +11,7 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 RESTING = (
-    # An operator has promoted or started it by hand.
+    # An operator has promoted or started the server by hand.
     rule(
         "resting.30",
         "there is no leader, and the server here is a primary: acquire the leader lock",
@@ -40,7 +40,7 @@ RESTING = (
         ],
         lead.acquire_lock,
     ),
-    # Before the rows that stop or start the server: commits on the primary would hang meanwhile.
+    # Before the rules that stop or start the server: commits on the primary would hang meanwhile.
     common.release_from_commits("resting.72"),
     common.release_backup("resting.73"),
     rule(
@@ -73,14 +73,14 @@ RESTING = (
         pause.start_again,
     ),
     common.reinitialize("resting.80"),
-    # The second half of a switchover that was requested in the pause.
+    # This completes a switchover that was requested in the pause: the former primary follows the new one.
     rule(
         "resting.85",
         "the primary here was stopped, and another member has taken over: start it as a standby",
         [server.another_leads, server.cleanly_stopped, ~cluster.foreign_data, ~server.failed_recently],
         server_jobs.start_standby,
     ),
-    # After every row that could fulfil the request: otherwise it would wait until the pause ends.
+    # No rule above could fulfil the request. It is refused, because it would otherwise wait until the pause ends.
     rule(
         "resting.88",
         "the request cannot be carried out now: say why",

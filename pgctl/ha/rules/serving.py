@@ -26,7 +26,7 @@ def not_serving(view: View) -> bool:
 
 @fact("the server has not served for primary_probe_timeout", "no failure of the probe calls for action")
 def probe_overdue(view: ReadView) -> bool:
-    """A server that takes no part in the cluster, such as one at a recovery target, is left to whoever uses it."""
+    """Holds only on the leader and its standbys. Any other server, such as one at a recovery target, is never killed."""
     return serving.must_act_on_failure(view) and (view.leads or situation(view) is Situation.FOLLOW)
 
 
@@ -43,6 +43,7 @@ def restart_goes_first(view: View) -> bool:
 
 @fact("a kill leaves no server here", "a job may start the server, or its postmaster is not known")
 def kill_is_final(view: View) -> bool:
+    """Holds if no server can run here after the kill. Only then is it safe to release the leader lock at once."""
     job_stops_server = view.running is not None and isinstance(view.running.job, Stop)
     job_may_start_server = view.busy and not job_stops_server
     postmaster_unknown = view.server.running and view.server.postmaster is None
@@ -54,7 +55,8 @@ def failovers_in_vain(view: ReadView) -> bool:
     return serving.recent_failovers(view) >= serving.MAX_FAILOVERS
 
 
-def _kill(view: View) -> tuple[KillServer, ...]:
+def _kill_effects(view: View) -> tuple[KillServer, ...]:
+    """Returns the effect that kills the server, or no effect if its postmaster is not known."""
     return () if view.server.postmaster is None else (KillServer(view.server.postmaster),)
 
 
@@ -62,19 +64,21 @@ def kill_and_give_way(view: ReadView) -> Plan:
     """Kills the primary and releases the leader lock, so that another member can take over."""
     plan = lead.release(view)
     memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
-    return replace(plan, effects=(*_kill(view), *plan.effects), memory=memory, reason=str(serving.failure(view)), alarm=True)
+    effects = (*_kill_effects(view), *plan.effects)
+    return replace(plan, effects=effects, memory=memory, reason=str(serving.failure(view)), alarm=True)
 
 
 def kill_to_restart(view: View) -> Plan:
     """Kills the server. The next cycle finds it crashed, and the usual rules start it again."""
     memory = view.memory.put(view.recall(Serving)._replace(restarted_at=view.now))
-    return Plan(_kill(view), memory, wake_in=waiting.SOON, reason=str(serving.failure(view)), alarm=True)
+    return Plan(_kill_effects(view), memory, wake_in=waiting.SOON, reason=str(serving.failure(view)), alarm=True)
 
 
 def lead_and_report(view: ReadView) -> Plan:
     """Continues as the leader, and reports how long the server has left to recover, or why nothing is done."""
     plan = lead.lead(view)
     time_left = serving.time_left(view)
+    # While the server may still recover, the next cycle comes within a second.
     if time_left > 0:
         outlook = f"it has {show_duration(time_left)} to recover"
         wake_in = min(time_left, 1.0, plan.wake_in or 1.0)

@@ -34,7 +34,7 @@ STANDBY_LEAD = (
         [cluster.cannot_follow, server.rebuild_allowed],
         standby_cluster.clone_remote,
     ),
-    # Every row below needs a running standby.
+    # Every rule below needs a running standby.
     rule("standby_lead.50", "the server is not ready: wait", [~server.standby], standby_cluster.wait_for_server),
     common.name_candidate("standby_lead.55"),
     rule(

@@ -70,14 +70,15 @@ class Rulebook:
     def rows_for(self, view: View) -> Table:
         """Returns the rules to try for this view, in order. The last one always holds."""
         job_runs = view.running is not None
-        return self._rows[situation(view), job_runs]
+        return self._rules_to_try[situation(view), job_runs]
 
     @cached_property
-    def _rows(self) -> dict[tuple[Situation, bool], Table]:
+    def _rules_to_try(self) -> dict[tuple[Situation, bool], Table]:
         """Returns the rules to try, by situation and by whether a job runs.
 
-        A job that owns nothing leaves the member in its situation. The rules about jobs are then tried before that
-        situation's table, except the last one, which always holds.
+        A job that runs beside the server, without owning it, does not put the member into the situation `job`. The rules
+        about jobs are then tried before the table of the member's situation. The last of them is left out, because it always
+        holds, so that the table would never be reached.
         """
         job_rules = self.tables[Situation.JOB][:-1]
         rows: dict[tuple[Situation, bool], Table] = {}

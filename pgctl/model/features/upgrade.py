@@ -188,9 +188,10 @@ class UpgradePlan(NamedTuple):
 
         `upgraded_from` is the system identifier of the data from which a live upgrade has made this data, if one has.
         """
-        return identifier in (self.old, self.new) or self._was_converted_from_old(upgraded_from)
+        return identifier in (self.old, self.new) or self.was_converted_from_old(upgraded_from)
 
-    def _was_converted_from_old(self, upgraded_from: str) -> bool:
+    def was_converted_from_old(self, upgraded_from: str) -> bool:
+        """Whether a live upgrade has made data, whose origin is `upgraded_from`, from the cluster's before this move."""
         return self.old != "" and upgraded_from == self.old
 
     def is_closed_to_clients(self, member: str, identifier: str | None, upgraded_from: str, leader: str | None) -> bool:
@@ -208,7 +209,7 @@ class UpgradePlan(NamedTuple):
             return False
         if not self.handed_over:
             # Its server is a subscriber as soon as its data have been converted to the new version.
-            return not self.fault and self._was_converted_from_old(upgraded_from)
+            return not self.fault and self.was_converted_from_old(upgraded_from)
         former_leader_holds_lock = leader == self.leader
         return identifier == self.new and former_leader_holds_lock
 

@@ -1,8 +1,9 @@
 """These are the facts that the rules of a major upgrade test. `ha.facts.server` says how to add one.
 
-Each fact has one sentence for when it holds, and one for when it does not. `upgrade` is the plan of the upgrade in the DCS.
-Its `keeper` is the member that keeps the former version for a rollback, and `fault` is the error that ends it. It is
-`revocable` until the other version's data is authoritative.
+`view.cluster.upgrade` is the *plan* of the last upgrade, as the DCS stores it. The plan is `open` until the upgrade is done
+or given up, and `revocable` until the new version's data is authoritative. Its `fault` is the error that ends the upgrade,
+and its `keeper` is the member that keeps the former version for a rollback. An upgrade has one of two methods: *in place*,
+with pg_upgrade on the stopped leader, or *live*, with logical replication.
 
 In a live upgrade one standby, the `new_primary`, gets the new version first, and other standbys may *clone* it beside their
 own data. The leader then *hands over*: it stops, and releases the leader lock. The new primary *claims* its data, by a note
@@ -13,7 +14,7 @@ from pgctl.ha.failover import failover_requests
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.features.upgrade import Step
+from pgctl.model.features.upgrade import IN_PLACE, LIVE, Step
 from pgctl.model.server.server_state import Phase
 from pgctl.upgrade.rules import fallback, in_place, live, rollback
 from pgctl.upgrade.rules.jobs import CopyUpgrade, HandOverUpgrade
@@ -29,7 +30,8 @@ def show_plan(view: ReadView) -> str:
 
 @fact("an upgrade in place can still be given up", "no upgrade can be given up", show_plan)
 def upgrade_revocable(view: ReadView) -> bool:
-    return in_place.open_plan(view).revocable
+    upgrade = view.cluster.upgrade
+    return upgrade.method == IN_PLACE and upgrade.revocable
 
 
 @fact(
@@ -38,6 +40,7 @@ def upgrade_revocable(view: ReadView) -> bool:
     show_plan,
 )
 def upgraded_here(view: ReadView) -> bool:
+    """Holds after pg_upgrade has converted the data here, until the plan declares that data authoritative."""
     return view.cluster.upgrade.awaits_commit(view.server.system_identifier)
 
 
@@ -46,6 +49,7 @@ def upgraded_here(view: ReadView) -> bool:
 
 @fact("this member is to get the new major version first", "this member is not about to get a new major version", show_plan)
 def to_be_upgraded_first(view: ReadView) -> bool:
+    """Holds on the new primary once the leader has created its publications, so that no change can be missed."""
     return live.is_new_primary(view) and view.cluster.upgrade.step == Step.PUBLISHED
 
 
@@ -55,7 +59,8 @@ def to_be_upgraded_first(view: ReadView) -> bool:
     show_plan,
 )
 def follows_former_version(view: ReadView) -> bool:
-    return live.is_new_primary(view) and in_place.is_built_by_live_upgrade(view)
+    """Holds on the new primary from the conversion of its data until the handover."""
+    return live.is_new_primary(view) and view.cluster.upgrade.was_converted_from_old(view.server.upgraded_from)
 
 
 @fact("a step of the live upgrade has failed here", "no step of a live upgrade has failed here")
@@ -102,8 +107,9 @@ def clone_needs_a_step(view: ReadView) -> bool:
     "the server was not shut down for a new major version",
 )
 def handed_over_to_new_version(view: ReadView) -> bool:
-    upgrade = live.open_plan(view)
-    return upgrade.open and not upgrade.fault and live.has_succeeded(view, HandOverUpgrade)
+    upgrade = view.cluster.upgrade
+    is_live_upgrade_under_way = upgrade.method == LIVE and upgrade.open and not upgrade.fault
+    return is_live_upgrade_under_way and live.has_succeeded(view, HandOverUpgrade)
 
 
 @fact(
@@ -113,8 +119,10 @@ def handed_over_to_new_version(view: ReadView) -> bool:
 )
 def about_to_lead_new_version(view: ReadView) -> bool:
     """This lasts only a moment: the former leader has stopped its server, and its data is no longer the cluster's."""
-    upgrade = live.open_plan(view)
-    return upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me and view.cluster.leader_name == upgrade.leader
+    upgrade = view.cluster.upgrade
+    has_just_handed_over = upgrade.method == LIVE and upgrade.open and upgrade.step == Step.UPGRADED
+    former_leader_holds_lock = view.cluster.leader_name == upgrade.leader
+    return has_just_handed_over and upgrade.new_primary == view.me and former_leader_holds_lock
 
 
 @fact(
@@ -124,7 +132,8 @@ def about_to_lead_new_version(view: ReadView) -> bool:
 )
 def keeps_former_version(view: ReadView) -> bool:
     upgrade = view.cluster.upgrade
-    return upgrade.keeper == view.me and view.server.system_identifier == upgrade.old
+    identifier_before_upgrade = upgrade.old
+    return upgrade.keeper == view.me and view.server.system_identifier == identifier_before_upgrade
 
 
 @fact(
@@ -133,16 +142,22 @@ def keeps_former_version(view: ReadView) -> bool:
     show_plan,
 )
 def upgrade_needs_a_step(view: ReadView) -> bool:
-    """A mere cleanup after an upgrade does not delay a switchover that is due, because the next leader can do it too."""
+    """Holds if the leader has to advance an upgrade, or to clean up after an upgrade or its rollback.
+
+    A switchover or failover that is due goes before a cleanup, because the next leader can clean up too.
+    """
     upgrade = view.cluster.upgrade
     is_being_given_up = upgrade.revocable and upgrade.fault != ""
-    if upgrade.open and not is_being_given_up:
+    is_advancing = upgrade.open and not is_being_given_up
+    if is_advancing:
         return True
-    needs_cleanup = (
-        # An upgrade that is still open here is being given up.
-        upgrade.open or rollback.needs_ending(view) or rollback.is_stalled(view) or in_place.has_unused_prepared_data(view)
-    )
+    needs_cleanup = is_being_given_up or _has_leftovers_to_remove(view)
     return needs_cleanup and not failover_requests.is_due(view)
+
+
+def _has_leftovers_to_remove(view: ReadView) -> bool:
+    """Returns whether the leader still keeps something for a rollback that has ended or stalled, or for a failed upgrade."""
+    return rollback.needs_ending(view) or rollback.is_stalled(view) or in_place.has_unused_prepared_data(view)
 
 
 @fact("the job under way is for an upgrade that no longer needs it", "no job of an upgrade has become needless", show_plan)
@@ -160,7 +175,7 @@ def upgrade_unclaimed(view: ReadView) -> bool:
 
 @fact("this member may acquire the leader lock next", "this member is not about to acquire the leader lock")
 def may_acquire_lock(view: View) -> bool:
-    return situation(view) in (Situation.RACE, Situation.RESTING)  # there is no leader, or the cluster is paused
+    return situation(view) in (Situation.RACE, Situation.RESTING)  # RACE: no leader; RESTING: paused, without the lock
 
 
 @fact(
