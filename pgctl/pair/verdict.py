@@ -4,8 +4,9 @@ The *partner* is the other cluster of the pair. The `Link` holds the last report
 the partner has not answered. `CHECKS`, at the end, lists the checks. A finding's `follows` names the checks that would
 explain it.
 
-Each change of roles begins a numbered *term*, which is `forced` if an emergency promotion began it. The link is *broken*
-once the partner has not answered for a few seconds.
+Each change of roles begins a numbered *term*, which is `forced` if an emergency promotion began it. The promoted cluster
+may *withdraw* that promotion, which gives the primary role back to its partner in another forced term. The link is
+*broken* once the partner has not answered for a few seconds.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -36,6 +37,11 @@ _PROMOTE_COMMAND = "pgctl promote-cluster"
 
 def _find_link(reading: Reading, pair: Pair) -> Link | None:
     return readiness.link_from_statuses(reading.answers, pair, reading.cluster.leader_name if reading.cluster else None)
+
+
+def _knows_it_is_primary(link: Link) -> bool:
+    """Returns whether the reporting member has evidence that its cluster is still the primary one of the pair."""
+    return link.own.cleared_ago is not None
 
 
 def _needing_link(find: Callable[[Reading, Pair, Link], Iterable[Finding]]) -> Callable[[Reading], Iterable[Finding]]:
@@ -73,7 +79,6 @@ def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[F
         f"restore the link, and the cluster continues by itself. If you cannot, run `pgctl status` at {pair.partner}. "
         f"Run `{_PROMOTE_COMMAND}` here only if {pair.partner} accepts no writes and will not be promoted"
     )
-    is_known_to_be_primary = link.own.cleared_ago is not None
     if pair.step is Step.HANDED_OVER:
         yield Finding(f"{reading.scope} has handed over to {pair.partner}, which has not confirmed that", evidence, remedy)
     elif pair.step is Step.TAKING_OVER and not pair.term.forced:
@@ -83,7 +88,7 @@ def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[F
         )
     elif reading.known_cluster and readiness.partner_was_promoted(reading.known_cluster, link):
         return  # `_promoted_partner` reports this
-    elif pair.is_primary and not is_known_to_be_primary:
+    elif pair.is_primary and not _knows_it_is_primary(link):
         problem = f"{reading.scope} was out of service, and cannot ask {pair.partner} whether that was promoted meanwhile"
         yield Finding(problem, evidence, remedy)
 
@@ -108,17 +113,20 @@ def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fi
 
 
 def _still_gets_commits(reading: Reading, link: Link) -> bool:
-    """Returns whether commits have arrived since the partner's agents stopped answering.
+    """Returns whether commits of the partner have arrived that were made after the link broke.
 
-    Its primary still runs then, and perhaps only the REST port is blocked.
+    The partner's primary still runs then, and perhaps only the REST port is blocked.
     """
     committed_at = readiness.last_commit_time(link.own)
     if committed_at is None or not link.own.streams:
         return False
-    # The commit's time is by the other site's clock. It must be later than the break of the link, even with a clock skew.
-    max_commit_age = (reading.now - committed_at).total_seconds() + _CLOCK_SKEW
-    broken_for = link.silent_for - readiness.LINK_BROKEN_AFTER
-    return 0 <= max_commit_age < broken_for
+    seconds_since_break = link.silent_for - readiness.LINK_BROKEN_AFTER
+    # The other site's clock has dated the commit, so the commit may be older than it seems.
+    apparent_commit_age = (reading.now - committed_at).total_seconds()
+    max_commit_age = apparent_commit_age + _CLOCK_SKEW
+    if max_commit_age < 0:  # the commit is dated in the future, so that clock proves nothing
+        return False
+    return max_commit_age < seconds_since_break
 
 
 def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
@@ -224,8 +232,7 @@ def _status_lines(reading: Reading) -> Iterator[tuple[str, str]]:
     yield partner_label, _partner_line(pair, link)
     if link is not None and (link.own.accepts_writes or not pair.is_primary):
         yield _AT_RISK_LABEL, _describe_commits_at_risk(reading.scope, pair, link)
-    is_in_service = link is not None and link.own.cleared_ago is not None
-    if is_in_service and readiness.restart_would_wait(pair, link):
+    if link is not None and _knows_it_is_primary(link) and readiness.restart_would_wait(pair, link):
         yield "Restart", readiness.describe_waiting_restart(reading.scope, pair)
     if left_behind := _describe_set_aside_commits(cluster, pair):
         yield "Left behind", left_behind
@@ -311,23 +318,27 @@ def _gauges(reading: Reading) -> Iterator[tuple[str, str, float]]:
 _LOST_WITH_SITE = "What is committed meanwhile is lost with the primary's site."
 _ERROR = Severity.ERROR
 _WARNING = Severity.WARNING
+_DCS_ALARM_CHECK = "store-alarm"
+_STANDBY_CHECK = "standby"
+"""The ids of the two general checks after which the verdict lists those of a pair."""
 
 CHECKS = (
     Check("pair-promoted", _ERROR, "Both clusters may accept writes, and the commits of one will be set aside.",
-          _promoted_partner, Impact.PROBLEM, after="store-alarm", is_outage=True),
+          _promoted_partner, Impact.PROBLEM, after=_DCS_ALARM_CHECK, is_outage=True),
     Check("pair-waits", _ERROR, "No writes are accepted here meanwhile.", _needing_link(_waiting_for_partner),
-          Impact.PROBLEM, after="store-alarm", is_outage=True),
+          Impact.PROBLEM, after=_DCS_ALARM_CHECK, is_outage=True),
     Check("primary-cluster", _ERROR, "Clients may be unable to write at either site.", _needing_link(_no_primary_cluster),
-          Impact.PROBLEM, after="standby", is_outage=True),
-    Check("pair-link", _ERROR, _LOST_WITH_SITE, _needing_link(_broken_link), Impact.RISK, after="standby"),
-    Check("remote-primary", _ERROR, _LOST_WITH_SITE, needing_dcs(_leader_not_streaming), Impact.RISK, after="standby"),
-    Check("standby-cluster", _ERROR, _LOST_WITH_SITE, _needing_link(_lagging_standby_cluster), Impact.RISK, after="standby"),
+          Impact.PROBLEM, after=_STANDBY_CHECK, is_outage=True),
+    Check("pair-link", _ERROR, _LOST_WITH_SITE, _needing_link(_broken_link), Impact.RISK, after=_STANDBY_CHECK),
+    Check("remote-primary", _ERROR, _LOST_WITH_SITE, needing_dcs(_leader_not_streaming), Impact.RISK, after=_STANDBY_CHECK),
+    Check("standby-cluster", _ERROR, _LOST_WITH_SITE, _needing_link(_lagging_standby_cluster),
+          Impact.RISK, after=_STANDBY_CHECK),
     Check("pair-terms", _ERROR, "Settings do not reach the standby cluster, and a switchover to it is refused.",
-          _needing_link(_conflicting_terms), Impact.RISK, after="standby"),
+          _needing_link(_conflicting_terms), Impact.RISK, after=_STANDBY_CHECK),
     Check("pair-names", _ERROR, "A commit may count as synchronous, and be lost in a failover.",
-          _needing_link(_common_names), Impact.RISK, after="standby"),
+          _needing_link(_common_names), Impact.RISK, after=_STANDBY_CHECK),
     Check("pair-proxies", _WARNING, "Applications that connect through the proxies cannot follow a switch.",
-          _needing_link(_different_proxies), after="standby"),
+          _needing_link(_different_proxies), after=_STANDBY_CHECK),
 )  # fmt: skip
 
 EXTENSION = Extension(CHECKS, _status_lines, (_STANDBY_CLUSTER_LABEL, _FOLLOWS_LABEL, _AT_RISK_LABEL), _gauges)

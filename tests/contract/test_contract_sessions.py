@@ -88,12 +88,12 @@ def test_an_error_leaves_the_session_as_it_is_and_an_ended_one_is_closed(connect
 
 def test_a_statement_is_begun_now_and_its_answer_awaited_later(connect: Connect) -> None:
     with connect() as session:
-        session.begin("SELECT 1 / 0")
+        session.send_statement("SELECT 1 / 0")
         with pytest.raises(QueryFailed, match="division by zero"):
-            session.end(soon())
-        session.begin("SELECT pg_sleep(60)")
+            session.await_statement(soon())
+        session.send_statement("SELECT pg_sleep(60)")
         with pytest.raises(NoAnswer):
-            session.end(Instant(CLOCK.now() + 0.2))
+            session.await_statement(Instant(CLOCK.now() + 0.2))
         assert session.closed
 
 

@@ -41,6 +41,27 @@ _MAX_VERIFIED_PAGES = 10
 _MAX_PUBLISHED_TABLES = 3
 
 
+class _RepairedFailures:
+    """Remembers which checksum failures are repaired, because the server never lowers its counters of them."""
+
+    def __init__(self) -> None:
+        self._counters_at_repair: tuple[ChecksumFailures, ...] | None = ()
+        """The server's counters at the last repair. They are None from the repair until the next reading."""
+
+    def note_repair(self) -> None:
+        """Notes that the last damaged page was repaired or dropped, so that all failures until now are repaired."""
+        self._counters_at_repair = None
+
+    def note_counters(self, counters: tuple[ChecksumFailures, ...]) -> None:
+        """Keeps the counters, if this is their first reading after a repair."""
+        if self._counters_at_repair is None:
+            self._counters_at_repair = counters
+
+    def unrepaired(self, counters: tuple[ChecksumFailures, ...]) -> tuple[ChecksumFailures, ...]:
+        """Returns the counters that have changed since the last repair."""
+        return tuple(counter for counter in counters if counter not in (self._counters_at_repair or ()))
+
+
 class Databases(Collector):
     """Runs the rounds. Its session also takes the samples for `Subscriptions`, because a login costs more than queries."""
 
@@ -52,19 +73,17 @@ class Databases(Collector):
         super().__init__(services)
         self._files = files
         self._subscriptions = subscriptions
-        self._trials = DatabaseTrials(self._publish_progress)
-        self._published_failures = self._trials.failures
+        self._trials = DatabaseTrials(self._publish_progress_and_changed_trials)
+        self._published_failed_trials = self._trials.failures
         self._last_full_round_key: object = None
         """The value of `_full_round_key` at the last full round."""
         self._catalogs_read_at = -_CATALOGS_GOOD_FOR
         self._suspect_pages: deque[Page] = deque(maxlen=_MAX_VERIFIED_PAGES)
         self._damaged_pages: tuple[Page, ...] = ()
-        self._checksum_failures: tuple[ChecksumFailures, ...] | None = None
-        """The server's counters of checksum failures, or None if this run could not read them."""
-        self._needs_counters_at_repair = False
-        """The last damaged page is gone, so the next reading of the counters becomes `_checksum_failures_at_repair`."""
-        self._checksum_failures_at_repair: tuple[ChecksumFailures, ...] = ()
-        """The server's counters when the last damaged page was repaired or dropped. The server never lowers them."""
+        self._has_server_answered = False
+        """Whether this round could query the server, at least up to its `_checksum_counters`."""
+        self._checksum_counters: tuple[ChecksumFailures, ...] = ()
+        self._repaired_failures = _RepairedFailures()
 
     def condition(self, view: View) -> object:
         """Returns a value that changes with the server, and when a full round is due, so that each change causes a run."""
@@ -93,10 +112,11 @@ class Databases(Collector):
             self._files.needs_recheck = True
         volumes = data_check.volumes(instance, tail.files(instance))
         self._publish(view, MemberReport(obstacles=data_check.obstacles(instance.data_dir), volumes=volumes), "data files")
-        self._checksum_failures = None  # `_read_server` sets it again if the server answers
+        self._has_server_answered = False
         self._query(partial(self._read_server, view), _QUERIES_WITHIN)
         self._verify_pages(view, instance)
-        self._publish_checksum_failures(view)
+        if self._has_server_answered:
+            self._publish_checksum_failures(view)
         return _HEALTHY_INTERVAL if self._is_healthy(view) and self._trials.may_skip_a_round else None
 
     def _request_trials(self, view: View, trigger: Trigger, instance: Instance) -> None:
@@ -109,7 +129,7 @@ class Databases(Collector):
 
     def _is_healthy(self, view: View) -> bool:
         """Returns whether the server has answered this round, has no damaged page, and could start again."""
-        return self._checksum_failures is not None and not self._damaged_pages and not view.server.start_error
+        return self._has_server_answered and not self._damaged_pages and not view.server.start_error
 
     def _read_server(self, view: View, conn: Connection, deadline: Instant) -> None:
         """Reads and publishes all that needs a session, and then runs this round's trials."""
@@ -117,13 +137,14 @@ class Databases(Collector):
         names = observations.databases(conn, deadline)
         with suppress(ServerError):
             self._publish(view, MemberReport(limits=observations.limits(conn, deadline)), "limits")
-            self._checksum_failures = observations.checksum_failures(conn, deadline)
+            self._checksum_counters = observations.checksum_failures(conn, deadline)
+            self._has_server_answered = True
             if observations.has_refused_setting(conn, deadline):
                 self._files.needs_recheck = True
             self._subscriptions.sample(conn, deadline)
         self._trials.try_databases(self._services.server.configured(), names, conn)
         self._publish_trials(view)
-        self._publish_progress()
+        self._publish_progress_and_changed_trials()
 
     def _read_catalogs(self, view: View, conn: Connection, deadline: Instant) -> None:
         with suppress(ServerError):  # the trial of its database reports a lasting error, such as of a locale
@@ -131,7 +152,7 @@ class Databases(Collector):
 
     def _publish_trials(self, view: View) -> None:
         """Publishes the failed trials, and what the trials have read in all databases."""
-        self._published_failures = self._trials.failures
+        self._published_failed_trials = self._trials.failures
         collations: dict[str, str] = {}
         unlogged_tables: list[str] = []
         for report in self._trials.databases.values():
@@ -144,11 +165,12 @@ class Databases(Collector):
         )
         self._publish(view, fields)
 
-    def _publish_progress(self) -> None:
-        """Publishes how far the trials are. A changed outcome does not wait for the end of a long round."""
+    def _publish_progress_and_changed_trials(self) -> None:
+        """Publishes how many trials remain, and their results too if those have changed, since a round may take long."""
         published = self._services.published_state
+        have_results_changed = self._trials.failures != self._published_failed_trials
         # While `failed_trials` is None, no round has published its result for the running server yet.
-        if self._trials.failures != self._published_failures and published.observations.failed_trials is not None:
+        if have_results_changed and published.observations.failed_trials is not None:
             self._publish_trials(published.last_view)
         progress = MemberReport(trials_left=self._trials.remaining_in_round, untried_databases=len(self._trials.untried))
         published.collected.put("progress of trials", Part(progress))
@@ -161,19 +183,14 @@ class Databases(Collector):
         # `is_sound` returns None for a page that is empty or no longer exists, which is not damaged either.
         self._damaged_pages = tuple(page for page in pages if data_check.is_sound(instance.data_dir, page) is False)
         if previously_damaged and not self._damaged_pages:
-            self._needs_counters_at_repair = True
+            self._repaired_failures.note_repair()
         self._publish(view, MemberReport(damaged_pages=self._damaged_pages), "pages")
 
     def _publish_checksum_failures(self, view: View) -> None:
         """Publishes the server's counters. After a repair, a counter is left out until it rises or a page is damaged."""
-        if self._checksum_failures is None:
-            return
-        if self._needs_counters_at_repair:
-            self._checksum_failures_at_repair = self._checksum_failures
-            self._needs_counters_at_repair = False
-        failures = self._checksum_failures
-        if not self._damaged_pages:
-            failures = tuple(counter for counter in failures if counter not in self._checksum_failures_at_repair)
+        counters = self._checksum_counters
+        self._repaired_failures.note_counters(counters)
+        failures = counters if self._damaged_pages else self._repaired_failures.unrepaired(counters)
         self._publish(view, MemberReport(checksum_failures=failures), "checksum failures")
 
 

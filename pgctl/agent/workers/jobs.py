@@ -219,7 +219,9 @@ class Jobs:
         steps = replace(
             self._steps, cancelled=cancelled.is_set, change=self._change_state, later_conf=lambda: self._latest_conf
         )
-        return replace(steps, commit=self._end_preparation, server=steps.server.for_job(steps.tell, steps.cancelled))
+        return replace(
+            steps, end_withdrawal_period=self._end_preparation, server=steps.server.for_job(steps.tell, steps.cancelled)
+        )
 
     def _end_preparation(self) -> bool:
         """Ends the time in which an operator may withdraw the job. Returns False if the job is withdrawn already."""

@@ -63,7 +63,7 @@ def _change_restore_command(steps: Steps, conf: ServerConfig) -> None:
     needs_restart = files.known_major(server.instance.data_dir) < version.RESTORE_COMMAND_RELOADS
     if needs_restart and server.is_running() and not steps.cancelled():
         server.check_restart(conf)
-        steps.shut_down(_SHUTDOWN_WITHIN, steps.holdup_watcher(), drain=True)
+        steps.shut_down(_SHUTDOWN_WITHIN, steps.restart_watcher(), drain=True)
         steps.start(conf, steps.after(PROMOTE_WITHIN))
 
 
@@ -103,7 +103,7 @@ def recover_beside_primary(steps: Steps, job: RecoverBeside) -> str:
     used_source = _restore_from_any_archive(steps, job, history, run_restore)
     server.checkpoint(deadline=steps.after(PROMOTE_WITHIN))
     # Until here the job has left the running server alone. From now on it has the server and its data to itself.
-    steps.take(Owns.DATA)
+    steps.set_ownership(Owns.DATA)
     steps.tell_state(State.RESTARTING)
     with steps.poolers_paused():
         steps.shut_down(_SHUTDOWN_WITHIN)

@@ -88,7 +88,7 @@ def read_backups(server: Server, cancelled: Cancelled, source: Source | None = N
     outside the loop. Raises ServerError, also if no archive is configured.
     """
     instance = replace(server.configured(), cancelled=cancelled)
-    is_second_repository = source is not None and source.lags  # only the second repository gets its WAL late
+    is_second_repository = source is not None and source.gets_forwarded_wal  # no other archive does
     if is_second_repository:  # the time of the last backup is noted only for the first one
         _, backups = base_backup.read_backups(instance, source)
         return BackupList(str(source), backups)

@@ -86,10 +86,10 @@ def read_backups(instance: Instance, source: Source | None = None) -> tuple[Sour
     """
     source = source or sources.all_configured(instance)[0]
 
-    def ask(command: Sequence[str]) -> tuple[str, ...]:
+    def run_listing(command: Sequence[str]) -> tuple[str, ...]:
         return instance.run_script(command, instance.after(_ASK_WITHIN)).require(f"{source} did not list its backups")
 
-    return source, source.backups(ask)
+    return source, source.backups(run_listing)
 
 
 def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry_run: bool = False) -> Restore:
@@ -104,7 +104,7 @@ def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry
         keys = pgbackrest.read_keys(instance, source.ordinal if isinstance(source, OwnRepository) else Ordinal.FIRST)
         history = find_history(instance, goal, backups, source)
         backup = choose(instance, goal, source, backups, history)
-        source.restore(backup, instance.data_dir)  # only builds the commands, and raises if it cannot
+        source.commands_to_restore(backup, instance.data_dir)  # raises now if this backup cannot be restored
         _require_disk_space(instance.data_dir, backup)
         if not (command := archived_wal.restore_command(instance, source)):
             hint = "Set postgresql.recovery_conf.restore_command, with which WAL comes from the archive."
@@ -137,7 +137,10 @@ def _verify_backup(instance: Instance, source: Source, backup: Backup) -> None:
 
 
 def _try_commit_on_leader(instance: Instance, leader: Upstream) -> None:
-    """Commits a transaction on the leader, so that a second recovery can reach any target until now."""
+    """Commits a transaction on the leader, if it answers, before the recovery gives up the leader's history.
+
+    The operator may find the target too early, and recover again to a later one. That target needs a commit after it too.
+    """
     deadline = instance.after(_COMMITTED_WITHIN)
     with suppress(ServerError), connection.remote(instance, leader, instance.section.superuser, deadline) as conn:
         _commit(conn, deadline)
@@ -156,22 +159,27 @@ def choose(instance: Instance, goal: Goal, source: Source, backups: Sequence[Bac
 
 def find_history(instance: Instance, goal: Goal, backups: Sequence[Backup], source: Source | None = None) -> TimelineHistory:
     """Returns the timeline history that leads to the recovery target. Raises ServerError."""
-    current_history = goal.current_history._replace(
-        timeline=goal.current_history.timeline or segments.newest_timeline(instance) or 1
-    )
+    current_timeline = goal.current_history.timeline or segments.newest_timeline(instance) or 1
+    current_history = goal.current_history._replace(timeline=current_timeline)
     with archived_wal.fetching(instance, archived_wal.restore_command(instance, source)) as fetcher:
-
-        def history_of(timeline: int) -> TimelineHistory | None:
-            local = timeline_history.local_if_readable(instance, timeline)
-            is_known_locally = timeline == 1 or (local and local.switches)
-            return local if is_known_locally or not fetcher.command else fetcher.history(timeline)
-
+        history_of = partial(_read_history, instance, fetcher)
         history = served.history_at_target(
             goal._replace(current_history=current_history), _backups_of_this_cluster(instance, backups), history_of
         )
     if history is None:
         raise ServerError(f"the archive lacks the history file of the timeline that served at {goal.to}")
     return history
+
+
+def _read_history(instance: Instance, fetcher: Fetcher, timeline: int) -> TimelineHistory | None:
+    """Returns a timeline's history from pg_wal, or else from the archive. Returns None if neither has it."""
+    local_history = timeline_history.local_if_readable(instance, timeline)
+    if timeline == 1:  # the first timeline has no history file to fetch
+        return local_history
+    if local_history and local_history.switches:  # a file without a timeline switch is of no use
+        return local_history
+    has_restore_command = bool(fetcher.command)
+    return fetcher.history(timeline) if has_restore_command else local_history
 
 
 def _backups_of_this_cluster(instance: Instance, backups: Sequence[Backup]) -> list[Backup]:
@@ -194,7 +202,7 @@ def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, history: Timeli
         # The leader's newest WAL is of no use if the target lies on an earlier, abandoned history.
         if goal.leader is not None and history.timeline >= goal.current_history.timeline:
             instance.progress("waiting for the leader to archive its newest WAL")
-            if source.lags:
+            if source.gets_forwarded_wal:
                 _await_forwarding(fetcher, goal.leader)
             else:
                 _await_archiving(instance, goal.leader, goal.to)
@@ -266,7 +274,7 @@ def _await_archiving(instance: Instance, leader: Upstream, to: datetime) -> None
             if not is_archiving:
                 log.warning("%s does not archive its WAL: the newest may be missing in the archive", leader.name)
                 return
-            if last_archived_at != previously_archived_at:  # it works off a backlog
+            if last_archived_at != previously_archived_at:  # the archiver is working off a backlog, so it gets more time
                 previously_archived_at = last_archived_at
                 deadline = instance.after(_ARCHIVED_WITHIN)
             if instance.cancelled() or instance.clock.now() > deadline - 1:  # another query would run into the deadline

@@ -62,7 +62,7 @@ def restore(instance: Instance, plan: Restore, reason: str, permission: Permissi
             return measuring_instance.cancelled()
 
         description = f"the restore of the backup {plan.backup.label}"
-        for command in plan.source.restore(plan.backup, staged):
+        for command in plan.source.commands_to_restore(plan.backup, staged):
             script.run_command(replace(instance, cancelled=free_space_and_poll), description, command, {}, plan.explain)
         _prepare_for_recovery(instance, plan, staged)
         _remove_replaced_data(staged, reason, permission)

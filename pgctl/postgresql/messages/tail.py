@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
@@ -35,10 +35,36 @@ _MAX_SEARCHED_BYTES = 512 * 1024**2
 """If a file has grown by more than this since the last reading, the older part is skipped."""
 _MAX_BYTES_PER_KEYWORD = 1024**2
 """Bytes that are parsed for one keyword in a reading, so that a flood of one message hides no other."""
-_PROGRAM_OUTPUT = rb"\n(?![\t\n]|(?:[^:\n]*+:)+?  )."
-"""Matches the start of a line that is not indented and has no label such as `LOG:  `, which is a program's output."""
+_PROGRAM_OUTPUT = rb"""(?x)
+    \n
+    (?! [\t\n] )                 # the line is neither indented nor empty,
+    (?! (?:[^:\n]*+:)+? [ ]{2} ) # and has no colon with two spaces after it, as in the label `LOG:  `
+    .
+"""
+"""Matches the start of a line that a program has written, and not the server."""
 _SERVER_START = r"PostgreSQL \d+.*, \d\d-bit"
 """The server's version, which it logs at each start in any language."""
+
+
+class _Position(NamedTuple):
+    """Says how far a file has been read. The inode shows whether the path still names that file."""
+
+    inode: int
+    offset: int
+    """The offset after the last complete line."""
+
+
+class _Block(NamedTuple):
+    """A part of a file, which begins at `offset`."""
+
+    offset: int
+    text: bytes
+    """The part, with the byte before it in front, so that a record at its very start has a boundary too."""
+
+    def offset_after(self, newline_index: int) -> int:
+        """Returns the file offset of the line that follows the newline at this index of `text`."""
+        offset_of_text = self.offset - 1
+        return offset_of_text + newline_index + 1
 
 
 class Tail:
@@ -48,8 +74,7 @@ class Tail:
         self._first_search_bytes = first_search_bytes
         self._files: dict[Path, str] = {}
         """The format of each file that was current at the last reading."""
-        self._positions: dict[Path, tuple[int, int]] = {}
-        """The inode of each file, and the offset after its last complete line."""
+        self._positions: dict[Path, _Position] = {}
 
     def read(self, instance: Instance) -> list[Entry]:
         """Returns the new entries. A file that cannot be read has none."""
@@ -77,8 +102,9 @@ class Tail:
                     _copy_end(log, log.with_name(f"{log.name}.old"))
                 # What was logged since the reading above is fetched just before the truncation, and parsed afterwards.
                 with log.open("r+b") as file:
-                    _, offset = self._positions.pop(log, (0, LARGEST))
-                    file.seek(offset)
+                    position = self._positions.pop(log, None)
+                    # If the reading above has failed, there is no position, and the first `LARGEST` bytes are given up.
+                    file.seek(LARGEST if position is None else position.offset)
                     unread = file.read(LARGEST)
                     file.truncate(0)
                 entries += _parse_range(io.BytesIO(unread), 0, len(unread), _parser(instance, "stderr"))
@@ -86,17 +112,17 @@ class Tail:
 
     def _read_file(self, instance: Instance, path: Path, kind: str) -> list[Entry]:
         status = os.stat(path)
-        inode, offset = self._positions.get(path, (0, 0))
+        inode, offset = self._positions.get(path, _Position(inode=0, offset=0))
         is_same_file = inode == status.st_ino and offset <= status.st_size  # otherwise it has been replaced, or truncated
         is_first_reading = not self._files
         max_searched_bytes = self._first_search_bytes if is_first_reading else _MAX_SEARCHED_BYTES
         begin = max(offset if is_same_file else 0, status.st_size - max_searched_bytes)
-        self._positions[path] = status.st_ino, begin
+        self._positions[path] = _Position(status.st_ino, begin)
         if begin == status.st_size:
             return []
         with path.open("rb") as file:
             entries = list(_parse_range(file, begin, status.st_size, _parser(instance, kind)))
-            self._positions[path] = status.st_ino, file.tell()
+            self._positions[path] = _Position(status.st_ino, file.tell())
         if is_same_file:
             return entries
         starts = [index for index, entry in enumerate(entries) if re.search(_SERVER_START, entry.message[:500])]
@@ -149,28 +175,43 @@ def _parse_range(file: BinaryIO, offset: int, end: int, parser: Parser) -> Itera
     parsed_bytes: Counter[bytes] = Counter()
     while end - offset > _BLOCK:
         block = _read_block(file, offset, _BLOCK)
-        # The last record with a whole prefix may continue in the next block, so the next block begins with that record.
-        last_record_start = max(0, _record_start(block, len(block) - LONGEST_PREFIX, parser))
-        yield from _search_entries(block[:last_record_start], parser, parsed_bytes)
-        offset += last_record_start or _BLOCK  # a record that fills a whole block is skipped
+        cut = _start_of_last_record(block.text, parser)
+        if cut > 0:  # the last record may continue beyond this block, so the next block begins with it
+            yield from _search_entries(block.text[:cut], parser, parsed_bytes)
+            offset = block.offset_after(cut)
+        else:  # a record that fills a whole block is skipped
+            offset += _BLOCK
 
     last_block = _read_block(file, offset, end - offset)
-    lines_end = max(0, last_block.rfind(b"\n"))  # the server may still be writing the line after that
-    first_of_newest = parser.boundary.search(last_block, max(0, lines_end - _ALWAYS_PARSED_BYTES), lines_end)
-    newest_start = first_of_newest.start() if first_of_newest else lines_end
-    yield from _search_entries(last_block[:newest_start], parser, parsed_bytes)
-    yield from parser.entries(last_block[newest_start:lines_end])
-    file.seek(offset + lines_end)
+    last_newline = max(0, last_block.text.rfind(b"\n"))  # the server may still be writing the line after it
+    newest_start = _start_of_newest_records(last_block.text, last_newline, parser)
+    yield from _search_entries(last_block.text[:newest_start], parser, parsed_bytes)
+    yield from parser.entries(last_block.text[newest_start:last_newline])
+    file.seek(last_block.offset_after(last_newline))
 
 
-def _read_block(file: BinaryIO, offset: int, size: int) -> bytes:
-    """Returns `size` bytes from `offset` on, after the byte before them: a record is recognized by the preceding newline."""
+def _read_block(file: BinaryIO, offset: int, size: int) -> _Block:
+    """Reads `size` bytes from `offset` on. The start of the file counts as following a newline."""
     file.seek(max(0, offset - 1))
     preceding_byte = file.read(1) if offset else b"\n"
-    return preceding_byte + file.read(size)
+    return _Block(offset, preceding_byte + file.read(size))
 
 
-def _search_entries(block: bytes, parser: Parser, parsed_bytes: Counter[bytes]) -> Iterator[Entry]:
+def _start_of_last_record(text: bytes, parser: Parser) -> int:
+    """Returns the index of the last certain boundary, or -1.
+
+    Only a line's label shows whether the line begins a record. Near the end of the text, the label may be cut off.
+    """
+    return _record_start(text, len(text) - LONGEST_PREFIX, parser)
+
+
+def _start_of_newest_records(text: bytes, end: int, parser: Parser) -> int:
+    """Returns the index of the first boundary in the `_ALWAYS_PARSED_BYTES` before the index `end`, or else `end`."""
+    boundary = parser.boundary.search(text, max(0, end - _ALWAYS_PARSED_BYTES), end)
+    return boundary.start() if boundary else end
+
+
+def _search_entries(text: bytes, parser: Parser, parsed_bytes: Counter[bytes]) -> Iterator[Entry]:
     """Yields the entries of the records that contain a keyword or the output of a program, in the order of the log.
 
     `parsed_bytes` counts how much each search has found in this reading. A search ends when its count reaches the limit.
@@ -180,32 +221,32 @@ def _search_entries(block: bytes, parser: Parser, parsed_bytes: Counter[bytes]) 
     def collect_records(search_name: bytes, find_from: Callable[[int], int]) -> None:
         stop = 0
         while parsed_bytes[search_name] < _MAX_BYTES_PER_KEYWORD and (position := find_from(stop)) >= 0:
-            start = _record_start(block, position, parser)
-            next_boundary = parser.boundary.search(block, position)
-            stop = next_boundary.start() if next_boundary else len(block)
+            start = _record_start(text, position, parser)
+            next_boundary = parser.boundary.search(text, position)
+            stop = next_boundary.start() if next_boundary else len(text)
             parsed_bytes[search_name] += stop - start
-            if start >= 0:  # otherwise the record began before this block
+            if start >= 0:  # otherwise the record began before this text
                 record_ranges.add((start, stop))
 
     for keyword in language.spellings(parser.language, complaints.KEYWORDS):
-        collect_records(keyword, partial(block.find, keyword))
+        collect_records(keyword, partial(text.find, keyword))
     if parser.kind == "stderr":  # programs write to no other kind of file
-        collect_records(b"program output", partial(_find_program_output, block))
+        collect_records(b"program output", partial(_find_program_output, text))
     for start, stop in sorted(record_ranges):
-        yield from parser.entries(block[start:stop])
+        yield from parser.entries(text[start:stop])
 
 
-def _find_program_output(block: bytes, start: int) -> int:
+def _find_program_output(text: bytes, start: int) -> int:
     """Returns the index of the next line that a program has written, or -1."""
-    match = re.compile(_PROGRAM_OUTPUT).search(block, start)
+    match = re.compile(_PROGRAM_OUTPUT).search(text, start)
     return match.start() + 1 if match else -1  # the match begins with the newline before the line
 
 
-def _record_start(block: bytes, position: int, parser: Parser) -> int:
+def _record_start(text: bytes, position: int, parser: Parser) -> int:
     """Returns the index of the last boundary before that position, or -1."""
-    position = block.rfind(b"\n", 0, position)
-    while position >= 0 and not parser.boundary.match(block, position):
-        position = block.rfind(b"\n", 0, position)
+    position = text.rfind(b"\n", 0, position)
+    while position >= 0 and not parser.boundary.match(text, position):
+        position = text.rfind(b"\n", 0, position)
     return position
 
 

@@ -92,7 +92,7 @@ def _switch_wal_segment(instance: Instance) -> None:
     This is needed if an earlier timeline began and ended in that segment, as the module's docstring explains.
     """
     with suppress(ServerError), connection.local(instance, "promotion", instance.after(_CONNECT_WITHIN)) as conn:
-        conn.begin("SELECT pg_switch_wal()")
+        conn.send_statement("SELECT pg_switch_wal()")
 
 
 def _archives_only_as_primary(instance: Instance) -> bool:

@@ -62,7 +62,7 @@ def await_checkpoint(instance: Instance, source: Upstream, *, may_request: bool)
                 return
             if may_request and conn.row(_MAY_CHECKPOINT, None, instance.after(_QUERY_TIMEOUT_S))[0]:
                 with _connect(instance, source) as requester:
-                    requester.begin("CHECKPOINT")
+                    requester.send_statement("CHECKPOINT")
             instance.progress(f"waiting for the first checkpoint of {source.name}")
             while not _has_checkpoint(instance, conn):
                 if instance.cancelled():

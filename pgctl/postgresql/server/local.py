@@ -311,7 +311,7 @@ class Server:
     def request_checkpoint(self, budget: Seconds) -> None:
         """Asks for an immediate checkpoint, and does not wait for it. Raises ServerError."""
         with connection.local(self.configured(), "checkpoint", self._instance.after(budget)) as conn:
-            conn.begin("CHECKPOINT")
+            conn.send_statement("CHECKPOINT")
 
     def end_replay_blockers(self) -> tuple[str, ...]:
         """Ends the sessions that this standby's replay waits for, and names them. Raises ServerError."""

@@ -52,12 +52,12 @@ def pause(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> tu
         consoles, problems = _open_consoles(instance, poolers, stack)
         # All poolers get the command before any answer is awaited, so that they pause at the same time.
         for pooler, console in consoles:
-            console.begin(_command("PAUSE", pooler))
+            console.send_statement(_command("PAUSE", pooler))
         until = instance.after(longest)
         for pooler, console in consoles:
             problems[pooler] = ""
             try:
-                console.end(until)
+                console.await_statement(until)
             except NoAnswer:
                 has_timed_out = True
             except ServerError as error:

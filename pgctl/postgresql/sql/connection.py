@@ -41,6 +41,8 @@ _SESSION_SETTINGS = (
 """Every ordinary session gets these options, which override the settings of its database and its role."""
 _POLLING_PURPOSES = ("heartbeat", "probe", "inspection", "metrics", "activity", "wal")
 """The purposes of the sessions that change nothing and recur. Their statements are kept out of the server's log."""
+_REMOTE_PURPOSE = "rewind"
+"""Whatever it is for, a session of `remote` shows as `pgctl rewind` in the other server's pg_stat_activity."""
 _OPTION_REFUSED = ("42501", "42704")
 """SQLSTATEs: the role is no superuser, or the server's version does not have the parameter."""
 _CANCEL_POLL_INTERVAL = Seconds(0.1)
@@ -67,8 +69,9 @@ _FULL_VERBOSITY = 2
 """PQERRORS_DEFAULT and PQERRORS_VERBOSE."""
 _EVENTS_BY_POLL_STATE = {ext.POLL_OK: 0, ext.POLL_READ: select.POLLIN, ext.POLL_WRITE: select.POLLOUT}
 """The socket events to wait for in each state of psycopg2's poll. With 0 the operation is complete."""
-_EVENTS_BY_LIBPQ_STATE = {1: select.POLLIN, 2: select.POLLOUT}
-"""PGRES_POLLING_READING and PGRES_POLLING_WRITING."""
+_PGRES_POLLING_READING = 1
+_PGRES_POLLING_WRITING = 2
+"""With these results, libpq's PQconnectPoll asks to be called again once the socket is ready."""
 _CONNECTING = "connect to the server"
 
 DUPLICATE = "42710"
@@ -180,9 +183,8 @@ def lacks_password(role: Credentials, error: ServerError) -> bool:
 
 def remote(instance: Instance, upstream: Upstream, role: Credentials, deadline: Instant, options: str = "") -> "Connection":
     """Connects to another server's database as `role`. Raises ServerError."""
-    return _open(
-        instance, role, {**_address_keywords(upstream), "dbname": upstream.database}, "rewind", deadline, options=options
-    )
+    keywords = {**_address_keywords(upstream), "dbname": upstream.database}
+    return _open(instance, role, keywords, _REMOTE_PURPOSE, deadline, options=options)
 
 
 def query_remote(
@@ -310,36 +312,54 @@ class Connection:
         """If set, a statement that waits ends with NoAnswer once this holds."""
         resolved = resolver.addresses_for_libpq(keywords.get("host", ""), min(_MAX_CONNECT_S, deadline - clock.now()))
         try:
-            self._start(keywords, resolved, deadline)
-            self._complete_login(deadline)
+            self._reach_server(keywords, resolved, deadline)
+            self._log_in_without_interpreter_lock(deadline)
+            # psycopg2 now learns the outcome of the login, or logs in by itself if its libpq could not be called.
             self._wait_for_answer(deadline, _CONNECTING)
             self._set_verbosity(_DEFAULT_VERBOSITY)  # before another thread can close the connection under that call
         except psycopg2.Error as error:
             self.close()
             raise _connection_error(error, keywords, resolved) from error
 
-    def _start(self, keywords: Mapping[str, str], resolved: Sequence[str], deadline: Instant) -> None:
-        """Begins to connect. libpq skips an address that refuses; one that does not answer gets its share of the time."""
+    def _reach_server(self, keywords: Mapping[str, str], resolved: Sequence[str], deadline: Instant) -> None:
+        """Begins to connect to the first of the host's `resolved` addresses that answers, or else to the last one.
+
+        libpq skips an address that refuses, but would wait forever for a silent one. So each gets a share of the time.
+        """
+        remaining_addresses = resolved
+        self._begin_connecting(keywords, remaining_addresses)
+        while len(remaining_addresses) > 1:
+            share_s = (deadline - self._clock.now()) / len(remaining_addresses)
+            if self._wait_for_socket(select.POLLOUT, share_s):
+                return
+            self.close()
+            remaining_addresses = remaining_addresses[1:]
+            self._begin_connecting(keywords, remaining_addresses)
+
+    def _begin_connecting(self, keywords: Mapping[str, str], resolved: Sequence[str]) -> None:
         hosts = resolver.libpq_keywords(keywords.get("host", ""), resolved)
         self._driver_conn = psycopg2.connect(conninfo.text({**keywords, **hosts}), async_=True)
         self._set_verbosity(_FULL_VERBOSITY)
-        if len(resolved) > 1 and not self._wait_for_socket(select.POLLOUT, (deadline - self._clock.now()) / len(resolved)):
-            self.close()
-            self._start(keywords, resolved[1:], deadline)
 
-    def _complete_login(self, deadline: Instant) -> None:
-        """Takes libpq through the login without the interpreter's lock. psycopg2's next poll only finds the outcome."""
+    def _log_in_without_interpreter_lock(self, deadline: Instant) -> None:
+        """Calls libpq directly until the login has succeeded or failed, because ctypes lets other threads run meanwhile."""
         try:
-            advance_login = partial(_libpq().PQconnectPoll, ctypes.c_void_p(self._driver_conn.pgconn_ptr))
-        except (OSError, AttributeError):  # this build of psycopg2 hides its libpq, and logs in by itself
+            poll_libpq = partial(_libpq().PQconnectPoll, ctypes.c_void_p(self._driver_conn.pgconn_ptr))
+        except (OSError, AttributeError):  # this build of psycopg2 hides its libpq
             return
-        events = _EVENTS_BY_POLL_STATE[self._driver_conn.poll()]  # the first poll does not call libpq
+        events = _EVENTS_BY_POLL_STATE[self._driver_conn.poll()]  # psycopg2's first poll only says what to wait for
         while events:
             remaining_s = deadline - self._clock.now()
             if remaining_s <= 0 or not self._wait_for_socket(events, remaining_s):
                 self.close()
                 raise NoAnswer(f"could not {_CONNECTING}", detail="no answer before the deadline")
-            events = _EVENTS_BY_LIBPQ_STATE.get(advance_login(), 0)
+            libpq_state = poll_libpq()
+            if libpq_state == _PGRES_POLLING_READING:
+                events = select.POLLIN
+            elif libpq_state == _PGRES_POLLING_WRITING:
+                events = select.POLLOUT
+            else:  # the login has succeeded or failed
+                return
 
     def _wait_for_socket(self, events: int, within: float) -> bool:
         """Waits up to `within` seconds for one of these poll events, and returns whether it came."""
@@ -400,16 +420,16 @@ class Connection:
         finally:
             self._statement_lock.release()
 
-    def begin(self, sql: str) -> None:
-        """Sends one statement; `end` waits for its answer, and reports every failure.
+    def send_statement(self, sql: str) -> None:
+        """Sends one statement without waiting. `await_statement` waits for its answer, and reports every failure.
 
-        The server also runs it if the connection is closed now: it reads the statement before it sees the end.
+        The server runs the statement even if the connection is closed right away, because it reads the statement first.
         """
         with suppress(psycopg2.Error):
             self._execute(sql)
 
-    def end(self, deadline: Instant) -> None:
-        """Waits for the statement of `begin`. Raises as `rows`."""
+    def await_statement(self, deadline: Instant) -> None:
+        """Waits for the answer to `send_statement`. Raises as `rows`."""
         try:
             self._wait_for_answer(deadline, "run a query")
         except psycopg2.Error as error:
@@ -461,7 +481,7 @@ class Connection:
         return ext.encrypt_password(password, user, scope=self._driver_conn, algorithm=algorithm)
 
     def _execute(self, sql: str, parameters: Sequence[object] | None = None) -> None:
-        """Begins a statement; each %s in it stands for a parameter, and then %% for a percent sign."""
+        """Sends a statement; each %s in it stands for a parameter, and then %% for a percent sign."""
         self._cursor = self._driver_conn.cursor()
         self._cursor.execute(sql, parameters)
 

@@ -143,7 +143,7 @@ def _stop_primary_for_subscriber(steps: Steps, job: HandOverUpgrade, handover: H
     This is the write downtime. If a step fails while the server still runs, clients are admitted again.
     """
     server = steps.server
-    steps.take(Owns.SERVER)  # from now on the rules leave the server to this job
+    steps.set_ownership(Owns.SERVER)  # from now on the rules leave the server to this job
     log.info("clients are disconnected for the switchover to %s", job.new_primary.name)
     server.write_conf(replace(job.conf, closed=True), reload=False)
     try:

@@ -67,9 +67,9 @@ def _prepare_restart(steps: Steps, job: Restart) -> None:
 def _shut_down_for_restart(steps: Steps, job: Restart) -> None:
     steps.shut_down(
         min(job.timeout, job.stop_timeout),
-        steps.holdup_watcher(),
+        steps.restart_watcher(),
         drain=not job.primary,  # clients that are just logging in get a second to leave
-        patient=not job.firm,  # progress extends the timeout, unless an operator has set it (`firm`)
+        extend_on_progress=not job.firm,  # a timeout that an operator has set is firm
         before_signal=steps.take_server_back,
     )
 
@@ -124,14 +124,14 @@ def _prepare_stop(steps: Steps, job: Stop) -> None:
 def _shutdown_watcher(steps: Steps, job: Stop) -> Callable[[], None]:
     """Returns the function that is called repeatedly during this stop, to disconnect whatever delays it.
 
-    A `holdup_watcher` ends slow WAL receivers, and after the shutdown checkpoint also the archiver. A
-    `slow_receiver_watcher` lets the archiver finish. With `patient`, the candidate gets all the time that it needs.
+    A `handover_watcher` ends slow WAL receivers, and after the shutdown checkpoint also the archiver. A
+    `slow_receiver_watcher` lets the archiver finish.
     """
     if not job.checkpoint:  # such a stop is urgent, and has no time for a query
         return lambda: None
     if job.handover and not job.keep:
-        return steps.holdup_watcher(job.candidate, patient=not job.optional)
-    return steps.slow_receiver_watcher(job.candidate, patient=True)  # no server archives this WAL later
+        return steps.handover_watcher(job.candidate, wait_for_candidate=not job.optional)
+    return steps.slow_receiver_watcher(job.candidate, wait_for_candidate=True)  # no server archives this WAL later
 
 
 def promote(steps: Steps, job: Promote) -> str:

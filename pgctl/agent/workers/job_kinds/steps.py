@@ -63,15 +63,15 @@ class Steps:
     """Applies a function to the job's state, which the loop reads."""
     later_conf: Callable[[], ServerConfig | None] = lambda: None
     """Returns the configuration that a cycle has written since this job began, if one has."""
-    commit: Callable[[], bool] = lambda: True
+    end_withdrawal_period: Callable[[], bool] = lambda: True
     """Ends the time in which an operator may withdraw the job. Returns False if the job is withdrawn already."""
 
     def after(self, seconds: float) -> Instant:
         """Returns the deadline that is so many seconds from now."""
         return Instant(self.clock.now() + seconds)
 
-    def take(self, owns: Owns) -> None:
-        """Changes what the job owns from now on. Raises ServerError if the job was cancelled."""
+    def set_ownership(self, owns: Owns) -> None:
+        """Sets what the job owns from now on, which may be more or less. Raises ServerError if the job was cancelled."""
         if self.cancelled():
             raise ServerError("the job was cancelled")
         self.change(lambda state: replace(state, taken=owns))
@@ -96,11 +96,11 @@ class Steps:
             raise NotBegun("the server was not stopped for it, because the agent had something more urgent to do")
 
     def pass_point_of_no_return(self) -> None:
-        """From now on the request cannot be withdrawn. Raises NotBegun if it was.
+        """Makes the operator's request final. Raises NotBegun if the operator has withdrawn it.
 
-        It comes before the pause of the poolers and the before_stop script, because clients may notice those.
+        A job calls this before the pause of the poolers and the before_stop script, because clients may notice those.
         """
-        if not self.commit():
+        if not self.end_withdrawal_period():
             raise NotBegun(ApiAnswer.WITHDRAWN)
 
     # --- progress -----------------------------------------------------------------------------------------------------
@@ -157,33 +157,41 @@ class Steps:
         with suppress(ServerError):
             self.note_disconnected(self.server.end_replay_blockers(), "the promotion")
 
-    def slow_receiver_watcher(self, candidate: str = "", *, patient: bool = False) -> Callable[[], None]:
+    def slow_receiver_watcher(self, candidate: str = "", *, wait_for_candidate: bool = False) -> Callable[[], None]:
         """Returns a function to call repeatedly during a shutdown, which disconnects WAL receivers that delay it.
 
         A slow receiver would hold up the shutdown checkpoint. The switchover's `candidate` gets more time than the other
-        receivers, and with `patient` as much as it needs.
+        receivers, and with `wait_for_candidate` as much as it needs.
         """
         try:
-            end_slow_receivers = self.server.watch_shutdown(candidate, patient=patient)
+            end_slow_receivers = self.server.watch_shutdown(candidate, patient=wait_for_candidate)
         except ServerError as error:
             log.info("could not list the walsenders before the stop: %s", error)
             return lambda: None
         return lambda: self.note_disconnected(end_slow_receivers(), "the shutdown")
 
-    def holdup_watcher(self, candidate: str | None = None, *, patient: bool = False) -> Callable[[], None]:
-        """Returns a function to call repeatedly during the shutdown of a server that is to start again.
+    def restart_watcher(self) -> Callable[[], None]:
+        """Returns a function to call repeatedly during the shutdown for a restart, which ends whatever delays it.
 
-        The function disconnects slow WAL receivers. After the shutdown checkpoint it also ends the archiver, and after a
-        timeout the walsenders. `candidate` is None for a restart, where no standby needs the last WAL now, so the timeout
-        is 0. Otherwise it names the standby that takes over, or is empty if any may. With `patient` there is no timeout.
+        No standby needs the last WAL now, so the walsenders get no time to send it.
         """
-        if candidate is None:
-            walsender_timeout = 0.0
-        elif patient:
-            walsender_timeout = math.inf
-        else:
-            walsender_timeout = holdups.CANDIDATE_WITHIN
-        end_slow_receivers = self.slow_receiver_watcher(candidate or "", patient=patient)
+        return self._holdup_watcher(self.slow_receiver_watcher(), walsender_timeout=0.0)
+
+    def handover_watcher(self, candidate: str, *, wait_for_candidate: bool) -> Callable[[], None]:
+        """Returns a function to call repeatedly during the shutdown for a handover, which ends whatever delays it.
+
+        `candidate` names the standby that takes over, or is empty if any may. That standby needs the last WAL, so the
+        walsenders get some time to send it, and with `wait_for_candidate` as much as they need.
+        """
+        end_slow_receivers = self.slow_receiver_watcher(candidate, wait_for_candidate=wait_for_candidate)
+        walsender_timeout = math.inf if wait_for_candidate else holdups.CANDIDATE_WITHIN
+        return self._holdup_watcher(end_slow_receivers, walsender_timeout)
+
+    def _holdup_watcher(self, end_slow_receivers: Callable[[], None], walsender_timeout: float) -> Callable[[], None]:
+        """Returns a function that calls `end_slow_receivers`, and also ends the processes that pass on the last WAL.
+
+        It ends the archiver after the shutdown checkpoint, and the walsenders after `walsender_timeout` seconds.
+        """
         end_last_wal_holdups = self.server.watch_last_wal(walsender_timeout)
 
         def end_holdups() -> None:
@@ -227,7 +235,7 @@ class Steps:
         except StillStarting:
             if self.cancelled() or self.clock.now() >= deadline:
                 raise
-            self.take(Owns.NOTHING)
+            self.set_ownership(Owns.NOTHING)
             self.server.await_start(deadline=deadline)
 
     def start_primary(self, conf: ServerConfig, deadline: Instant) -> None:
@@ -255,14 +263,14 @@ class Steps:
         meanwhile: Callable[[], None] = lambda: None,
         *,
         drain: bool = False,
-        patient: bool = True,
+        extend_on_progress: bool = True,
         before_signal: Callable[[], None] = lambda: None,
     ) -> None:
         """Does a fast shutdown; the server refuses writes from now on. A checkpoint beforehand makes it short.
 
-        An immediate stop follows after `within` seconds, which with `patient` start over whenever the shutdown checkpoint
-        makes progress. `meanwhile` is called repeatedly. `before_signal` may raise to leave the server running. With
-        `drain`, clients that are just logging in get a second to leave, on a primary as they always do on a standby.
+        An immediate stop follows after `within` seconds. With `extend_on_progress`, that time starts over whenever the
+        shutdown checkpoint makes progress. `meanwhile` is called repeatedly. `before_signal` may raise to leave the server
+        running. A standby always gives clients that are just logging in a second to leave; with `drain`, a primary does too.
         """
         self.server.stop(
             StopMode.FAST,
@@ -271,7 +279,7 @@ class Steps:
             on_closed=self.note_writes_refused,
             meanwhile=meanwhile,
             drain=drain,
-            patient=patient,
+            patient=extend_on_progress,
         )
 
     def stop_at_once(self, *, drain: bool = False) -> None:

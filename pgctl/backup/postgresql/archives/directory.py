@@ -47,7 +47,7 @@ class Directory(Source):
         with self._reading():
             return tuple(backup for backup_dir in sorted(self.path.iterdir()) for backup in _read_backup(backup_dir))
 
-    def restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
+    def commands_to_restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
         """Returns the commands that unpack, copy or combine the backup into `data_dir`. Raises ServerError."""
         backup_dir = self.path / backup.label
         tar_files = sorted(backup_dir.glob("*.tar*"))

@@ -138,7 +138,7 @@ class PgBackRest(Source):
             raise ServerError(f"pgBackRest did not verify the backup {backup.label}", detail=result.quote)
         return "" if "status: valid" in status_line else status_line
 
-    def restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
+    def commands_to_restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
         """Returns the restore's command. With --type=standby it also writes the restore_command for this backup."""
         words = [*self.command.program, *self.command.options_except(_PGBACKREST_OVERRIDDEN)]
         return ([*words, f"--set={backup.label}", *repository.RESTORE_OPTIONS, f"--pg1-path={data_dir}", "restore"],)
@@ -233,7 +233,7 @@ class Barman(Source):
             for backup in _read_barman_backup(label, self._ask(ask, "show-backup", self.server, label))
         )
 
-    def restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
+    def commands_to_restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
         options = self.command.options_except(_BARMAN_OVERRIDDEN | _BARMAN_GENERAL_OPTIONS)
         return ([*self._program, "recover", *options, "--get-wal", self.server, backup.label, str(data_dir)],)
 

@@ -24,7 +24,7 @@ class Source(Protocol):
     """Whether the restore of a damaged backup fails."""
 
     @property
-    def lags(self) -> bool:
+    def gets_forwarded_wal(self) -> bool:
         """Whether a segment may arrive later than archive_command reports, because the agent forwards it there."""
         return False
 
@@ -49,7 +49,7 @@ class Source(Protocol):
     def verify(self, backup: Backup, run: RunProgram) -> str:
         """Reads the whole backup. Returns what is wrong with it; empty if nothing is. Raises ServerError."""
 
-    def restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
+    def commands_to_restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
         """Returns the commands that restore the backup into the empty `data_dir`. Raises ServerError if none can."""
 
     def explain(self, lines: Sequence[str]) -> str:

@@ -40,7 +40,7 @@ class OwnRepository(programs.PgBackRest):
         return f"the {self.ordinal} repository ({self.location})" if self.fallback_directory else "pgBackRest"
 
     @property
-    def lags(self) -> bool:
+    def gets_forwarded_wal(self) -> bool:
         return self.ordinal is Ordinal.SECOND
 
     @property

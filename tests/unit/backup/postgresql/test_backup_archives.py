@@ -41,7 +41,7 @@ def test_a_directory_has_the_backups_that_are_complete(tmp_path):
     (found,) = source.backups(silent)
     ended = (tmp_path / "monday/backup_manifest").stat().st_mtime
     assert found == Backup("monday", ended, 2, Lsn(0x4000100), 42, "77")
-    assert source.restore(found, PLACE) == (
+    assert source.commands_to_restore(found, PLACE) == (
         ["tar", "-xf", f"{tmp_path}/monday/base.tar.gz", "-C", "/data/new"],
         ["tar", "-xf", f"{tmp_path}/monday/pg_wal.tar.gz", "-C", "/data/new/pg_wal"],
     )
@@ -52,9 +52,9 @@ def test_a_plain_backup_is_copied_and_one_with_tablespaces_refused(tmp_path):
     backup(tmp_path / "plain", "PG_VERSION")
     backup(tmp_path / "spaces", "base.tar", "16385.tar")
     plain, spaces = source.backups(silent)
-    assert source.restore(plain, PLACE) == (["cp", "-a", f"{tmp_path}/plain/.", "/data/new"],)
+    assert source.commands_to_restore(plain, PLACE) == (["cp", "-a", f"{tmp_path}/plain/.", "/data/new"],)
     with pytest.raises(ServerError, match="has tablespaces"):
-        source.restore(spaces, PLACE)
+        source.commands_to_restore(spaces, PLACE)
 
 
 @pytest.mark.parametrize(("suffix", "program"), [("lz4", "lz4"), ("zst", "zstd")])
@@ -64,9 +64,9 @@ def test_tar_files_of_every_compression(tmp_path, monkeypatch, suffix, program):
     (found,) = source.backups(silent)
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(ServerError, match=f"needs {program}, which is not installed"):
-        source.restore(found, PLACE)
+        source.commands_to_restore(found, PLACE)
     (tmp_path / program).touch(mode=0o755)
-    assert source.restore(found, PLACE) == (
+    assert source.commands_to_restore(found, PLACE) == (
         ["tar", f"--use-compress-program={program}", "-xf", f"{tmp_path}/monday/base.tar.{suffix}", "-C", "/data/new"],
         ["tar", "-xf", f"{tmp_path}/monday/pg_wal.tar", "-C", "/data/new/pg_wal"],
     )
@@ -100,15 +100,15 @@ def test_an_incremental_backup_is_combined_with_those_that_it_builds_on(tmp_path
     assert found.keys() == {"other", "sunday", "monday", "tuesday"}, "of the orphan a part is gone"
     assert found["tuesday"].size == 101
     with pytest.raises(ServerError, match="pg_combinebackup, which is not installed"):
-        source.restore(found["tuesday"], PLACE)
+        source.commands_to_restore(found["tuesday"], PLACE)
     combine.touch(mode=0o755)
     links = [f"{tmp_path}/{name}" for name in ("sunday", "monday", "tuesday")]
-    assert source.restore(found["tuesday"], PLACE) == ([str(combine), "--output=/data/new", *links],)
-    assert source.restore(found["sunday"], PLACE) == (["cp", "-a", f"{tmp_path}/sunday/.", "/data/new"],)
+    assert source.commands_to_restore(found["tuesday"], PLACE) == ([str(combine), "--output=/data/new", *links],)
+    assert source.commands_to_restore(found["sunday"], PLACE) == (["cp", "-a", f"{tmp_path}/sunday/.", "/data/new"],)
     part(tmp_path / "whole-monday", "0/3000028", size=100)  # made by pg_combinebackup
-    assert source.restore(found["tuesday"], PLACE)[0][2:] == [f"{tmp_path}/whole-monday", f"{tmp_path}/tuesday"]
+    assert source.commands_to_restore(found["tuesday"], PLACE)[0][2:] == [f"{tmp_path}/whole-monday", f"{tmp_path}/tuesday"]
     with pytest.raises(ServerError, match="one that it builds on is gone"):
-        source.restore(found["tuesday"]._replace(label="orphan"), PLACE)
+        source.commands_to_restore(found["tuesday"]._replace(label="orphan"), PLACE)
 
 
 def test_an_incremental_backup_of_tar_files_is_none_that_can_be_restored(tmp_path):
@@ -150,7 +150,7 @@ def test_pgbackrest_is_called_as_the_replica_method_calls_it():
     (found,) = source.backups(ask)
     assert asked == ["sudo -u backup pgbackrest --stanza=prod --config=/etc/b.conf --repo=2 --output=json info"]
     assert found == Backup("20261218-140000F", 100, 2, Lsn(0x4000100), 9, "77")
-    (restore,) = source.restore(found, PLACE)
+    (restore,) = source.commands_to_restore(found, PLACE)
     assert " ".join(restore) == (
         "sudo -u backup pgbackrest --stanza=prod --config=/etc/b.conf --process-max=4 --repo=2 "
         "--set=20261218-140000F --type=standby --target-timeline=current --pg1-path=/data/new restore"
@@ -177,7 +177,7 @@ def test_barman_is_called_as_the_replica_method_calls_it():
 
     (found,) = source.backups(ask)
     assert found == Backup("20261218T14", 100, 1, Lsn(0x40001A0), 9)
-    (restore,) = source.restore(found, PLACE)
+    (restore,) = source.commands_to_restore(found, PLACE)
     assert " ".join(restore) == f"{program} recover --jobs=2 --get-wal main 20261218T14 /data/new"
     assert source.restore_command == f"{program} get-wal main %f > %p"
 

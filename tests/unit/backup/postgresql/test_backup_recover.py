@@ -82,7 +82,7 @@ class Archive(Directory):
 
     command = ""
 
-    def restore(self, backup, place):
+    def commands_to_restore(self, backup, place):
         return (["sh", "-c", self.command.format(place=place, former=place.parent)],)
 
 
