@@ -26,17 +26,19 @@ def bootstrap(view: ReadView) -> Plan:
 
     Disarms the fence first: it would kill initdb and the new server, which have no leader yet.
     """
-    claim = WriteInitialize("", view.cluster.revision("initialize"))
+    acquire_lock = WriteInitialize("", view.cluster.revision("initialize"))
     conf = replace(upstreams.primary_conf(view), postgresql=_bootstrap_postgresql(view))
     job = StartJob(Bootstrap(conf=conf))
-    return Plan((claim, *reconcile.set_fence(view, armed=False), job), _remember_bootstrap_lock(view, holds_lock=True))
+    return Plan(
+        (acquire_lock, *reconcile.set_fence(view, armed=False), job), _remember_bootstrap_lock(view, holds_lock=True)
+    )
 
 
 def clone_remote(view: ReadView) -> Plan:
     """Acquires the bootstrap lock, and then clones the remote primary as a standby cluster's first member."""
     plan = data_actions.clone(view)
-    claim = WriteInitialize("", view.cluster.revision("initialize"))
-    return replace(plan, effects=(claim, *plan.effects), memory=_remember_bootstrap_lock(view, holds_lock=True))
+    acquire_lock = WriteInitialize("", view.cluster.revision("initialize"))
+    return replace(plan, effects=(acquire_lock, *plan.effects), memory=_remember_bootstrap_lock(view, holds_lock=True))
 
 
 def _remember_bootstrap_lock(view: View, *, holds_lock: bool) -> Memory:

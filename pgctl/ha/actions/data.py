@@ -1,6 +1,9 @@
 """These actions repair or replace the data: they clone, rewind, recover, or restart the server to copy slots.
 
-Each action is a function from a view to a plan. `decide` passes each plan through the gate `irreversible`.
+Each action is a function from a view to a plan. Before a plan is carried out, the module `irreversible` checks that it
+destroys no last copy of a commit. If that module objects, `withhold` replaces the plan.
+
+To *rebuild* a member is to replace its data by a new clone. Operators know that as a reinitialization.
 """
 
 from dataclasses import replace
@@ -49,12 +52,14 @@ def rebuild_job(view: ReadView) -> Rebuild:
     request = view.member_request if isinstance(view.member_request, ReinitRequest) else None
     why = "requested by an operator" if request else _why_rebuild(view)
     conf = upstreams.conf_for_clone(view)
+    # After pg_resetwal was run on the leader, the data here may be the only complete copy.
     leader_was_reset = divergence.is_held_back(view)
     repairs_wal_gap = view.missing_wal and not request
     if leader_was_reset or repairs_wal_gap:
         # Another replica method may restore a backup that ends at the same gap. pg_basebackup brings the WAL that it needs.
         conf = replace(conf, create_replica_methods=("basebackup",))
-    # Data at a recovery target need not be set aside, because the same restore would bring it back.
+    # Data with `own_wal` is set aside instead of removed. Data at a recovery target need not be, because the same restore
+    # would bring it back.
     is_from_backup = request is not None and bool(view.server.restored_to)
     job = Rebuild(
         source=upstreams.clone_source(view),
@@ -76,7 +81,10 @@ def with_request_options(view: View, job: Rebuild) -> Rebuild:
 
 
 def withhold(view: View, objection: str) -> Plan:
-    """Waits in place of a plan to which `irreversible` objects. The member key asks the leader for release from `/sync`."""
+    """Waits in place of a plan to which `irreversible` objects, and remembers since when.
+
+    Meanwhile the member key asks the leader to remove this member from `/sync`.
+    """
     since = view.began(view.recall(Withheld).since)
     view = replace(view, memory=view.memory.put(Withheld(since, objection)))
     may_follow = view.follows and not server_facts.diverged(view)
@@ -88,7 +96,8 @@ def withhold(view: View, objection: str) -> Plan:
 def recover_alone(view: View) -> Plan:
     """Starts the server with the WAL that it has and no other, to learn its last position.
 
-    WAL from an upstream or an archive could be of another branch of history, and a record of it could fit by chance.
+    WAL from an upstream or an archive could be of another branch of history. If one of its records happened to begin where
+    the WAL here ends, the server would replay it.
     """
     conf = replace(upstreams.standby_conf(view), upstream=None, restore_command="")
     return server_jobs.start_job(view, StartStandby(conf=conf))
@@ -114,14 +123,14 @@ def wait_for_operator(view: ReadView) -> Plan:
 def _message_for_operator(view: ReadView, why_not_rebuilt: str) -> str:
     """Returns what is wrong with the data here, why the agent does not replace it, and what an operator can do."""
     if divergence.upstream_was_reset(view):
-        return _choice_after_reset(view)
+        return _message_after_resetwal(view)
     problem = "its data has diverged from the leader's"
     if view.missing_wal:
         problem = f"it waits for WAL that neither the leader nor an archive has, {view.missing_wal}"
     return f"{problem} ({why_not_rebuilt}); to reinitialize it, run `pgctl reinit {view.cluster.scope} {view.me}`"
 
 
-def _choice_after_reset(view: ReadView) -> str:
+def _message_after_resetwal(view: ReadView) -> str:
     """Returns the message that lets an operator choose between two copies after pg_resetwal was run on the leader."""
     scope = view.cluster.scope
     leader = view.cluster.leader_name

@@ -20,19 +20,19 @@ from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model.members.member import slot_name
 from pgctl.model.server.server_config import LogicalPlan, SlotPlan
-from pgctl.model.stored.failsafe import HandoverReport
+from pgctl.model.stored.failsafe import HandoverReport, Ping
 from pgctl.primitives.units import show_duration
 
-_DURING_HANDOVER = 0.1
+_HANDOVER_CYCLE_DELAY = 0.1
 """Seconds between two cycles of the leader and its candidate. No key in the DCS tells them of each other's progress."""
 
 
 def stay_primary(view: View) -> Plan:
     """Extends the lease, as every member has promised, and keeps the standbys' slots. All else waits for the DCS."""
-    accepted = view.failsafe_answers.accepted if view.failsafe_answers is not None else ()
-    positions = {slot_name(name): int(lsn) for name, lsn in accepted if lsn}
+    names_and_lsns = view.failsafe_answers.accepted if view.failsafe_answers is not None else ()
+    positions = {slot_name(name): int(lsn) for name, lsn in names_and_lsns if lsn}
     slot_effects = _create_and_advance_slots(view, positions, leading=True)
-    names = ", ".join(name for name, _ in accepted)
+    names = ", ".join(name for name, _lsn in names_and_lsns)
     return replace(
         reconcile.publish_only(view),
         effects=(*failsafe.extend_lease(view), *slot_effects),
@@ -43,8 +43,14 @@ def stay_primary(view: View) -> Plan:
 
 def advance_slots(view: View) -> Plan:
     """Advances a standby's slots to the positions that the leader sent when it last asked for a promise."""
-    positions = view.promise.ping.slots if view.promise is not None and view.promise.ping is not None else {}
+    ping = _last_ping(view)
+    positions = ping.slots if ping is not None else {}
     return replace(waiting.wait_soon(view), effects=_create_and_advance_slots(view, positions, leading=False))
+
+
+def _last_ping(view: View) -> Ping | None:
+    """Returns the request with which a leader last asked this member for a promise, if this member remembers one."""
+    return view.promise.ping if view.promise is not None else None
 
 
 def _create_and_advance_slots(view: View, positions: Mapping[str, int], *, leading: bool) -> reconcile.Effects:
@@ -89,7 +95,8 @@ def report_refusals(view: View) -> Plan:
 def report_promise(view: ReadView) -> Plan:
     """Stays a standby, and reports which promise keeps this member from taking over."""
     bound_peers = [peer.name for peer in view.peers or () if peer.failsafe is True]
-    leader = view.promise.ping.name if view.promise is not None and view.promise.ping is not None else ""
+    ping = _last_ping(view)
+    leader = ping.name if ping is not None else ""
     time_left = failsafe.promise_left(view)
     if time_left:
         # Without a leader's name, this member is bound by what it may have promised before its host started.
@@ -97,7 +104,7 @@ def report_promise(view: ReadView) -> Plan:
     else:
         reason = f"{', '.join(bound_peers)} says so"
     may_take_over_soon = failsafe_handover.own_offer(view) is not None or failsafe.expects_early_release(view)
-    wake_in = _DURING_HANDOVER if may_take_over_soon else waiting.SOON
+    wake_in = _HANDOVER_CYCLE_DELAY if may_take_over_soon else waiting.SOON
     return replace(reconcile.standby_routine(view), reason=reason, wake_in=wake_in)
 
 
@@ -118,7 +125,7 @@ def await_last_wal(view: View) -> Plan:
     handover = view.recall(Handover)
     since = view.began(handover.awaiting_wal_since)
     memory = view.memory.put(handover._replace(awaiting_wal_since=since))
-    return Plan(failsafe.extend_lease(view), memory, wake_in=_DURING_HANDOVER, reason=f"for {handover.target}")
+    return Plan(failsafe.extend_lease(view), memory, wake_in=_HANDOVER_CYCLE_DELAY, reason=f"for {handover.target}")
 
 
 def resign(view: View) -> Plan:

@@ -19,6 +19,7 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical_slots, slot_changes, wanted_slots
 from pgctl.ha.types.effects import CancelJob, HoldLease, KillServer, ReclaimLease, ReleaseLease, SetSlots, WriteSync
 from pgctl.ha.types.jobs import Promote
+from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.failover import sites
@@ -33,11 +34,18 @@ from pgctl.primitives.units import show_duration
 def acquire_lock(view: ReadView) -> Plan:
     """Acquires the leader lock, if nothing that the decision rests on has changed since it was read.
 
-    That also arms the fence, so its remembered state is dropped, and the next cycle sets it again. A handover that has
-    failed is forgotten.
+    A handover that has failed is forgotten.
     """
     acquire = HoldLease(reconcile.election_revisions(view), writable=view.server.phase is Phase.PRIMARY)
-    return Plan((acquire,), view.memory._replace(fence_armed=None).put(failover_requests.NO_HANDOVER), wake_in=0.0)
+    return Plan((acquire,), _forget_fence_state(view).put(failover_requests.NO_HANDOVER), wake_in=0.0)
+
+
+def _forget_fence_state(view: View) -> Memory:
+    """Returns the memory with the fence's state unknown, so that the next cycle sets it again.
+
+    That is needed because acquiring or reclaiming the leader lock may arm the fence as a side effect.
+    """
+    return view.memory._replace(fence_armed=None)
 
 
 def take_over(view: ReadView) -> Plan:
@@ -74,7 +82,7 @@ def _acquire_and_promote(view: ReadView) -> Plan:
     slot_plan = slot_changes.plan(view, leading=True)
     new_slots = SlotPlan(create=slot_plan.create, notes=logical_slots.promotion_warnings(view))
     slot_effects: reconcile.Effects = (SetSlots(new_slots),) if new_slots != SlotPlan() else ()
-    memory = view.memory._replace(fence_armed=None).put(failover_requests.NO_HANDOVER, wanted_slots.retained(view))
+    memory = _forget_fence_state(view).put(failover_requests.NO_HANDOVER, wanted_slots.retained(view))
     acquire = HoldLease(reconcile.election_revisions(view))
     if view.settings.synchronous:
         plan = sync_actions.take_over_with_sync(view, acquire, memory)
@@ -86,13 +94,13 @@ def _acquire_and_promote(view: ReadView) -> Plan:
 def adopt(view: ReadView) -> Plan:
     """Makes a running primary, or the first clone of a standby cluster, the first leader.
 
-    It acquires the leader lock before it records the system identifier and the settings. In a recorded cluster without a
-    leader, a standby could take over while the primary runs.
+    It acquires the leader lock before it records the system identifier and the settings in the DCS. In the other order, a
+    standby could find a cluster without a leader, and take over while the primary runs.
     """
     revisions = {key: view.cluster.revision(key) for key in ("sync", "failover")}
     may_accept_writes = view.server.phase is not Phase.STANDBY
     acquire = HoldLease(revisions, arm=may_accept_writes, writable=may_accept_writes)
-    return Plan((acquire, *reconcile.repair_records(view)), view.memory._replace(fence_armed=None), wake_in=0.0)
+    return Plan((acquire, *reconcile.repair_records(view)), _forget_fence_state(view), wake_in=0.0)
 
 
 def reclaim(view: ReadView) -> Plan:
@@ -105,7 +113,7 @@ def reclaim(view: ReadView) -> Plan:
     is_standby_leader = view.server.phase is Phase.STANDBY and remote_primary.standby_cluster(view) is not None
     writable = view.server.phase is Phase.PRIMARY
     reclaim_lease = ReclaimLease(view.cluster.revision("leader"), arm=not is_standby_leader, writable=writable)
-    return Plan((reclaim_lease,), view.memory._replace(fence_armed=None), wake_in=0.0)
+    return Plan((reclaim_lease,), _forget_fence_state(view), wake_in=0.0)
 
 
 def release(view: ReadView) -> Plan:
@@ -129,8 +137,8 @@ def close_failover_request(view: ReadView) -> Plan:
 def lead(view: ReadView) -> Plan:
     """Keeps the cluster's keys and the primary in order, and wakes when a scheduled request is due."""
     plan = reconcile.leader_routine(view)
-    # The first is 0 if no request is scheduled, and the second is None if `loop_wait` is soon enough. Both are left out.
-    waits = [wait for wait in (failover_requests.seconds_until_due(view), plan.wake_in) if wait]
+    until_request_is_due = failover_requests.seconds_until_due(view)  # 0 if no request is scheduled
+    waits = [wait for wait in (until_request_is_due, plan.wake_in) if wait]
     return replace(plan, wake_in=min(waits, default=None))
 
 
@@ -166,7 +174,10 @@ def release_to_newer_data(view: ReadView) -> Plan:
 
 
 def step_down(view: ReadView) -> Plan:
-    """Stops a primary immediately, and releases the leader lock once it is down. A standby releases the leader lock now."""
+    """Gives up the leadership because a required watchdog does not work.
+
+    A running primary is stopped in immediate mode, and a later cycle releases the leader lock. Otherwise it is released now.
+    """
     plan = server_jobs.stop_now(view) if view.server.phase is Phase.PRIMARY else release(view)
     return replace(plan, reason=view.host.watchdog_error)
 

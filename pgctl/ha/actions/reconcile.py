@@ -49,27 +49,27 @@ from pgctl.model.wal.history import TimelineClaim
 Effects = tuple[Request[Answer], ...]
 
 WATCH_EVERY = 1.0
-"""Seconds between two probes of a synchronous leader's server, between cycles.
+"""A leader with synchronous replication probes its server at this interval, in seconds, even while no cycle is due.
 
-Commits wait for synchronous standbys, and only the server knows soon that one of them is gone. Any news starts a cycle,
-which decides.
+Commits wait for a synchronous standby that is gone, and the server notices that long before the DCS does. If a probe finds
+a change, a cycle starts.
 """
-_WHILE_AWAITING_STANDBY = 0.15
+_CYCLE_DELAY_UNTIL_STANDBY_CONNECTS = 0.15
 """Seconds between two cycles of a primary that was just promoted or started, until a standby has connected."""
 
 
 def publish_member(view: View) -> Effects:
     """Writes this member's key if it differs from the one in the DCS.
 
-    It is also written once after each start of the agent, because the old key is on an older lease.
+    It is also written once after each start of the agent, because the old key would expire with the previous agent's lease.
     """
     if not was_read(view):
         return ()
     member = member_key.member(view)
     stored = view.cluster.member(view.me)
     is_current = stored is not None and stored == member._replace(cluster=stored.cluster)
-    needs_no_write = is_current and view.memory.published is not None
-    return () if needs_no_write else (PublishMember(member),)
+    was_written_by_this_agent = view.memory.published is not None
+    return () if is_current and was_written_by_this_agent else (PublishMember(member),)
 
 
 def set_fence(view: View, *, armed: bool) -> Effects:
@@ -87,7 +87,8 @@ def arm_fence(view: View) -> Effects:
 def write_conf(view: View, conf: ServerConfig, *, again: bool = False) -> Effects:
     """Writes the server's configuration if it differs from the last one. With `again` it is written even if it does not."""
     if was_read(view):
-        # These records are stored beside the data. A job's configuration lacks them, because a job may replace the data.
+        # The last promotion and the members' names are saved in the data directory, in case the DCS loses them. They are
+        # added only here, and not to the configuration that a job gets, because a job may replace that directory.
         conf = replace(
             conf, last_promotion=outdated_dcs.promotion_to_record(view), kept_names=emptied_dcs.names_to_keep(view)
         )
@@ -99,7 +100,10 @@ def write_conf(view: View, conf: ServerConfig, *, again: bool = False) -> Effect
 
 
 def _is_primary_in_crash_recovery(view: View) -> bool:
-    """Returns whether a primary is in crash recovery. With a standby's configuration its commits would wait for nobody."""
+    """Returns whether a primary is in crash recovery.
+
+    It must not get a standby's configuration then, or it would come up as a primary whose commits wait for no standby.
+    """
     was_primary = view.memory.conf is not None and not view.memory.conf.standby
     return was_primary and view.server.phase is Phase.STARTING and not view.server.standby_signal
 
@@ -107,7 +111,8 @@ def _is_primary_in_crash_recovery(view: View) -> bool:
 def _may_need_other_password(view: View, conf: ServerConfig) -> bool:
     """Returns whether this standby may fail to stream because its upstream now accepts only the other of two passwords.
 
-    The check is skipped during an election, because it is slow.
+    While the replication password is being changed, each write of the configuration finds out which of the two works. That
+    is slow, so it is not done during an election.
     """
     has_leader = was_read(view) and view.cluster.leader is not None
     return view.host.two_passwords and conf.standby and has_leader and view.server.replication_state != "streaming"
@@ -116,7 +121,6 @@ def _may_need_other_password(view: View, conf: ServerConfig) -> bool:
 def leader_routine(view: ReadView) -> Plan:
     """Returns the plan of a leader with a running primary, which repairs keys, keeps slots, and publishes its position."""
     sync_step = next_step.choose(view)
-    synchronous = view.settings.synchronous
     report_effects, memory = report_as_leader(view, callbacks.PRIMARY)
     sync_write = () if sync_step.write is None else (sync_step.write,)
     checkpoint = (RequestCheckpoint(view.server.timeline),) if first_checkpoint.is_due(view) else ()
@@ -133,23 +137,25 @@ def leader_routine(view: ReadView) -> Plan:
         *report_effects,
         *checkpoint,
     )
+    return _with_leader_timing(view, Plan(effects, memory, reason=sync_step.reason, alarm=sync_step.alarm), sync_step)
+
+
+def _with_leader_timing(view: ReadView, plan: Plan, sync_step: next_step.SyncStep) -> Plan:
+    """Returns the leader's plan with the time of its next cycle, and with what else starts a cycle earlier.
+
+    Commits wait for a synchronous standby that is lost, so the leader must notice that within WATCH_EVERY seconds. While no
+    change is expected, probes of the server are enough for that. Otherwise whole cycles run at least as often.
+    """
+    synchronous = view.settings.synchronous
     # A change is expected if a standby is about to connect, if synchronous replication has a further step to take, now
     # (`pending`) or after some time (`awaits`), or if the first checkpoint after a promotion has not ended.
     expects_standby = (synchronous and sync_candidates.expected(view)) or view.recall(OwnEvents).is_measuring_commit_wait
     expects_change = sync_step.pending or sync_step.awaits or expects_standby or first_checkpoint.is_outstanding(view)
-    # Commits wait for a lost synchronous standby, so it must be noticed quickly: by probes if all is calm, else by cycles.
-    probes_suffice = synchronous and not expects_change and writes_only_positions(effects)
-    return Plan(
-        effects,
-        memory,
-        wake_in=_leader_cycle_delay(
-            sync_step, expects_standby=bool(expects_standby), watches_by_cycles=synchronous and not probes_suffice
-        ),
-        reason=sync_step.reason,
-        wake_on_members=synchronous,
-        alarm=sync_step.alarm,
-        watch_server=probes_suffice,
+    probes_suffice = synchronous and not expects_change and writes_only_positions(plan.effects)
+    wake_in = _leader_cycle_delay(
+        sync_step, expects_standby=bool(expects_standby), watches_by_cycles=synchronous and not probes_suffice
     )
+    return replace(plan, wake_in=wake_in, wake_on_members=synchronous, watch_server=probes_suffice)
 
 
 def _leader_cycle_delay(sync_step: next_step.SyncStep, *, expects_standby: bool, watches_by_cycles: bool) -> float | None:
@@ -157,7 +163,7 @@ def _leader_cycle_delay(sync_step: next_step.SyncStep, *, expects_standby: bool,
     if sync_step.pending:
         return next_step.SOON
     if expects_standby:
-        return _WHILE_AWAITING_STANDBY
+        return _CYCLE_DELAY_UNTIL_STANDBY_CONNECTS
     return WATCH_EVERY if watches_by_cycles else None
 
 
@@ -256,9 +262,10 @@ def slot_effects(physical: SlotPlan, logical: LogicalPlan) -> Effects:
 def write_history(view: ReadView) -> Effects:
     """Records the primary's timeline in `/history`, so that a member that missed the promotion does not reuse its number.
 
-    PostgreSQL skips the numbers that it finds in the archive, so the timeline may be higher than the one that was claimed
-    (`timeline_claim`). Then the claim is raised too. Otherwise this cluster could reuse the number if it is promoted after
-    a time as a standby cluster, in which it has the remote primary's history.
+    Before its promotion the member has *claimed* a timeline's number in `/promotion` (`timeline_claim`). PostgreSQL skips
+    the numbers that it finds in the archive, so it may have opened a higher one, and then the claim is raised too.
+    `/history` alone would not protect the number: if this cluster becomes a standby cluster, it takes on the remote
+    primary's history, and a later promotion could use the number again.
     """
     stored_history = view.cluster.history
     timeline = view.server.timeline
@@ -270,8 +277,8 @@ def write_history(view: ReadView) -> Effects:
     )
     if is_current:
         return ()
-    # Before a promotion a member claims the number of its timeline in `/promotion`. It is 0 if none was ever claimed.
-    numbers_were_skipped = 0 < view.cluster.timeline_claim.timeline < timeline
+    claimed_timeline = view.cluster.timeline_claim.timeline  # 0 if none was ever claimed
+    numbers_were_skipped = 0 < claimed_timeline < timeline
     history_write = WriteHistory(timeline, stored_history, view.settings.max_timelines_history)
     if numbers_were_skipped:
         return (ClaimTimeline(TimelineClaim(timeline, view.me), view.cluster.revision("promotion")), history_write)
@@ -306,7 +313,7 @@ def close_fulfilled_request(view: ReadView) -> Effects:
 
 
 def close_replaced_request(view: ReadView) -> Effects:
-    """Closes a request for another leader together with acquiring the leader lock.
+    """Closes an open request that another member should take over, in the cycle in which this one acquires the lock.
 
     Otherwise this member would hand over to that candidate later, and one request would cause two outages.
     """
@@ -319,14 +326,15 @@ def close_replaced_request(view: ReadView) -> Effects:
 
 def standby_routine(view: ReadView) -> Plan:
     """Returns the plan of a standby, which disarms the fence, sets the upstream, and keeps slots for the other members."""
-    memory = view.memory.put(ReleaseRequest())
+    no_release_request = ReleaseRequest()  # a standby that keeps running no longer asks to be removed from `/sync`
+    memory = view.memory.put(no_release_request)
     view = replace(view, memory=memory)
     if view.server.phase is Phase.PRIMARY:
         return Plan(publish_member(view), memory)
     effects: list[Request[Answer]] = []
     has_leader = view.cluster.leader is not None
     if view.server.phase in (Phase.STANDBY, Phase.DOWN):
-        # A server that starts, stops or does not answer may still be a primary.
+        # In the other phases the fence is left as it is: a server that starts, stops or hangs may still be a primary.
         effects += set_fence(view, armed=False)
     if vote.must_detach(view):
         effects += remove_upstream(view)

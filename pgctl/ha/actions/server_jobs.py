@@ -46,10 +46,11 @@ def let_job_finish(view: View) -> Plan:
 def stop_fast(view: View) -> Plan:
     """Shuts the server down while the lease still lasts. The fence stays armed, and kills the server if this takes too long.
 
-    With so little of the lease left that the fence is due to kill the server, the stop is in immediate mode. That happens
-    when a pause ends and the lease was not renewed. The fence is armed only now, and may need a second to notice.
+    If so little of the lease is left that the fence should be killing the server already, the stop is in immediate mode.
+    That happens when a pause ends and the lease was not renewed. The fence was disarmed in the pause, and may need a second
+    to act once it is armed again, so it cannot be relied on then.
     """
-    # The fence stops the server one `margin` before the lease ends, and kills what is left at a third of that margin.
+    # The fence stops the server one `margin` before the lease ends, and kills it when a third of that margin is left.
     has_time_for_shutdown = view.lease.seconds_left(view.now) > view.margin / 3
     mode = StopMode.FAST if has_time_for_shutdown else StopMode.IMMEDIATE
     return start_job(view, Stop(mode=mode, timeout=view.margin), keep_fence=True)
@@ -117,7 +118,9 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     timeout = requested_timeout or start_job_timeout(view)
     # A timeout that an operator has set is `firm`: it also ends a shutdown checkpoint that still makes progress.
     operator_set_timeout = bool(requested_timeout or (primary and view.settings.primary_stop_timeout))
-    sync_standbys = view.cluster.sync.standbys if primary and not requested_timeout and was_read(view) else ()
+    sync_standbys: tuple[str, ...] = ()
+    if primary and not requested_timeout and was_read(view):
+        sync_standbys = view.cluster.sync.standbys
     job = Restart(
         conf=conf,
         timeout=timeout,

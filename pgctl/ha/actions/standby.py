@@ -30,8 +30,9 @@ def yield_to_substitutes(view: ReadView) -> Plan:
 def wait_ineligible(view: ReadView) -> Plan:
     """Stays a standby, and reports why this member may not take over.
 
-    The wait may be long, and a changed setting may end it, such as a removed recovery_min_apply_delay. So even an agent that
-    knows no upstream writes the configuration, once the upstream that the server has is of no more use.
+    The wait may be long, and a changed setting may end it, such as a removed recovery_min_apply_delay. But an agent that has
+    started without a leader normally writes no configuration, because that would remove the server's upstream. Here it does
+    write one, once there has been no leader for a TTL and the server no longer streams.
     """
     blocker = candidates.own_blocker(view)
     plan = reconcile.standby_routine(view)

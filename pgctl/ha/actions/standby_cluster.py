@@ -3,7 +3,8 @@
 Its server is a standby of the *remote primary*, which is in another cluster, and the upstream of the other members. As it
 accepts no writes, it needs no fence, and can release the leader lock without a stop, a promotion or a new timeline.
 
-The module also has the actions of a primary cluster whose partner may have been promoted (`ha.superseded`).
+Two clusters at different sites can form a pair, in which each is the other's *partner*. `stop_superseded` and `keep_closed`
+are the actions of a primary cluster whose partner may have been promoted (`ha.superseded`).
 """
 
 from dataclasses import replace
@@ -63,9 +64,9 @@ def stop_superseded(view: View) -> Plan:
 
 
 def keep_closed(view: View, withheld_plan: Plan, objection: str) -> Plan:
-    """Waits in place of a plan that would open the server for writes. News from the partner starts a cycle.
+    """Waits in place of a plan that would open the server for writes, while the partner may be the primary cluster.
 
-    The *partner* is the cluster at the other site. If the plan acquires the leader lock, that part is still carried out.
+    If the plan acquires the leader lock, that part is still carried out. An answer from the partner starts the next cycle.
     """
     if harmless_effects := superseded.without_opening_for_writes(withheld_plan.effects):
         return replace(withheld_plan, effects=harmless_effects, wake_in=0.0, reason=objection)
@@ -168,15 +169,15 @@ def keep(view: ReadView) -> Plan:
         *clear_sync,
         *report_effects,
     )
-    return Plan(
-        effects, memory.put(failover_requests.NO_HANDOVER), wake_in=failover_requests.seconds_until_due(view) or None
-    )
+    until_request_is_due = failover_requests.seconds_until_due(view)  # 0 if no request is scheduled
+    return Plan(effects, memory.put(failover_requests.NO_HANDOVER), wake_in=until_request_is_due or None)
 
 
 def _drop_abandoned_timelines(view: ReadView) -> reconcile.Effects:
-    """Removes from `/history` the timelines that this cluster left when it went back to that of its remote primary.
+    """Removes from `/history` the timelines that are later than the one on which the server streams.
 
-    No member is on them any more. If they stayed, a promoted cluster would take all of its members for too old to take over.
+    This cluster opened them as a primary cluster, and left them when it began to follow the remote primary. If they stayed,
+    every member would seem to be on an old timeline, and none could take over once the cluster is promoted.
     """
     history = view.cluster.history
     timeline = view.server.timeline

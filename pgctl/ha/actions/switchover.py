@@ -38,8 +38,9 @@ def step_aside(view: ReadView) -> Plan:
     candidate = takeover.chosen_candidate(view)
     sites = {member.site for member in view.cluster.members if member.name in (view.me, candidate)}
     stop = handover_stop_job(view, candidate, optional=request.switchover and not recovery_target)
+    candidate_is_at_other_site = len(sites) > 1
     # After a point-in-time recovery the next leader lacks the later WAL, so the data here is kept instead of rewound.
-    stop = replace(stop, keep=bool(recovery_target), other_site=len(sites) > 1)
+    stop = replace(stop, keep=bool(recovery_target), other_site=candidate_is_at_other_site)
     if request.by == BY_AGENT_EXIT:
         # A long replay is no reason to refuse. The agent ends anyway, and the failover would need the same replay.
         stop = replace(stop, longest_replay=math.inf)
@@ -54,7 +55,8 @@ def step_aside(view: ReadView) -> Plan:
 def handover_stop_job(view: View, candidate: str, *, optional: bool) -> Stop:
     """Returns the job that prepares and stops the primary for that candidate.
 
-    An `optional` stop is given up if it would keep clients waiting.
+    An `optional` stop is given up if it would keep clients waiting. The timeout is `firm` if an operator has set it, so that
+    even a shutdown that still makes progress does not extend it.
     """
     settings = view.settings
     return Stop(

@@ -44,7 +44,9 @@ def take_over_with_sync(view: ReadView, acquire: HoldLease, memory: Memory) -> P
 def prepare_promotion(view: ReadView) -> Plan:
     """Takes the next step before a promotion: it writes `/sync`, or else the synchronous_standby_names that enforce it.
 
-    If the names cannot be enforced, `/sync` gets no standbys instead, except in strict mode.
+    1. If `/sync` does not name this member as its leader yet, it is written.
+    2. If the server cannot be made to wait for the listed standbys, they are removed from `/sync`, except in strict mode.
+    3. Otherwise synchronous_standby_names is set to the standbys that `/sync` lists.
     """
     if not sync_promotion.sync_is_own(view):
         write = WriteSync(sync_promotion.promotion_sync_state(view), view.cluster.revision("sync"))
@@ -53,16 +55,17 @@ def prepare_promotion(view: ReadView) -> Plan:
     if obstacle is not None and not view.settings.synchronous_mode_strict:
         write = WriteSync(SyncState(view.me), view.cluster.revision("sync"))
         return Plan((write,), view.memory, wake_in=AT_ONCE, reason=obstacle)
-    published = next_step.current_sync(view).published
-    state = SyncState(view.me, tuple(sorted(published.voters)), published.quorum)
-    wake_in = 1.0 if view.server.problem else AT_ONCE  # a refused login lasts until an operator acts
+    in_dcs = next_step.current_sync(view).published
+    state = SyncState(view.me, tuple(sorted(in_dcs.voters)), in_dcs.quorum)
+    # If the agent cannot log in to its server, that lasts until an operator acts, so quick cycles would not help.
+    wake_in = 1.0 if view.server.problem else AT_ONCE
     return Plan(_set_sync_names(view, next_step.names_for(view, state)), wake_in=wake_in, reason=obstacle or "")
 
 
 def _promote(view: ReadView) -> Plan:
     """Arms the fence, promotes the server, and warns of logical slots that are not ready for that."""
-    warning = SlotPlan(notes=logical_slots.promotion_warnings(view))
-    slot_warning: reconcile.Effects = (SetSlots(warning),) if warning != SlotPlan() else ()
+    notes_only = SlotPlan(notes=logical_slots.promotion_warnings(view))  # this changes no slot, and only logs
+    slot_warning: reconcile.Effects = (SetSlots(notes_only),) if notes_only != SlotPlan() else ()
     preparation = (
         *reconcile.set_fence(view, armed=True),
         *reconcile.close_replaced_request(view),
@@ -80,7 +83,7 @@ def prepare_and_promote(view: ReadView) -> Plan:
 def _set_sync_names(view: View, names: str) -> reconcile.Effects:
     """Sets synchronous_standby_names on the standby that is about to be promoted.
 
-    It also removes the upstream, because that host may be lost, and a slot would be created there first.
+    It also removes the upstream. Otherwise the agent would first try to create a slot on that host, which may be lost.
     """
     return reconcile.write_conf(view, replace(upstreams.standby_conf(view), sync_names=names, upstream=None))
 

@@ -48,8 +48,8 @@ def next_timeline(view: View) -> int:
 def free_timeline(view: View) -> int:
     """Returns a timeline above all that are known to be used or claimed, or 0 if the DCS was not read.
 
-    The server's own timeline may be unknown, as for data that is yet to be restored. The two clusters of a pair share the
-    numbers between them, so a number of the partner's is skipped.
+    The server's own timeline may be unknown, as for data that is yet to be restored. Two clusters that form a pair across
+    sites use alternate numbers, so the next number is skipped if it belongs to the other cluster.
     """
     cluster = view.cluster
     server_timeline = view.server.timeline or 0

@@ -20,8 +20,9 @@ There are three special cases:
   Then both hosts have just started, as after a power cut. If only the leader's agent has ended, the others have seen it as
   the leader, and take over. A member without an agent reports nothing and may never return, so it gets only one TTL.
 
-A peer is `reachable` if its server runs and answers. Its position is `outdated` if it is only a lower bound. A *WAL donor*
-is a peer that may not be promoted, but from which a candidate can stream missing WAL.
+A peer is `reachable` if its server runs and answers, and `unserved` if its host is up but no agent listens there. Its
+position is `outdated` if it is only a lower bound. A *WAL donor* is a peer that may not be promoted, but from which a
+candidate can stream missing WAL.
 """
 
 from dataclasses import replace
@@ -75,15 +76,15 @@ def _must_wait_for(view: ReadView, peer: PeerStatus) -> bool:
     """Returns whether the peer may have more WAL, still has time, and could take over or supply that WAL."""
     if not _may_have_more_wal(view, peer) or _time_left(view, peer) <= 0:
         return False
-    return election.worth_waiting_for(candidates.election_for(view), peer) or _is_wal_donor(view, peer)
+    return election.worth_waiting_for(candidates.election_for(view), peer) or _may_fetch_wal_from(view, peer)
 
 
-def _is_wal_donor(view: ReadView, peer: PeerStatus) -> bool:
+def _may_fetch_wal_from(view: ReadView, peer: PeerStatus) -> bool:
     """Returns whether the peer is this member's synchronous standby, and cannot take over, but has WAL for `catch_up`."""
     sync = view.cluster.sync
     is_own_standby = view.cluster.synchronous and sync.leads(view.me) and sync.is_standby(peer.name)
-    may_fetch_from_it = is_own_standby and bool(view.settings.failover_catchup_timeout)
-    return may_fetch_from_it and election.is_wal_donor(candidates.election_for(view), peer)
+    fetching_is_on = bool(view.settings.failover_catchup_timeout)
+    return is_own_standby and fetching_is_on and election.is_wal_donor(candidates.election_for(view), peer)
 
 
 def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
@@ -94,7 +95,8 @@ def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
     # The data here is known to be stale: it lacks WAL that it wrote as the primary.
     if own_data.has_lost_own_wal(view):
         return _has_newer_data(view, peer)
-    # With synchronous replication, only a former primary whose data is in doubt waits, and only for a silent standby.
+    # With synchronous replication, only a former primary whose data is in doubt waits, and only for a standby that
+    # has reported no position.
     if view.cluster.synchronous:
         return _may_be_stale_and_all_peers_lag(view) and _is_sync_standby_without_position(view, peer)
     # With asynchronous replication, a candidate waits for the recovering peers that the election finds ahead of it.
@@ -102,7 +104,7 @@ def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
 
 
 def _may_be_stale_and_all_peers_lag(view: ReadView) -> bool:
-    """Returns whether the data here may be stale, and no peer has the leader's last WAL position, as in `/status`."""
+    """Returns whether the data here may be stale, and no peer has WAL up to the leader's position in `/status`."""
     last_known_lsn = max(view.cluster.status.optime, 1)  # at least 1, so that a peer without a position always lacks it
     return own_data.may_have_lost_wal(view) and all(peer.lacks(last_known_lsn) for peer in view.peers or ())
 
@@ -143,7 +145,7 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
         return False
     local_status = replace(own_data.status(view), wal_end=local_end)
     if peer.reachable:  # its server runs
-        return peer.timeline == local_end.timeline and peer.position > local_end.lsn and _is_wal_donor(view, peer)
+        return peer.timeline == local_end.timeline and peer.position > local_end.lsn and _may_fetch_wal_from(view, peer)
     if peer.wal_end not in (None, UNKNOWN_END):  # its server recovers, and its agent knows where the WAL ends
         return peer.wal_end.lsn > local_end.lsn
     # The peer has reported no position. It is starting if it has yet to read its WAL, or if only its host is up so far.
@@ -158,14 +160,15 @@ def describe(view: ReadView) -> str:
     peers = members(view)
     longest_wait = max((_time_left(view, peer) for peer in peers), default=0)
     until = datetime.fromtimestamp(view.wall + longest_wait, UTC)
-    peer_positions = (
-        f"{peer.name} has not reported yet how much WAL it has"
-        if peer.outdated or not peer.position
-        else f"{peer.name} has WAL up to {lsns.show(peer.position)}"
-        for peer in peers
-    )
+    peer_positions = (_describe_position(peer) for peer in peers)
     local_end = own_data.wal_end(view)
     local_position = lsns.show(local_end.lsn) if local_end is not None else "an unknown position"
     return (
         f"{', '.join(peer_positions)}; here it ends at {local_position}; the wait ends at {until:%H:%M:%S} UTC at the latest"
     )
+
+
+def _describe_position(peer: PeerStatus) -> str:
+    if peer.outdated or not peer.position:
+        return f"{peer.name} has not reported yet how much WAL it has"
+    return f"{peer.name} has WAL up to {lsns.show(peer.position)}"

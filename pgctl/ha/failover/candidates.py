@@ -3,7 +3,8 @@
 `model.failover.failover_outcome` holds the election, and has its proof. This module adds what only the member itself knows,
 and how long it waits. It does no I/O.
 
-A *blocker* is a reason why a member may not take over. A *rival* is a member that should take over before this one.
+A *blocker* is a reason why a member may not take over. A *rival* is a member that should take over before this one. The
+*vacancy* is the time for which there has been no leader.
 
 With synchronous replication the winner has every acknowledged commit, so a rival with still more WAL gets only a moment to
 go first. The exception is the leader that `/sync` names, because its data directory may have been replaced. It gives a voter
@@ -29,7 +30,7 @@ from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_duration
 
 RIVAL_GRACE = 3.0
-"""Seconds that a member with more WAL has to acquire the leader lock, if this one is as good by `/sync`."""
+"""Seconds that a member with more WAL has to acquire the leader lock, if this one has every synchronous commit too."""
 NOTICE_GRACE = 1.0
 """Seconds that a reachable member has to notice that the leader is gone. After them its last known position counts."""
 BACKOFF_FIRST_PROBE = 0.6
@@ -53,7 +54,8 @@ def electorate(view: ReadView) -> tuple[tuple[str, str], ...]:
     urls |= {name: member.api_url for name, member in members_by_name.items() if member.api_url}
     not_asked: set[str] = {name for name, member in members_by_name.items() if not _must_be_asked(view, member)}
     if view.me not in failsafe_members:
-        not_asked -= set(failsafe_members)  # all of them must answer before this member may take over
+        # An unlisted member may take over only if their answers prove that no leader is left (`failsafe.is_topology_void`).
+        not_asked -= set(failsafe_members)
     return tuple((name, url) for name, url in sorted(urls.items()) if name != view.me and name not in not_asked)
 
 
@@ -66,10 +68,13 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
     request = view.cluster.failover_request
     is_requested = request is not None and request.candidate == member.name
     is_requested_after_pitr = is_requested and request is not None and request.restored_to
-    # A former leader whose lock has vanished early can end the wait for its lease by its answer.
-    if is_requested_after_pitr or member.name == early_loss.former_leader_to_ask(view):
+    if is_requested_after_pitr:  # after a point-in-time recovery the candidate is asked despite its tag nofailover
         return True
-    if failsafe.leader_to_ask(view) is not None:  # this member judges the candidates for that leader
+    # If the leader lock has vanished before its lease ended, the members wait, unless the former leader says it has stopped.
+    if member.name == early_loss.former_leader_to_ask(view):
+        return True
+    # A leader in failsafe mode cannot read a request to hand over, so this member judges all candidates on its behalf.
+    if failsafe.leader_to_ask(view) is not None:
         return True
     if not view.cluster.synchronous:
         # Any possible candidate is asked. A member tagged nofailover matters only for its WAL, or for its vote after the DCS
@@ -86,8 +91,8 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
 def _may_donate_wal(view: ReadView, member: Member) -> bool:
     """Returns whether a candidate might fetch WAL from that member, which may not be promoted itself (`catch_up`).
 
-    A requested failover does not wait for that. A server of another major version has none of the cluster's WAL, and would
-    be taken for a primary.
+    A requested failover does not wait for that WAL. The subscriber of a live upgrade is never asked: it runs another major
+    version, has none of the cluster's WAL, and would be taken for a primary.
     """
     if view.cluster.upgrade.is_upgrade_subscriber(member.name):
         return False
@@ -123,12 +128,13 @@ def _automatic_election(view: ReadView) -> Election:
     former_leader = view.recall(Vacancy).former_leader
     switchover_is_due = request is not None and request.switchover and failover_requests.seconds_until_due(view) == 0
     leader_just_left = view.cluster.leader is None and vacancy.duration(view) < 2 * failover_requests.GRACE
+    another_has_left = former_leader != view.me and view.cluster.leader is None
     return Election(
         view.cluster,
         leader=own_data.status(view) if view.leads else None,
         follows_switchover=switchover_is_due and leader_just_left and remote_primary.standby_cluster(view) is None,
         failsafe_void=failsafe.is_topology_void(view),
-        former_leader=former_leader if former_leader != view.me and view.cluster.leader is None else None,
+        former_leader=former_leader if another_has_left else None,
         seen_leader=former_leader,
         remembered_voters=emptied_dcs.remembered_voters(view),
     )
@@ -137,9 +143,11 @@ def _automatic_election(view: ReadView) -> Election:
 @derived
 def standing(view: ReadView) -> Standing:
     """Returns this member's standing in the automatic election: its blocker, votes, rivals and source of WAL."""
+    # If two members ranked by different criteria, each could wait for the other for ever. So the criteria that not every
+    # agent knows are dropped after a while.
     status = own_status(view)
     if vacancy.duration(view) > RIVAL_GRACE:
-        # Patroni does not rank by logical slots or hazards, and may wait for this member. So they count only briefly.
+        # Patroni does not rank by logical slots or hazards.
         status = replace(status, unready_slots=(), hazard="")
     automatic_election = election_for(view)
     if vacancy.duration(view) > view.settings.ttl + RIVAL_GRACE:
@@ -227,7 +235,8 @@ def race_backoff_left(view: ReadView) -> float:
 
 def rivals(view: ReadView) -> tuple[str, ...]:
     """Returns the members that go before this one. With synchronous replication they have only a limited time for that."""
-    # The leader that `/sync` names waits longer, because its data may have been replaced, and longest if that is known.
+    # The leader that `/sync` names waits longer, because its data may have been replaced by an older copy. It waits longest
+    # if it knows that it has lost WAL.
     grace = 2 * view.settings.ttl if view.cluster.sync.leads(view.me) else RIVAL_GRACE
     if own_data.has_lost_own_wal(view):
         grace = max(grace, view.settings.primary_start_timeout)

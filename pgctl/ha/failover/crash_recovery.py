@@ -6,8 +6,8 @@ restarts the primary at once. It *gives way*, which means that it releases the l
 * The server failed to start MAX_STARTS times, or crashed MAX_CRASHES times within CRASH_WINDOW.
 * It is not up within `primary_start_timeout`. If that is 0, no restart is tried.
 * It is not up within SHORT_START_TIMEOUT, replication is synchronous, and a failover would do no harm.
-* It is not up within SHORT_START_TIMEOUT, and is a clone that is not consistent yet. That happens when a standby cluster is
-  promoted just after its leader was rewound.
+* It is not up within SHORT_START_TIMEOUT, and its data was cloned or rewound and is not consistent yet. That happens when a
+  standby cluster is promoted just after its leader was rewound.
 * `failover_on_crash` is on, a standby is ready, a failover would do no harm, and recovery is slower. That is clear at once
   if there is much WAL to replay. Otherwise recovery gets FAILOVER_DURATION, because only a try shows how slow the disk is.
 * Its data is stale, as after a snapshot of its host was restored, and another member has more of its WAL.
@@ -51,7 +51,7 @@ NOT_UP = (Phase.DOWN, Phase.STARTING)
 
 
 class Downtime(NamedTuple):
-    """The leader remembers this about the crashes of its server, and the time for which that has not been a primary."""
+    """The leader remembers when its server has crashed, and since when the server has not been a primary."""
 
     primary_up: bool = False
     """The server was a primary at the last probe."""
@@ -76,24 +76,24 @@ def observe(view: View) -> Downtime:
     phase = view.server.phase
     if view.another_leads:
         downtime = downtime._replace(gave_up_at=None)
-    if not (view.lease.held or view.leads) or view.settings.pause:
+    is_leader = view.lease.held or view.leads
+    if not is_leader or view.settings.pause:
         return Downtime(gave_up_at=downtime.gave_up_at)
     awaits_promotion = phase is Phase.STANDBY and remote_primary.standby_cluster(view) is None
-    if phase not in NOT_UP and not awaits_promotion:
-        # A primary that hangs or is stopping still counts as up, so that its end is counted as a crash.
-        is_ending_primary = downtime.primary_up and phase in (Phase.HUNG, Phase.STOPPING)
-        return downtime._replace(
-            primary_up=phase is Phase.PRIMARY or is_ending_primary,
-            since=None,
-            giving_way=downtime.giving_way and phase is not Phase.PRIMARY,
-        )
-    return _observe_while_not_up(view, downtime, awaits_promotion=awaits_promotion)
+    if phase in NOT_UP or awaits_promotion:
+        return _observe_while_not_up(view, downtime, awaits_promotion=awaits_promotion)
+    # A primary that hangs or is stopping still counts as up, so that its end is counted as a crash.
+    is_ending_primary = downtime.primary_up and phase in (Phase.HUNG, Phase.STOPPING)
+    return downtime._replace(
+        primary_up=phase is Phase.PRIMARY or is_ending_primary,
+        since=None,
+        giving_way=downtime.giving_way and phase is not Phase.PRIMARY,
+    )
 
 
 def _observe_while_not_up(view: View, downtime: Downtime, *, awaits_promotion: bool) -> Downtime:
     """Returns the memory of a leader whose server is down, starts, or awaits its promotion. A new crash is added."""
-    job = view.job
-    stopped_by_job = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, StartPrimary | Promote)
+    stopped_by_job = _may_job_have_stopped_server(view)
     crashes = tuple(at for at in downtime.crashes if view.now - at <= CRASH_WINDOW)
     if downtime.primary_up and not stopped_by_job and not awaits_promotion:
         crashes = (*crashes, view.now)
@@ -103,6 +103,12 @@ def _observe_while_not_up(view: View, downtime: Downtime, *, awaits_promotion: b
         needs_recovery = primary_stopped_uncleanly and not stopped_by_job and not view.server.standby_signal
         downtime = downtime._replace(needs_recovery=needs_recovery)
     return downtime._replace(primary_up=False, since=view.began(downtime.since), crashes=crashes)
+
+
+def _may_job_have_stopped_server(view: View) -> bool:
+    """Returns whether a job that runs, or has just ended, owns the server for anything but its start or its promotion."""
+    state = view.job
+    return state is not None and state.owns is not Owns.NOTHING and not isinstance(state.job, StartPrimary | Promote)
 
 
 def start_timeout(view: View) -> float:
@@ -125,7 +131,8 @@ def time_until_failover_is_quicker(view: View) -> float | None:
     """Returns the seconds until a failover counts as quicker than the crash recovery here, or None if it never will."""
     downtime = view.recall(Downtime)
     server = view.server
-    is_recovering = downtime.needs_recovery and server.phase in NOT_UP and not server.to_recover
+    is_restored_backup = bool(server.to_recover)
+    is_recovering = downtime.needs_recovery and server.phase in NOT_UP and not is_restored_backup
     if not (view.settings.failover_on_crash and view.settings.synchronous and view.leads and is_recovering):
         return None
     return 0.0 if has_much_to_recover(view) else max(0.0, FAILOVER_DURATION - view.since(downtime.since))
@@ -139,10 +146,12 @@ def has_much_to_recover(view: View) -> bool:
 def replays_sooner(view: View, standby: PeerStatus) -> bool:
     """Returns whether the standby has less WAL to replay than the crash recovery here, and not much."""
     backlog = replay.backlog(standby.lsn, standby.replayed)
-    return backlog < min(replay.BACKLOG_STEP, max(_wal_to_recover(view), _SLIGHT_BACKLOG))
+    is_quicker = backlog < _wal_to_recover(view) or backlog < _SLIGHT_BACKLOG
+    return is_quicker and backlog < replay.BACKLOG_STEP
 
 
 def _wal_to_recover(view: View) -> int:
+    """Returns the bytes of WAL from the last checkpoint's redo point to the end, which crash recovery must replay."""
     server = view.server
     return replay.backlog(server.wal_end.lsn if server.wal_end else None, server.redo_lsn)
 

@@ -75,7 +75,7 @@ from pgctl.primitives.units import Instant
 
 ASK_BELOW_TTL_SHARE = 2 / 3
 """The leader asks the members once less than this share of the TTL is left of its lease."""
-_ANSWERS_WITHIN = 2.0
+_FORMER_LEADER_ANSWERS_WITHIN = 2.0
 """Seconds within which a leader that has released the leader lock says so."""
 
 
@@ -105,7 +105,10 @@ def observe(view: View) -> Topology:
 
 
 def after_failure(before: Topology, planned: Topology) -> Topology:
-    """Returns what is known of `/failsafe` if a cycle that was to change it from `before` to `planned` was cut short."""
+    """Returns what is known of `/failsafe` if a cycle that was to change it from `before` to `planned` was cut short.
+
+    The planned write may or may not have been applied, so its members count as unconfirmed.
+    """
     unconfirmed = dict(before.unconfirmed)
     write_was_planned = planned.stored is not before.stored
     if write_was_planned:
@@ -126,12 +129,13 @@ def is_needed(view: View) -> bool:
 
 
 def is_time_to_ask(view: View, lease_left: float) -> bool:
-    """Returns whether it is time to ask the members, if so many seconds are left of the lease."""
+    """Returns whether the leader should ask the members for their promises, with `lease_left` seconds left of its lease."""
     settings = view.settings
     if view.recall(HandoverReport).is_under_way:  # the answers say whether the candidate is ready
         return lease_left > 0
     threshold = ASK_BELOW_TTL_SHARE * settings.ttl
-    if view.lease.failsafe:  # after the first round, one is due per loop_wait
+    if view.lease.failsafe:
+        # The last round has extended the lease to one TTL. So `loop_wait` later, when the next is due, this much is left.
         threshold = max(threshold, settings.ttl - settings.loop_wait)
     return 0 < lease_left < threshold
 
@@ -184,6 +188,8 @@ def should_await_renewal(view: View) -> bool:
 def is_topology_void(view: ReadView) -> bool:
     """Returns whether no member can still be the leader in failsafe mode, so that an unlisted member may take over.
 
+    The list in `/failsafe` (the *topology*) is then *void*: it no longer restricts who may acquire the leader lock.
+
     That is proven if every member in `/failsafe` answers that it is neither a primary nor bound by a promise, or if one of
     them is sure that it has promised nothing. The proof is accepted after one TTL without a leader. Otherwise a member that
     came back after the leader had gone could never take over.
@@ -213,7 +219,10 @@ def is_any_member_bound(view: View) -> bool:
 
 
 def was_just_released(view: View) -> bool:
-    """Returns whether this member's promise has ended by a resignation, of which other members may not know."""
+    """Returns whether this member's promise has ended within the last TTL, because its leader resigned.
+
+    Other members may not have heard of the resignation, and still report that they are bound.
+    """
     promise = view.promise
     return promise is not None and promise.released and view.since(promise.until) < view.settings.ttl
 
@@ -243,16 +252,23 @@ def promise_left(view: View) -> float:
     promise = view.promise
     if promise is None:
         return 0.0
-    has_booted = promise.ping is None  # what was promised before the boot is unknown
-    if has_booted and has_former_leader_given_up(view):
+    if _is_forgotten(promise) and has_former_leader_given_up(view):
         return 0.0
     return max(0.0, promise.end(view.settings) - view.now)
 
 
+def _is_forgotten(promise: Promise) -> bool:
+    """Returns whether the host has rebooted, so that this member does not know what it has promised, or to which leader."""
+    return promise.ping is None
+
+
 def expects_early_release(view: View) -> bool:
-    """Returns whether only a boot binds this member, and the former leader may end that wait in a moment by its answer."""
-    has_booted = view.promise is not None and view.promise.ping is None
-    return has_booted and vacancy.duration(view) < _ANSWERS_WITHIN
+    """Returns whether this member waits only because its host has rebooted, and that wait may end in a moment.
+
+    The wait ends when the former leader answers that it is no longer the leader (`has_former_leader_given_up`).
+    """
+    waits_after_boot = view.promise is not None and _is_forgotten(view.promise)
+    return waits_after_boot and vacancy.duration(view) < _FORMER_LEADER_ANSWERS_WITHIN
 
 
 def has_former_leader_given_up(view: View) -> bool:

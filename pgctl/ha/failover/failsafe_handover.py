@@ -14,7 +14,8 @@ candidate has all of its WAL. So the candidate has every commit, and may add its
 done. That write is conditional, and no server commits again before its member has written `/sync` for a promotion.
 
 A *promise* is a member's answer to that leader that it will not take over for a TTL. The leader asks all members for one in
-each *round*. Its *report* is the part of its status that says how far its handover is.
+each *round*. Its *report* is the part of its status that says how far its handover is. The leader does not see the request
+itself, so offers and reports identify it by the revision of `/failover`, in their field `request`.
 """
 
 from pgctl.ha import vacancy
@@ -60,27 +61,33 @@ def new_offer(view: View) -> Offer | None:
     report = view.recall(HandoverReport)
     if report.is_under_way or not view.lease.failsafe:
         return None
-    return next((offer for offer in _offers(view) if offer.request != report.request), None)
+    return next((offer for offer in _offers_of_this_round(view) if offer.request != report.request), None)
 
 
 def accepted_offer(view: View) -> Offer | None:
     """Returns the offer for which the leader stops, if the candidate has repeated it in this round."""
     report = view.recall(HandoverReport)
-    return next((offer for offer in _offers(view) if report.is_under_way and offer.request == report.request), None)
+    return next(
+        (offer for offer in _offers_of_this_round(view) if report.is_under_way and offer.request == report.request), None
+    )
 
 
-def _offers(view: View) -> tuple[Offer, ...]:
+def _offers_of_this_round(view: View) -> tuple[Offer, ...]:
     return view.failsafe_answers.offers if view.failsafe_answers is not None else ()
 
 
 def may_resign(view: View) -> bool:
-    """Returns whether the server is stopped and the candidate has all of its WAL. A failover waits only briefly for that."""
+    """Returns whether the server is stopped and the candidate has all of its WAL.
+
+    A requested failover accepts losses, so it waits only `switchover.ANSWER_WITHIN` seconds for that WAL to arrive.
+    """
     offer = accepted_offer(view)
     control = view.server.control
     if offer is None or view.failsafe_answers is None or view.server.phase is not Phase.DOWN or control is None:
         return False
-    position = dict(view.failsafe_answers.accepted).get(offer.candidate) or 0
-    has_all_wal = control.cleanly_stopped and position >= control.checkpoint_lsn
+    positions_by_member = dict(view.failsafe_answers.accepted)
+    candidate_position = positions_by_member.get(offer.candidate) or 0
+    has_all_wal = control.cleanly_stopped and candidate_position >= control.checkpoint_lsn
     return has_all_wal or (offer.accepts_losses and switchover.is_wait_over(view))
 
 
@@ -92,10 +99,11 @@ def own_offer(view: View) -> Offer | None:
     if not was_read(view) or (request := _due_request(view)) is None or request.candidate != view.me:
         return None
     # A resignation would not free a member that is still bound by a promise to another leader.
-    if view.promise is None or view.promise.to_others_until > view.now or takeover.is_too_late(view, request):
+    is_freed_by_resignation = view.promise is not None and view.promise.to_others_until <= view.now
+    if not is_freed_by_resignation or takeover.is_too_late(view, request):
         return None
     # Once the leader is stopping, the offer stands even while this member has yet to get the last WAL.
-    assume = Assume.CATCHES_UP if _leader_report(view).is_under_way else Assume.NOTHING
+    assume = Assume.CATCHES_UP if _report_on_open_request(view).is_under_way else Assume.NOTHING
     if not _eligible_members(view, request, assume):
         return None
     return Offer(view.me, view.cluster.revision("failover"), accepts_losses=not request.switchover)
@@ -121,7 +129,7 @@ def request_to_write(view: ReadView) -> FailoverRequest | None:
 def refusal(view: ReadView) -> str | None:
     """Returns why the due request cannot be carried out, or None if it can, or may in a moment."""
     request = _due_request(view)
-    report = _leader_report(view)
+    report = _report_on_open_request(view)
     leader = failsafe.promised_leader_status(view)
     if request is None or leader is None or report.is_under_way:
         return None
@@ -129,8 +137,9 @@ def refusal(view: ReadView) -> str | None:
         return report.failure
     if takeover.is_too_late(view, request):
         return "its time has passed"
+    # A request is refused only while the primary runs, and after the candidates have had a moment to catch up. That moment
+    # begins when the request is due and the leader lock has expired, whichever is later.
     waited = min(view.since(view.recall(DueRequest).since), vacancy.duration(view))
-    # A request is refused only while the primary runs, and after the candidates have had a moment to catch up.
     if not leader.primary or waited <= election.CATCH_UP_WITHIN or _eligible_members(view, request):
         return None
     statuses = _statuses(view)
@@ -148,22 +157,24 @@ def promise_is_void(view: ReadView) -> bool:
     if report is None or not report.resigned or view.promise is None or view.promise.released:
         return False
     request = view.cluster.failover_request
-    is_for_another = request is not None and request.candidate != view.me and _leader_report(view).resigned
-    return view.cluster.leader is None and view.now < view.promise.until and not is_for_another
+    another_goes_first = request is not None and request.candidate != view.me and _report_on_open_request(view).resigned
+    return view.cluster.leader is None and view.now < view.promise.until and not another_goes_first
 
 
 def sync_with_candidate(view: ReadView) -> SyncState | None:
     """Returns `/sync` with this member, if the leader has resigned for a switchover to it and it is not listed yet."""
     request = view.cluster.failover_request
     sync = view.cluster.sync
-    if request is None or request.candidate != view.me or not request.leader or not _leader_report(view).resigned:
+    if request is None or request.candidate != view.me or not request.leader or not _report_on_open_request(view).resigned:
         return None
     if not view.cluster.synchronous or not sync.leads(request.leader) or sync.lists(view.me):
         return None
-    # One more voter needs one more vote, or the next primary's commits would have to wait for one more standby.
+    # With quorum commit, `/sync` promises that any `quorum` + 1 listed members include one with every commit. If the list
+    # grew and `quorum` did not, the next primary could keep that promise only by making commits wait for one more standby.
     adds_vote = view.settings.synchronous_mode is SyncMode.QUORUM and bool(sync.standbys)
     quorum = sync.quorum + 1 if adds_vote else sync.quorum
-    return SyncState(sync.leader, tuple(sorted((*sync.standbys, view.me))), quorum)
+    standbys = tuple(sorted((*sync.standbys, view.me)))
+    return SyncState(sync.leader, standbys, quorum)
 
 
 def _switchover_for_catalog(view: ReadView) -> FailoverRequest | None:
@@ -176,19 +187,23 @@ def _switchover_for_catalog(view: ReadView) -> FailoverRequest | None:
     if leader is None or not leader.primary or not view.host.registers_service or view.cluster.failover_request is not None:
         return None
     is_first_attempt = leader.report.failsafe_handover == HandoverReport()
-    is_due = min(vacancy.duration(view), leader.dcs_unseen_for) > view.settings.ttl / 2
+    missing_from_catalog_for = min(vacancy.duration(view), leader.dcs_unseen_for)
+    is_due = missing_from_catalog_for > view.settings.ttl / 2
     return FailoverRequest(leader.name, by=REQUESTED_BY) if is_first_attempt and is_due else None
 
 
 def _failsafe_leader(view: ReadView) -> PeerStatus | None:
-    """Returns the answer of the leader that continues by this member's promise, and without the leader lock."""
+    """Returns the status of the leader in failsafe mode, if its lock has expired and this member's promise to it lasts."""
     leader = failsafe.promised_leader_status(view)
     is_bound = view.cluster.leader is None and failsafe.promise_left(view) > 0 and not view.settings.pause
     return leader if is_bound and leader is not None and leader.failsafe is True else None
 
 
 def _due_request(view: ReadView) -> FailoverRequest | None:
-    """Returns the request that the leader in failsafe mode would act on if it could read the DCS."""
+    """Returns the request that the leader in failsafe mode would act on if it could read the DCS.
+
+    A request to promote the result of a point-in-time recovery (`restored_to`) is not carried out in failsafe mode.
+    """
     leader = _failsafe_leader(view)
     request = view.cluster.failover_request
     if leader is None or request is None or request.restored_to or not failover_requests.is_due(view):
@@ -196,7 +211,7 @@ def _due_request(view: ReadView) -> FailoverRequest | None:
     return request if request.leader in (None, "", leader.name) else None
 
 
-def _leader_report(view: ReadView) -> HandoverReport:
+def _report_on_open_request(view: ReadView) -> HandoverReport:
     """Returns the leader's report on its handover for the open request. It is empty if the leader has none for it."""
     leader = failsafe.promised_leader_status(view)
     report = leader.report.failsafe_handover if leader is not None else None

@@ -27,10 +27,12 @@ def failover_is_better(view: ReadView) -> bool:
     # The time is None if a failover never counts as quicker, and 0 once it does.
     if crash_recovery.time_until_failover_is_quicker(view) != 0:
         return False
-    upgrade_is_at_stake = cluster.upgrade.open or cluster.upgrade.keeper  # a failover would end it, or its rollback
-    if upgrade_is_at_stake or cluster.alarms:  # an alarm is one of the DCS, such as etcd's lack of space
+    # A failover would abandon an open upgrade, or end the chance to roll one back to the member that keeps the old version.
+    if cluster.upgrade.open or cluster.upgrade.keeper:
         return False
-    if not view.server.can_rewind:  # WAL that no standby has received would cost this member a clone
+    if cluster.alarms:  # the DCS reports trouble, such as etcd's lack of space
+        return False
+    if not view.server.can_rewind:  # without pg_rewind, this member may have to be cloned again after the failover
         return False
     winner = _winner(view)
     # The subscriptions are None until this agent has queried its primary. Until then it cannot tell what would be lost.
@@ -44,7 +46,8 @@ def failover_is_better(view: ReadView) -> bool:
 
 def is_recovery_overdue(view: ReadView) -> bool:
     """Returns whether the server should be up by now, even with the longer time that it has if a failover does harm."""
-    return crash_recovery.is_start_overdue(view) and view.since(view.recall(Downtime).since) >= _start_timeout(view)
+    down_for = view.since(view.recall(Downtime).since)
+    return crash_recovery.is_start_overdue(view) and down_for >= _start_timeout_avoiding_harm(view)
 
 
 def why_give_way(view: ReadView) -> str | None:
@@ -57,19 +60,19 @@ def why_give_way(view: ReadView) -> str | None:
     if len(crashes) >= MAX_CRASHES and not _should_stay_despite_crashes(view):
         return f"it crashed {len(crashes)} times within {show_duration(view.now - crashes[0])}"
     if is_recovery_overdue(view):
-        return f"it is not up within {show_duration(_start_timeout(view))}"
+        return f"it is not up within {show_duration(_start_timeout_avoiding_harm(view))}"
     if failover_is_better(view):
         return "it crashed, and a failover is quicker than its recovery"
     if downtime.giving_way:  # an earlier cycle has stopped the server for that purpose
         return "it did not come up in time"
     if not own_data.peer_may_be_ahead(view):
         return None
-    return (
-        f"it {own_data.assessment(view).evidence}" if own_data.has_lost_own_wal(view) else "it lacks WAL of the last primary"
-    )
+    if own_data.has_lost_own_wal(view):
+        return f"it {own_data.assessment(view).evidence}"
+    return "it lacks WAL of the last primary"
 
 
-def _start_timeout(view: ReadView) -> float:
+def _start_timeout_avoiding_harm(view: ReadView) -> float:
     """Returns the seconds that the server has to come up. A crash recovery is not cut short for a harmful failover."""
     is_recovering = view.recall(Downtime).needs_recovery and view.server.phase is Phase.STARTING
     if is_recovering and _failover_does_harm(view):
@@ -114,8 +117,11 @@ def _can_commit_without_this_member(view: ReadView, winner: PeerStatus) -> bool:
 
 
 def _former_primary_is_back(view: ReadView) -> bool:
-    """Returns whether the member that this one replaced in a failover has followed it since, or has left the cluster."""
-    promotion_kinds = LEADER_CHANGES - {EventKind.LEAD}
+    """Returns whether the cluster has recovered from its last failover, if the last promotion was one.
+
+    It has once the primary that failed then has run as a standby of this one, or has left the cluster.
+    """
+    promotion_kinds = LEADER_CHANGES - {EventKind.LEAD}  # with LEAD a member takes the lock, and nothing is promoted
     newest_first = reversed(view.cluster.event_history.events)
     last_change = next((event for event in newest_first if event.what in promotion_kinds and not event.failed), None)
     if last_change is None or last_change.what != EventKind.FAILOVER:
@@ -133,9 +139,11 @@ def _crashes_on_several_members(view: ReadView) -> bool:
 
 
 def _should_stay_despite_crashes(view: ReadView) -> bool:
-    """Returns whether a query may be what crashes the server again and again, and a failover is no way out.
+    """Returns whether the leader keeps the lock although its server crashes again and again.
 
-    Without synchronous replication any failover may lose commits, and the operator has accepted that.
+    If backends crash, a query may be the cause, and would crash the next primary too. So the leader stays if that has
+    happened on another member already, or if a failover would do harm. Harm counts only with synchronous replication,
+    because without it the operator has accepted that any failover may lose commits.
     """
     is_harmful = view.settings.synchronous and view.recall(BackendCrashes).times > 0 and _failover_does_harm(view)
     return is_harmful or _crashes_on_several_members(view)

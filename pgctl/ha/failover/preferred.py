@@ -118,7 +118,8 @@ def _was_chosen_by_operator(view: ReadView) -> bool:
     last_change = next((event for event in reversed(events) if event.what in leader_changes), None)
     if last_change is None or last_change.what != EventKind.SWITCHOVER or last_change.by == REQUESTED_BY:
         return False
-    return last_change.target == view.me and last_change.rule == _REQUESTED_TAKEOVER_RULE
+    was_named_as_candidate = last_change.rule == _REQUESTED_TAKEOVER_RULE
+    return last_change.target == view.me and was_named_as_candidate
 
 
 def _attempts_within_a_day(view: ReadView) -> int:
@@ -127,4 +128,5 @@ def _attempts_within_a_day(view: ReadView) -> int:
     kinds = (EventKind.SWITCHOVER, EventKind.UNFULFILLED)
     attempts = [event for event in events if event.by == REQUESTED_BY and event.what in kinds]
     parsed_times = (json_values.timestamp(event.at) for event in attempts)
-    return sum(at is not None and view.wall - at.timestamp() < _DAY for at, _ in parsed_times)
+    ages = (view.wall - at.timestamp() for at, _parse_error in parsed_times if at is not None)
+    return sum(age < _DAY for age in ages)

@@ -1,6 +1,7 @@
 """This module judges whether a new client could connect to the server and commit, and what helps if not. It does no I/O.
 
-A server *serves* if such a client could. The agent finds out by probes, which log in and write to the disk.
+A server *serves* if such a client could. The agent finds out by two probes: one logs in, and one writes to the disk.
+`probe.login` and `probe.write` in the server's state are None while they succeed, and otherwise say since when they fail.
 
 Invariant: a server that makes progress has not failed, however slow it is. There are three kinds of stall:
 
@@ -40,7 +41,7 @@ class Serving(NamedTuple):
     lsn: Lsn | None = None
     moved_at: Instant = Instant(0)
     """The WAL was first seen at `lsn` at this time."""
-    waiting_since: Instant | None = None
+    awaits_disk_since: Instant | None = None
     """Since this time every reading has found a process that waits for a write of WAL."""
     restarted_at: Instant | None = None
     """At this time this member last killed its server to start it again."""
@@ -54,11 +55,12 @@ def observe(view: View) -> Serving:
     server = view.server
     if server.lsn not in (None, serving.lsn):
         serving = serving._replace(lsn=server.lsn, moved_at=view.now)
-    waits_for_disk = server.waits_for_disk and not server.problem  # without a session it is only the last known value
+    # With a `problem` the agent has no session on its server, and `waits_for_disk` is only the last known value.
+    waits_for_disk = server.waits_for_disk and not server.problem
     job_owns_server = view.busy and view.running is not None and not isinstance(view.running.job, Stop)
     is_silent = server.phase is Phase.HUNG and not server.lost_data and not job_owns_server
     return serving._replace(
-        waiting_since=view.began(serving.waiting_since) if waits_for_disk else None,
+        awaits_disk_since=view.began(serving.awaits_disk_since) if waits_for_disk else None,
         silent_since=view.began(serving.silent_since) if is_silent else None,
     )
 
@@ -85,8 +87,8 @@ def failure(view: View) -> FailedProbe | None:
 def _disk_failure(view: View) -> FailedProbe | None:
     """Returns a failure if a write of the probe or of the server hangs, and the WAL has not advanced meanwhile."""
     serving = view.recall(Serving)
-    server_write = None if serving.waiting_since is None else FailedProbe(Cause.DISK, serving.waiting_since)
-    hanging_writes = [write for write in (view.server.probe.write, server_write) if write is not None]
+    hanging_server_write = None if serving.awaits_disk_since is None else FailedProbe(Cause.DISK, serving.awaits_disk_since)
+    hanging_writes = [write for write in (view.server.probe.write, hanging_server_write) if write is not None]
     oldest = min(hanging_writes, key=lambda write: write.since, default=None)
     if oldest is None:
         return None
@@ -97,9 +99,9 @@ def _disk_failure(view: View) -> FailedProbe | None:
 def reported_failure(view: View) -> FailedProbe | None:
     """Returns the failure once it has lasted long enough to keep clients away and to tell people."""
     failed_probe = failure(view)
-    return (
-        failed_probe if failed_probe is not None and view.since(failed_probe.since) >= view.settings.probe_interval else None
-    )
+    if failed_probe is not None and view.since(failed_probe.since) >= view.settings.probe_interval:
+        return failed_probe
+    return None
 
 
 def problem(view: View) -> str | None:
@@ -112,8 +114,11 @@ def time_left(view: View) -> float:
     """Returns the seconds until this member acts on the failure. After a restart the server has the whole time again."""
     failed_probe = failure(view)
     restarted_at = view.recall(Serving).restarted_at
-    failing_since = None if failed_probe is None else max(failed_probe.since, restarted_at or failed_probe.since)
-    return view.settings.primary_probe_timeout - view.since(failing_since)
+    failing_for = 0.0
+    if failed_probe is not None:
+        failing_since = max(failed_probe.since, restarted_at) if restarted_at else failed_probe.since
+        failing_for = view.since(failing_since)
+    return view.settings.primary_probe_timeout - failing_for
 
 
 def has_timed_out(view: View) -> bool:
@@ -157,4 +162,5 @@ def recent_failovers(view: ReadView) -> int:
     """Returns how often the event history shows that a leader has lately given way because its server did not serve."""
     failovers = (event for event in view.cluster.event_history.events if event.rule == FAILOVER_RULE)
     parsed_times = (json_values.timestamp(event.at) for event in failovers)
-    return sum(at is not None and view.wall - at.timestamp() < RECENT_WINDOW for at, _ in parsed_times)
+    ages = (view.wall - at.timestamp() for at, _parse_error in parsed_times if at is not None)
+    return sum(age < RECENT_WINDOW for age in ages)

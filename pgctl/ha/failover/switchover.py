@@ -71,7 +71,7 @@ def is_wait_over(view: View) -> bool:
 
 
 def is_candidate_expected(view: ReadView) -> bool:
-    """Returns whether the leader lock can go to another member, now or in a moment."""
+    """Returns whether the leader lock can go to another member, or a member may still report all WAL in time."""
     return accepts_losses(view) or not is_wait_over(view) or bool(candidates_with_all_wal(view))
 
 

@@ -88,9 +88,9 @@ def request_with_candidate(view: ReadView) -> FailoverRequest | None:
 def is_candidate_catching_up(view: ReadView, request: FailoverRequest) -> bool:
     """Returns whether no member is eligible yet, but the leader should wait for one that needs only a moment.
 
-    Standbys need that after a restart or a failover, or to be made synchronous. A request wakes them all, so their answers
-    at the end of that moment are newer than the request. In a standby cluster only the lock changes hands, and there is no
-    wait.
+    A standby needs that moment to catch up after a restart or a failover, or to be made synchronous. A new request starts a
+    cycle on every member, so the answers at the end of the wait are newer than the request. Only a running primary waits.
+    The leader of a standby cluster does not, because there only the leader lock changes hands.
     """
     due_since = view.recall(DueRequest).since
     election_after_waiting = election.after_waiting(_election(view, request))
@@ -104,8 +104,8 @@ def is_candidate_catching_up(view: ReadView, request: FailoverRequest) -> bool:
 def _catch_up_timeout(view: ReadView, request: FailoverRequest, election_after_waiting: Election) -> float:
     """Returns the seconds for which the leader waits for a candidate.
 
-    An agent that exits waits up to a TTL longer, if that alone makes a member eligible. Within a TTL a
-    failsafe promise ends, and so does the key of a lost member that keeps another from becoming synchronous.
+    An agent that hands over because it is exiting waits up to a TTL longer, if waiting alone makes a member eligible. Two
+    obstacles end within a TTL: a failsafe promise, and the key of a lost member that keeps another from being synchronous.
     """
     if _is_being_made_synchronous(view, request):
         return SYNCHRONOUS_WITHIN
@@ -134,7 +134,7 @@ def refusal(view: ReadView) -> str | None:
         return None
     if request.schedule_error:
         return f"its time cannot be read: {request.schedule_error}"
-    if failover_requests.seconds_until_due(view) > 0:  # members come and go, and leaders change, until it is due
+    if failover_requests.seconds_until_due(view) > 0:  # it is judged only when due, because members may change until then
         return None
     if (reason := _why_request_is_invalid(view, request)) is not None:
         return reason
@@ -155,7 +155,8 @@ def _why_request_is_invalid(view: ReadView, request: FailoverRequest) -> str | N
         return f"the candidate {request.candidate} is not a member, or does not report"
     if view.settings.pause and not request.candidate:
         return "in pause it must name a candidate"
-    if request.site is not None:  # a rule before this one has named a candidate if there was any
+    # If the site had a standby, an earlier rule would have replaced the site by it (`request_with_candidate`).
+    if request.site is not None:
         return f"the site {request.site} has no standby"
     return None
 
@@ -171,12 +172,12 @@ def _why_no_candidate(view: ReadView, request: FailoverRequest) -> str | None:
 
 
 def _why_stop_was_refused(view: View, request: FailoverRequest) -> str | None:
-    """Returns the message of a stop for this request that has just failed in its preparation, or None."""
+    """Returns why the job that was to stop the server for this request has just given up and left it running, or None."""
     ended = view.ended
     if ended is None or not isinstance(ended.job, Stop):
         return None
-    preparation_failed = ended.not_begun and not ended.withdrawn
-    # A failover is not refused for the switchover that it has replaced.
+    preparation_failed = ended.not_begun and not ended.withdrawn  # `withdrawn`: an operator has cancelled the request
+    # Only the stop for a switchover is `optional`. If a failover has replaced that request, the failure is not its own.
     was_for_replaced_switchover = ended.job.optional and not request.switchover
     return ended.message if preparation_failed and not was_for_replaced_switchover else None
 
@@ -207,7 +208,7 @@ def substitutes_for_backup(view: ReadView) -> tuple[str, ...]:
 def _wal_ends_of_possible_substitutes(view: ReadView) -> dict[str, WalEnd]:
     """Returns the members that would be eligible if `/sync` named them, each with the end of its WAL.
 
-    The callers compare that with the data here, and not with the last leader's position.
+    A member's lag behind the last leader is no obstacle here, because the callers compare the ends of WAL themselves.
     """
     ends = {peer.name: WalEnd(peer.timeline or 0, peer.position) for peer in view.peers or ()}
     return {name: ends[name] for name in eligible_members(view, assume=Assume.ENOUGH_WAL)}
@@ -218,5 +219,6 @@ def _most_advanced(ends: Mapping[str, WalEnd]) -> tuple[str, ...]:
 
 
 def _is_not_promoted_yet(view: View) -> bool:
+    """Returns whether the server runs as a standby, or pg_control says that it last ran as one."""
     control = view.server.control
     return view.server.phase is Phase.STANDBY or (control is not None and not divergence.was_primary(control))

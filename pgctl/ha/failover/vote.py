@@ -12,6 +12,7 @@ from pgctl.ha.failover import candidates, failsafe
 from pgctl.ha.types.effects import AskPeers
 from pgctl.ha.types.view import View, was_read
 from pgctl.model.failover import election, failover_outcome
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored.cluster import Cluster
@@ -24,12 +25,10 @@ def must_detach(view: View) -> bool:
     """
     cluster = view.last_read
     peers = view.peers or ()
-    if cluster is None or not _may_confirm(view, cluster) or any(peer.primary for peer in peers):
+    if cluster is None or not _is_voter_free_to_detach(view, cluster) or any(peer.primary for peer in peers):
         return False
     if not was_read(view):
-        # A member reports its WAL position as `final` once it has seen that there is no leader, which shows an election. A
-        # member that runs Patroni shows nothing by that, because its position always counts as final.
-        return _needs_votes(cluster) and any(peer.final and not peer.patroni for peer in peers)
+        return _needs_votes(cluster) and any(_has_seen_leader_vanish(peer) for peer in peers)
     # The standby keeps streaming if there is a leader, or while `primary_race_backoff` lets the former one return. And it
     # need not stop if the former leader says that its server is no primary, because that one commits nothing more.
     if (
@@ -42,6 +41,15 @@ def must_detach(view: View) -> bool:
     return _needs_votes(cluster) or election.is_wal_donor(candidates.election_for(view), candidates.own_status(view))
 
 
+def _has_seen_leader_vanish(peer: PeerStatus) -> bool:
+    """Returns whether the peer's answer shows that an election is under way.
+
+    A member reports its WAL position as `final` once it has seen that there is no leader. Patroni's position always counts
+    as final, so it shows nothing.
+    """
+    return peer.final and not peer.patroni
+
+
 def members_to_ask(view: View) -> AskPeers | None:
     """Returns the question to the members that may know of an election, if this voter cannot read the DCS.
 
@@ -50,17 +58,17 @@ def members_to_ask(view: View) -> AskPeers | None:
     last_cluster = view.memory.cluster
     if view.cluster is not None or last_cluster is None or view.server.detached:
         return None
-    if not _needs_votes(last_cluster) or not _may_confirm(view, last_cluster):
+    if not _needs_votes(last_cluster) or not _is_voter_free_to_detach(view, last_cluster):
         return None
     others = tuple(
         (member.name, member.api_url) for member in last_cluster.members if member.api_url and member.name != view.me
     )
-    leader = frozenset(name for name, _ in others if last_cluster.sync.leads(name))
-    return AskPeers(others, optional=leader)
+    leader_names = frozenset(name for name, _api_url in others if last_cluster.sync.leads(name))
+    return AskPeers(others, optional=leader_names)
 
 
-def _may_confirm(view: View, cluster: Cluster) -> bool:
-    """Returns whether this is a synchronous standby that may still confirm commits, and is free to stop that.
+def _is_voter_free_to_detach(view: View, cluster: Cluster) -> bool:
+    """Returns whether this is a running synchronous standby, and is free to stop streaming.
 
     It is not free under a leader in failsafe mode, which needs its standbys, or in a pause, which leaves the server alone.
     """

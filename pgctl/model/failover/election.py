@@ -1,4 +1,6 @@
-"""Decides which members may become the primary, and which goes first. Pure, over the DCS and what members publish.
+"""Decides which members may become the primary, and which goes first.
+
+It does no I/O, and judges only by the DCS and by what members publish.
 
 A *blocker* is a reason why a member cannot be promoted; a member without one is *eligible*. `rank` gives their order.
 A switchover and its dry run use only these two. An automatic failover also needs votes: see `failover_outcome`.
@@ -51,9 +53,12 @@ class Election(NamedTuple):
     made_synchronous: bool = False
     """The election is held after the leader has made the candidate a synchronous standby."""
     former_leader: str | None = None
-    """The previous leader. It is None if the previous leader itself evaluates this election."""
+    """The member that has just given up or lost the leader lock. Its site and failover_priority do not count in `rank`.
+
+    It is None while there is a leader, and if that member itself evaluates this election.
+    """
     seen_leader: str | None = None
-    """The last leader that was seen by the member that evaluates this election."""
+    """The last leader that the evaluating member has seen, even if that is itself. It is None if it has seen none yet."""
     remembered_voters: tuple[str, ...] = ()
     """If the DCS has lost its keys: the members that `/sync` had named. A candidate then needs the votes of all of them."""
     sources: tuple[PeerStatus, ...] = ()
@@ -100,7 +105,10 @@ _AGAINST_PROMOTION_ONLY = {
 
 
 class Assume(Enum):
-    """What a caller assumes of a member when it asks for blockers. Each value is the set of reasons that it ignores."""
+    """What a caller assumes of a member when it asks for blockers. Each value is the set of reasons that it ignores.
+
+    For example, `blocker(election, member, Assume.CATCHES_UP)` says what would still block the member after catching up.
+    """
 
     NOTHING = frozenset[Reason]()
     ANSWERS = frozenset({Reason.UNREACHABLE})
@@ -157,9 +165,13 @@ def is_wal_donor(election: Election, member: PeerStatus) -> bool:
 def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     """Returns the member's rank as a tuple, which is compared from left to right. The highest rank goes first.
 
-    Three groups of criteria are compared: its WAL, its readiness, and the operator's preference by site and
-    failover_priority. Readiness means no hazard, few logical slots that are not ready, and little WAL left to replay. It
-    counts before WAL only if the leader hands over on request.
+    Three groups of criteria are compared, in this order:
+
+    1. WAL: the later timeline, and then the higher position.
+    2. Readiness: no hazard, few logical slots that are not ready, and little WAL left to replay.
+    3. The operator's preference, by site and failover_priority.
+
+    If the leader hands over on request, readiness counts before WAL.
     """
     cluster = election.cluster
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
@@ -169,8 +181,8 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     unready_slot_count = len(member.unready_slots or ())
     replay_backlog = replay.backlog_steps(member.lsn, member.replayed)
     readiness = (not member.hazard, -unready_slot_count, -replay_backlog)
-    # After a switchover the former leader lets the other members go first. If its site or its priority counted, they
-    # would wait for it in turn.
+    # After a switchover the former leader waits for the other members to take over. If its site or its priority ranked it
+    # above them, they would also wait for it, and none would take over.
     no_preference = (0, 0)
     preference = no_preference if member.name == election.former_leader else _preference(cluster, member)
     # A leader that stops on request sends the rest of its WAL to every candidate.
@@ -211,15 +223,15 @@ def ranked(election: Election, members: Iterable[PeerStatus]) -> tuple[PeerStatu
 
 def eligible(election: Election, members: Collection[PeerStatus], assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
     """Returns the names of the members that could take over now, best first."""
-    if Reason.NOT_SYNCHRONOUS not in assume.value and _missing_quorum(election, members):
+    if Reason.NOT_SYNCHRONOUS not in assume.value and _quorum_blocker(election, members):
         return ()
     return tuple(member.name for member in ranked(election, members) if blocker(election, member, assume) is None)
 
 
 def explain(election: Election, members: Collection[PeerStatus], assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
     """Returns a sentence for each member that could not take over, or one sentence for all of them."""
-    if quorum_blocker := _missing_quorum(election, members):
-        return (quorum_blocker.text,)
+    if lack_of_quorum := _quorum_blocker(election, members):
+        return (lack_of_quorum.text,)
     sentences = []
     for member in ranked(election, members):
         first_blocker = blocker(election, member, assume)
@@ -228,7 +240,7 @@ def explain(election: Election, members: Collection[PeerStatus], assume: Assume 
     return tuple(sentences)
 
 
-def _missing_quorum(election: Election, members: Collection[PeerStatus]) -> Blocker | None:
+def _quorum_blocker(election: Election, members: Collection[PeerStatus]) -> Blocker | None:
     """Returns a blocker if, with quorum commit, too few standbys answer to prove that one of them has every commit."""
     sync = election.cluster.sync
     needs_votes = election.cluster.synchronous and sync.quorum > 0
@@ -242,12 +254,13 @@ def _missing_quorum(election: Election, members: Collection[PeerStatus]) -> Bloc
 def from_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: FailoverRequest | None = None) -> Election:
     """Returns the election as the leader would hold it, for a caller that has asked the members."""
     leader = statuses.get(cluster.leader_name or "")
-    leader_agent_is_gone = leader is not None and not leader.state
+    leader_agent_is_gone = leader is not None and not leader.state  # an agent that answers always reports a state
     if leader_agent_is_gone and request is not None and not request.switchover:
-        # The request outlasts the leader's lease, so the election will be held without a leader.
+        # No agent will act on this manual failover before the leader lock expires, so the election has no leader.
         cluster = cluster._replace(leader=None)
         leader = None
-    # Without a leader, `/failsafe` stops restricting the candidates after a while. Only the members know when.
+    # Without a leader, `/failsafe` stops restricting the candidates after a while. Only the members know when, so this
+    # prediction assumes that it has.
     return Election(cluster, request, leader, failsafe_void=cluster.leader is None, seen_leader=cluster.leader_name)
 
 
@@ -382,7 +395,7 @@ def _failsafe_handover_blockers(election: Election, leader: PeerStatus, member: 
 
 
 def _replication_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
-    """Yields what could lose commits, or keep the new primary from accepting them."""
+    """Yields the reasons why promoting the member could lose commits, or leave it unable to accept new ones."""
     if election.request is not None and election.request.restored_to:
         return  # point-in-time recovery gives up later commits on purpose
     if not _accepts_losses(election):
@@ -397,14 +410,15 @@ def _replication_blockers(election: Election, member: PeerStatus, data: Assessme
 
 
 def _commit_loss_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
-    """Yields the blockers that only a manual failover overrides."""
+    """Yields the blockers that protect acknowledged commits. Only a manual failover overrides them."""
     cluster = election.cluster
     settings = cluster.settings
     # A leader that hands over can make sure that the candidate has every commit: it makes the candidate synchronous first,
     # or in failsafe mode it resigns only once the candidate has all of its WAL.
     leader_ensures_commits = election.made_synchronous or _leader_in_failsafe_mode(election) is not None
     counts_as_listed = leader_ensures_commits or cluster.sync.lists(member.name) or _has_wal_of_source(election, member)
-    # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
+    # With quorum commit an unlisted member can win by votes, but only without a leader: a running primary is not stopped
+    # for a candidate that may then fail to get them.
     must_be_listed = _has_other_leader(election, member) or settings.synchronous_mode is SyncMode.ON
     if cluster.synchronous and must_be_listed and not counts_as_listed:
         is_in_excluded_site = not sync_eligibility.site_allows(cluster, member.name)
@@ -491,7 +505,8 @@ def _streaming_blockers(cluster: Cluster, leader: PeerStatus, member: PeerStatus
     if member_key is not None and member_key.tags.replicatefrom not in (None, leader.name):
         return  # a cascading standby is not meant to stream from the leader
     if leader.senders is None:
-        # The primary's pg_stat_replication is unknown, so the standby's key must do until the last positions are compared.
+        # The primary's pg_stat_replication is unknown, so the standby's member key is believed. That is safe, because the
+        # stopped leader still checks that the candidate has all WAL.
         is_connected = membership.is_streaming(member_key)
     else:
         is_connected = any(sender.state == "streaming" for sender in leader.senders_to(member.name))

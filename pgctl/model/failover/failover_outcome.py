@@ -1,5 +1,6 @@
 """Predicts what happens if the leader fails now: who is promoted, what it fetches or waits for first, and what can be lost.
-Pure, over the DCS and what members publish.
+
+It does no I/O, and judges only by the DCS and by what members publish.
 
 A member's `Standing` is its position in the election, and the `Outcome` follows from the standings of all members. A
 candidate acts on its own standing, while a failing leader and every display read the outcome, so they all agree. Only how
@@ -47,7 +48,7 @@ class Standing(NamedTuple):
     blocker: Blocker | None
     """This says why the member is not eligible with the WAL that it has."""
     votes: int
-    """Each other member in `/sync` that has no more WAL gives a vote. A member that is not listed itself loses one."""
+    """This counts the other members in `/sync` that vote for this one, less one if `/sync` does not list this one."""
     missing_voters: tuple[str, ...]
     """If the DCS has lost `/sync`, all members that it had listed must vote. These have not voted for the member."""
     elected: bool
@@ -150,9 +151,7 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     listed_voter_count = sum(sync.lists(voter) for voter in voters)
     # An unlisted member is not itself one of the `quorum` + 1, so it needs one more voter.
     votes = listed_voter_count if sync.lists(member.name) else listed_voter_count - 1
-    # A member without data has no commit to lose.
-    members_without_data = {other.name.lower() for other in others if other.role == Role.UNINITIALIZED}
-    missing_voters = tuple(name for name in election.remembered_voters if name.lower() not in voters | members_without_data)
+    missing_voters = _missing_voters(election, voters, others)
     has_quorum = votes >= sync.quorum or sync.leads(member.name)
 
     contenders = [other for other in others if elections.worth_waiting_for(election, other)]
@@ -166,10 +165,19 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
         missing_voters=missing_voters,
         elected=has_quorum if cluster.synchronous else not missing_voters,
         rivals=tuple(rival.name for rival in rivals),
-        source=_source_for(election, member, others),
+        source=_source_to_fetch_from(election, member, others),
         # In synchronous mode the votes prove that the member has every synchronous commit, so it waits for nobody.
         awaited=() if cluster.synchronous else tuple(awaited),
     )
+
+
+def _missing_voters(election: Election, voters: set[str], others: Collection[PeerStatus]) -> tuple[str, ...]:
+    """Returns the members that `/sync` listed before the DCS lost it, and that are not among the lowercase `voters`.
+
+    A member without data need not vote, because it has no commit to lose.
+    """
+    members_without_data = {other.name.lower() for other in others if other.role == Role.UNINITIALIZED}
+    return tuple(name for name in election.remembered_voters if name.lower() not in voters | members_without_data)
 
 
 def _is_reachable_and_listed(cluster: Cluster, member: PeerStatus) -> bool:
@@ -228,8 +236,8 @@ def _as_voter(election: Election, member: PeerStatus, members: Collection[PeerSt
 def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool:
     """Returns whether the voter proves that it has no commit that the member lacks.
 
-    A voter that has lost what it confirmed proves nothing by having little WAL. A later timeline is ahead of any position on
-    an earlier one, and an unknown timeline counts as equal.
+    A voter that has lost WAL which it had confirmed cannot vote, because its position no longer shows which commits were
+    acknowledged. A later timeline is ahead of any position on an earlier one, and an unknown timeline counts as equal.
     """
     has_current_position = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
     is_foreign = data_assessment.is_foreign(cluster, voter.identifier)
@@ -261,7 +269,7 @@ def _sources(election: Election, others: Collection[PeerStatus]) -> tuple[PeerSt
     return tuple(standby for standby in standbys if elections.is_wal_donor(election, standby) and not standby.tags.nostream)
 
 
-def _source_for(election: Election, member: PeerStatus, others: Collection[PeerStatus]) -> PeerStatus | None:
+def _source_to_fetch_from(election: Election, member: PeerStatus, others: Collection[PeerStatus]) -> PeerStatus | None:
     """Returns the most advanced source, if the member should fetch WAL from it.
 
     That is pointless if the member is not behind the source, or would be ineligible even with that WAL. It is needless if
