@@ -11,8 +11,11 @@ from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Parting, TimelineHistory
 
-_CONTROL_STATES_OF_PRIMARY = ("shut down", "shutting down", "in production", "in crash recovery")
+_CLEANLY_STOPPED_PRIMARY = "shut down"
+"""This is a state in pg_control. That of a cleanly stopped standby is "shut down in recovery"."""
+_CONTROL_STATES_OF_PRIMARY = (_CLEANLY_STOPPED_PRIMARY, "shutting down", "in production", "in crash recovery")
 AFTER_RESET = "pg_resetwal was run on the primary's data, so this member may have commits that the primary has lost"
+"""This text tells the operator why a member keeps its data if `upstream_was_reset` holds."""
 
 
 def was_primary(control: ControlData | None) -> bool:
@@ -51,14 +54,15 @@ def _have_files_diverged(server: ServerState, control: ControlData, history: Tim
 
     A stopped standby will replay all WAL that it has, so the end of its WAL counts as well as its minimum recovery point.
     """
-    if control.state == "shut down":  # a primary that was stopped cleanly: its WAL ends with the shutdown checkpoint
-        # The checkpoint record starts at checkpoint_lsn and ends beyond it.
+    if control.state == _CLEANLY_STOPPED_PRIMARY:
+        # The WAL ends with the shutdown checkpoint, whose record starts at checkpoint_lsn and ends beyond it.
         after_checkpoint = Lsn(control.checkpoint_lsn + 1)
         return not timelines.can_follow(history, control.checkpoint_timeline, after_checkpoint)
     wal_end = None if server.wal_end == UNKNOWN_END else server.wal_end
     wal_end_can_follow = wal_end is not None and timelines.can_follow(history, wal_end.timeline, wal_end.lsn)
     if was_primary(control) and not server.to_recover:  # a base backup's pg_control also looks like a primary's
-        return control.last_timeline != history.timeline and not wal_end_can_follow
+        is_on_upstreams_timeline = control.last_timeline == history.timeline
+        return not (is_on_upstreams_timeline or wal_end_can_follow)
     # What remains is a standby or a base backup.
     if wal_end is not None and not wal_end_can_follow:
         return True
@@ -73,9 +77,10 @@ def is_unproven(view: View) -> bool:
     """Returns whether a crashed primary counts as diverged, although it may have nothing that the leader's history lacks."""
     history = view.upstream_history
     control = view.server.control
-    if view.server.phase is not Phase.DOWN or history is None or control is None or control.state == "shut down":
+    if view.server.phase is not Phase.DOWN or history is None or control is None:
         return False
-    if history.parted or not was_primary(control) or not has_diverged(view):
+    is_crashed_primary = was_primary(control) and control.state != _CLEANLY_STOPPED_PRIMARY
+    if not is_crashed_primary or history.parted or not has_diverged(view):
         return False
     # A last checkpoint beyond the fork would prove the divergence.
     return timelines.can_follow(history, control.last_timeline, control.checkpoint_lsn)
@@ -102,7 +107,8 @@ def upstream_was_reset(view: View) -> bool:
 def is_held_back(view: View) -> bool:
     """Returns whether this standby must receive no WAL, because pg_resetwal was run on its upstream.
 
-    While the upstream's history is unknown, the last answer stands. Only an upstream that was not reset ends the state.
+    While the upstream's history is unknown, a standby that is held back stays so. It gets WAL again only once its
+    upstream is known not to have been reset.
     """
     return view.server.held_back if view.upstream_history is None else upstream_was_reset(view)
 

@@ -34,14 +34,15 @@ from pgctl.model.wal.timelines import TimelineHistory
 class ForeignTimeline(NamedTuple):
     """Remembers the local timeline if it was higher than the cluster's newest.
 
-    A later claim skips that number. The timeline is then no longer the highest, but it is still foreign.
+    The next promotion claims a number above that timeline. A comparison with the cluster's newest timeline then no longer
+    shows that the local one is foreign, so the agent must remember it.
     """
 
     timeline: int | None = None
 
 
 def observe(view: View) -> ForeignTimeline:
-    """Returns the local timeline to remember if no leader has opened it, unless this standby streams from a leader."""
+    """Remembers the local timeline if no leader has opened it. A standby that streams from a leader forgets it."""
     if not was_read(view) or view.server.timeline is None:
         return view.recall(ForeignTimeline)
     can_be_judged = view.server.phase is Phase.STANDBY and not _timelines_come_from_remote(view)
@@ -83,9 +84,8 @@ def _streamed_from_last_leader(view: View) -> bool:
 def _describe_first_difference(local_history: TimelineHistory, cluster_history: TimelineHistory) -> str:
     """Describes the first timeline that the two histories leave at different LSNs. There must be one."""
     cluster_switch_lsns = {switch.timeline: switch.lsn for switch in cluster_history.switches}
-    local_switch = next(
-        switch for switch in local_history.switches if cluster_switch_lsns.get(switch.timeline, switch.lsn) != switch.lsn
-    )
+    comparable_switches = (switch for switch in local_history.switches if switch.timeline in cluster_switch_lsns)
+    local_switch = next(switch for switch in comparable_switches if switch.lsn != cluster_switch_lsns[switch.timeline])
     cluster_lsn = cluster_switch_lsns[local_switch.timeline]
     both_lsns = f"at {lsns.show(local_switch.lsn)}, and the cluster at {lsns.show(cluster_lsn)}"
     return f"left timeline {local_switch.timeline} {both_lsns}"
@@ -94,7 +94,8 @@ def _describe_first_difference(local_history: TimelineHistory, cluster_history: 
 def _timelines_come_from_remote(view: View) -> bool:
     """Returns whether new timelines come from a remote primary, so that the DCS cannot know all of them.
 
-    That lasts until the standby cluster's first promotion, and does not end with the change of settings that asks for it.
+    That is so in a standby cluster. It is still so after `standby_cluster` has been removed from the settings, until the
+    first promotion, so a former standby leader counts too.
     """
     vacancy = view.recall(Vacancy)
     former_leader_roles = (member.role for member in vacancy.known_members if member.name == vacancy.former_leader)
@@ -119,7 +120,8 @@ def _no_leader_opened_timeline(view: ReadView) -> bool:
 def is_from_own_promotion(view: ReadView, timeline: int | None) -> bool:
     """Returns whether `timeline` comes from a promotion of this member that `/history` does not show yet.
 
-    A claim is only the lowest number that a promotion may get: PostgreSQL skips those that the archive has.
+    `timeline` may be higher than the claimed one, because PostgreSQL skips the numbers that the archive already has. But
+    if the local history has left the claimed timeline or a higher one, `timeline` comes from a later promotion.
     """
     claim = view.cluster.timeline_claim
     history = view.server.history

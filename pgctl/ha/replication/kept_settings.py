@@ -5,7 +5,8 @@ may have been down when the settings were last changed. So it publishes in its m
 member that comes back with a newer copy writes that to `/config`.
 
 The two times come from different hosts, so a copy counts as newer only beyond MAX_CLOCK_SKEW. The leader also publishes the
-revision of `/config` that its copy equals. Once `/config` has another revision, no member's copy replaces it.
+revision of `/config` that its copy equals. Another revision means that somebody has changed the settings since, so no
+member's copy replaces them then.
 """
 
 from collections.abc import Mapping
@@ -39,7 +40,10 @@ def newer_settings(view: ReadView) -> Mapping[str, object] | None:
     if server.kept_settings is None or server.kept_settings_at is None:
         return None
     revision, leaders_copy_written_at = leader.settings_copy
-    if revision != cluster.revision("config") or server.kept_settings_at <= leaders_copy_written_at + MAX_CLOCK_SKEW:
+    config_has_changed_since = revision != cluster.revision("config")
+    local_copy_is_newer = server.kept_settings_at > leaders_copy_written_at + MAX_CLOCK_SKEW
+    if config_has_changed_since or not local_copy_is_newer:
         return None
+    # `pair` and `standby_cluster` stay as they are stored, so that a copy never changes the cluster's role.
     new_config = config_owners.permitted_document(cluster.config, server.kept_settings, Change.RECONCILIATION)
     return None if new_config == cluster.config else new_config

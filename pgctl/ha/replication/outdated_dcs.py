@@ -2,6 +2,7 @@
 
 Such a DCS names a former leader in the leader key and in `/sync`, and takes the real timeline for a foreign one. So each
 member keeps the last line of `/history` beside its data, once its data is on that timeline, and reports it to the others.
+`view.lost_promotion` is the name of the member whose promotion the DCS has lost, and is empty if it has lost none.
 
 Invariant: a member that knows of a later promotion than the DCS does, from its own record or from another member's answer,
 decides as if the DCS had it:
@@ -58,10 +59,13 @@ def promotion_to_record(view: ReadView) -> History | None:
     if own_history is not None and _is_claimed_and_unrecorded(view, own_history.timeline):
         # This member already accepts writes, and may never read its own promotion back from `/history`.
         history = updated_history(history, own_history, view.me, "")
-    names_own_timeline = bool(history.lines and history.lines[-1].leader) and history.timeline == view.server.timeline
-    # A corrected view does not show the DCS's own `/history`. After a major upgrade it may be the former version's.
+    names_promoted_member = bool(history.lines and history.lines[-1].leader)
+    ends_on_own_timeline = history.timeline == view.server.timeline
+    # `with_lost_promotion` replaces `/history` in the view. After a major upgrade, `/history` may be the former version's.
     is_reliable = not view.lost_promotion and view.cluster.upgrade.step != Step.UPGRADED
-    return History(history.lines[-1:], known=True) if names_own_timeline and is_reliable else None
+    if names_promoted_member and ends_on_own_timeline and is_reliable:
+        return History(history.lines[-1:], known=True)
+    return None
 
 
 def _is_claimed_and_unrecorded(view: ReadView, timeline: int) -> bool:
@@ -83,13 +87,14 @@ def with_lost_promotion(view: View) -> View:
     if dcs_is_empty or cluster.upgrade.step == Step.UPGRADED or remote_primary.standby_cluster(view) is not None:
         return view
     latest = _latest_recorded_promotion(view)
-    holds_lock_and_runs = view.leads and view.lease.held and server.phase in (Phase.PRIMARY, Phase.STANDBY)
+    holds_lock = view.leads and view.lease.held
     timeline_in_dcs = max(cluster.history.timeline, cluster.timeline_claim.timeline, 1)  # every cluster begins on 1
-    if latest.timeline <= timeline_in_dcs or (holds_lock_and_runs and server.phase is Phase.PRIMARY):
+    if latest.timeline <= timeline_in_dcs or (holds_lock and server.phase is Phase.PRIMARY):
         return view
     promoted_member = latest.lines[-1].leader
     # A standby that holds the lock has won an election since, and keeps the `/sync` that it has read.
-    sync = SyncState(promoted_member) if cluster.settings.synchronous and not holds_lock_and_runs else cluster.sync
+    has_won_election = holds_lock and server.phase is Phase.STANDBY
+    sync = SyncState(promoted_member) if cluster.settings.synchronous and not has_won_election else cluster.sync
     cluster = cluster._replace(history=latest, timeline_claim=TimelineClaim(latest.timeline, promoted_member), sync=sync)
     return replace(view, cluster=cluster, lost_promotion=promoted_member)
 

@@ -4,6 +4,9 @@ The assessment begins with what any member could conclude from the DCS and this 
 (`model.failover.data_assessment`). It adds what only this member knows: its files, its upstream's timeline history, and
 whether it lacks WAL that it wrote as the primary. A primary loses such WAL if its host is restored from a snapshot, or if
 its disk drops the last writes.
+
+A member *claims* the next timeline's number in the DCS before its promotion, and the promotion *opens* the timeline. The
+timeline is *unrecorded* until the member's agent has added it to `/history`.
 """
 
 from pgctl.ha.derived import derived
@@ -66,7 +69,8 @@ def status(view: View) -> PeerStatus:
     """Returns this member's own status, in the form in which it sees the other members in an election."""
     server = view.server
     leaderless = view.cluster is not None and view.cluster.leader is None
-    # A server that has just started shows only what it has replayed. It asks for a stream when it has replayed all.
+    # A standby that has just started reports only the WAL that it has replayed so far, and may have more on disk.
+    # It asks for more WAL only when it has replayed all of its own.
     has_asked_for_wal = server.awaits_wal or server.receive_lsn is not None
     has_replayed_all = server.phase is Phase.STANDBY and not server.problem and has_asked_for_wal
     return PeerStatus(
@@ -111,7 +115,9 @@ def may_have_lost_wal(view: ReadView) -> bool:
 
 
 def needs_new_timeline(view: ReadView) -> bool:
-    """Returns whether another member has WAL that this one wrote and lost, or may have such WAL and did not answer.
+    """Returns whether this former primary must open a new timeline, because another member may have WAL that it has lost.
+
+    That is so if the loss is proven, or if the server has crashed and some member has not said how much WAL it has.
 
     If this server continued its timeline, the two would have different WAL at the same positions. Neither PostgreSQL nor
     pg_rewind detects that.
@@ -127,7 +133,8 @@ def needs_new_timeline(view: ReadView) -> bool:
 def peer_may_be_ahead(view: ReadView) -> bool:
     """Returns whether the stopped server lacks WAL of the last primary, and another member may have more of it.
 
-    The last record may have been written only in part, so a member with no more WAL than this one is no better.
+    Another member counts only if it has more WAL than this one, or if the members have not been asked yet. The missing
+    WAL may be a record that was written only in part, and then no member has it.
     """
     local_end = wal_end(view)
     if view.server.phase is not Phase.DOWN or local_end is None:
@@ -166,8 +173,7 @@ def _last_recorded_primary(view: ReadView) -> str | None:
 def _unrecorded_timeline(view: ReadView) -> int:
     """Returns the timeline that this member has claimed and opened, if `/history` does not show it yet, and otherwise 0.
 
-    A member *claims* the next timeline's number in the DCS before its promotion, and the promotion *opens* the timeline.
-    A new primary accepts writes before its agent writes `/history` and `/status`.
+    That happens because a new primary accepts writes before its agent writes `/history` and `/status`.
     """
     claim = view.cluster.timeline_claim
     local_end = wal_end(view)
@@ -181,7 +187,7 @@ def _unrecorded_timeline(view: ReadView) -> int:
 
 def _known_end_of_primary_wal(view: ReadView, local_end: WalEnd) -> WalEnd:
     """Returns how far the last primary's WAL is known to have gone, from the DCS and from the standbys on its timeline."""
-    # The standbys are consulted only until this agent has seen its server work.
+    # A standby can have more WAL than its primary only after a loss, so standbys count only while a loss is possible.
     peers = (view.peers or ()) if may_have_lost_wal(view) else ()
     standbys = (peer for peer in peers if not peer.primary and peer.identifier in ("", view.server.system_identifier))
     unrecorded_timeline = _unrecorded_timeline(view)
@@ -190,6 +196,7 @@ def _known_end_of_primary_wal(view: ReadView, local_end: WalEnd) -> WalEnd:
     timeline = unrecorded_timeline or local_end.timeline
     standby_lsns = [peer.position for peer in standbys if peer.timeline == timeline]
     lsn = max([lsn_in_dcs, *standby_lsns])
-    if local_end.lsn < lsn < (view.server.next_record_end or 0):
-        lsn = local_end.lsn  # the position lies inside the next record, so no complete record is missing
+    ends_inside_next_record = local_end.lsn < lsn < (view.server.next_record_end or 0)
+    if ends_inside_next_record:  # no complete record is missing here
+        lsn = local_end.lsn
     return WalEnd(max(local_end.timeline, view.cluster.history.timeline, unrecorded_timeline), lsn)

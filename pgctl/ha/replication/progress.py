@@ -20,11 +20,14 @@ class Progress(NamedTuple):
     seen_primary: bool = False
     """This agent has seen its server as a primary."""
     stalled_since: Instant | None = None
-    """This standby does not stream, and its WAL position does not advance."""
+    """Since when this standby has neither streamed nor advanced its WAL position."""
     ending_since: Instant | None = None
-    """The server is stopping, or must be stopped: it has lost its data directory, or hangs and may be a deposed primary."""
+    """Since when the server has been stopping, or in need of a stop.
+
+    It needs one if it has lost its data directory, or if it hangs and may be a deposed primary.
+    """
     remote_lost_since: Instant | None = None
-    """This standby leader gets no stream from the remote primary."""
+    """Since when this standby leader has had no stream from the remote primary."""
 
 
 def observe(view: View) -> Progress:

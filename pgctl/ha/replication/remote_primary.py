@@ -25,7 +25,7 @@ def standby_cluster(view: View) -> StandbyCluster | None:
     section = view.settings.standby_cluster
     if section is None or not was_read(view) or view.cluster.config is not None:
         return section
-    # The DCS has no `/config`, so the section does not come from there.
+    # The DCS has no `/config`, so by the invariant the section does not apply to a server that was a primary.
     is_or_was_primary = view.server.phase is Phase.PRIMARY or divergence.was_primary(view.server.control)
     return None if is_or_was_primary else section
 
@@ -79,10 +79,12 @@ def initial_config(view: View) -> dict[str, object] | None:
     other_settings = {key: value for key, value in settings.items() if key != "standby_cluster"}
     if section is None:
         return other_settings
-    section_document = {
-        key: list(value) if isinstance(value, tuple) else value for key, value in section._asdict().items() if value
-    }
-    return {**other_settings, "standby_cluster": section_document}
+    return {**other_settings, "standby_cluster": _as_json_object(section)}
+
+
+def _as_json_object(section: StandbyCluster) -> dict[str, object]:
+    """Returns the section as `/config` stores it: without empty values, and with lists instead of tuples."""
+    return {key: list(value) if isinstance(value, tuple) else value for key, value in section._asdict().items() if value}
 
 
 def is_stream_lost(view: View) -> bool:

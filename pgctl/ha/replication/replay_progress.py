@@ -28,18 +28,14 @@ class Standstill(NamedTuple):
     replay_lsn: Lsn | None = None
     backlog: int = 0
     """The bytes of WAL that were left to replay when replay was first seen at `replay_lsn`."""
-    since: Instant | None = None
-    """Since when replay is known to have a whole record to replay."""
+    stuck_since: Instant | None = None
+    """Since when replay has had a whole record to replay, and has not advanced. It is None if the record may be partial."""
     hangs: bool = False
-    """Replay has stood still for HANGS_AFTER since then."""
+    """Replay has been stuck for at least HANGS_AFTER seconds."""
 
 
 def observe(view: View) -> Standstill:
-    """Returns the standstill, updated by this cycle's probe.
-
-    Its time runs while replay stays at one position and evidently has a whole record: the startup process does not report
-    that it waits for WAL, or more WAL has arrived. Any advance of the replay begins a new standstill.
-    """
+    """Returns the standstill, updated by this cycle's probe. Any advance of the replay begins a new standstill."""
     server = view.server
     standstill = view.recall(Standstill)
     if server.phase is Phase.HUNG or (server.phase is Phase.STANDBY and server.problem):
@@ -50,11 +46,24 @@ def observe(view: View) -> Standstill:
         return Standstill()
     if standstill.replay_lsn != server.replay_lsn:
         standstill = Standstill(server.replay_lsn, backlog)
-    # Without a stream, replay tries its sources in turn for the rest of a record, and so seems busy.
-    claims_to_be_busy = not server.awaits_wal and (server.replication_state == "streaming" or standstill.since is not None)
+    if not _has_whole_record(view, standstill, backlog):
+        return standstill._replace(stuck_since=None, hangs=False)
+    stuck_since = view.now if standstill.stuck_since is None else standstill.stuck_since
+    return standstill._replace(stuck_since=stuck_since, hangs=view.now - stuck_since >= HANGS_AFTER)
+
+
+def _has_whole_record(view: View, standstill: Standstill, backlog: int) -> bool:
+    """Returns whether replay, which stands still with `backlog` bytes left, evidently has a whole record to replay."""
     more_wal_has_arrived = backlog > standstill.backlog
-    since = view.began(standstill.since) if claims_to_be_busy or more_wal_has_arrived else None
-    return standstill._replace(since=since, hangs=view.since(since) >= HANGS_AFTER)
+    if more_wal_has_arrived:
+        return True
+    if view.server.awaits_wal:
+        return False
+    # The startup process seems busy. Without a stream it may only be trying its sources for the rest of a record, so
+    # that is no evidence. But a replay that was already stuck when the stream ended is still stuck.
+    is_streaming = view.server.replication_state == "streaming"
+    was_already_stuck = standstill.stuck_since is not None
+    return is_streaming or was_already_stuck
 
 
 def hangs(view: View) -> bool:

@@ -73,16 +73,18 @@ def member_to_follow(view: ReadView) -> Member | None:
 def clone_source(view: ReadView) -> Upstream | None:
     """Returns the server to clone from: a member with the tag `clonefrom` that follows the leader, or else the leader.
 
-    Members in this member's site go first, even the leader, and then those with more WAL. After a clone that has not
-    helped, only the leader is used. A standby cluster without a leader clones the remote primary. The cloning member uses
-    the slot there, because it will become the standby leader.
+    - A source in this member's site is preferred, even if it is the leader. Among standbys, more WAL is preferred.
+    - Only the leader is used if an operator has asked for it, or if an earlier clone has not helped.
+    - In a standby cluster without a leader, the source is the remote primary. This member then uses the replication slot
+      on the remote primary, because it will become the standby leader.
     """
     cluster = view.cluster
     leader = cluster.leader_member
     if leader is None:
         return remote_primary.upstream(view, slot=True) if cluster.leader is None else None
-    leader_was_requested = view.member_request is not None and getattr(view.member_request, "from_leader", False)
-    must_use_leader = leader_was_requested or view.recall(Retries).clones > 0
+    operator_asked_for_leader = view.member_request is not None and getattr(view.member_request, "from_leader", False)
+    has_cloned_before = view.recall(Retries).clones > 0
+    must_use_leader = operator_asked_for_leader or has_cloned_before
     sources = [leader] if must_use_leader else [*_clonefrom_members(view, leader), leader]
     if view.host.site is not None:
         sources.sort(key=lambda member: member.site != view.host.site)
@@ -152,6 +154,8 @@ def conf_for_clone(view: View) -> ServerConfig:
 def known_timelines(view: View) -> KnownTimelines | None:
     """Returns the cluster's timeline history and newest timeline, by the last reading of the DCS, or None if unknown.
 
+    `/history` alone does not tell them:
+
     - `/history` may lack the newest timeline. The timeline claim, or the key of a leader or a streaming standby, shows it.
     - A missing `/history` means the first timeline only if a leader has reported timeline 1: in its member key, or in the
       event history, which outlives a power cut.
@@ -182,6 +186,7 @@ def newest_timeline_by_claim(view: ReadView) -> int | None:
 
 def _newest_timeline_in_use(view: View, cluster: Cluster) -> int:
     """Returns the highest timeline in the member key of a primary or a streaming standby, or 0 if there is none."""
+    # While there is no leader, these are the member keys as they were under the last one.
     members_under_last_leader = view.recall(Vacancy).known_members
     all_members = (*cluster.members, *members_under_last_leader)
     primaries = [member for member in all_members if member.role in (Role.PRIMARY, Role.PROMOTED)]
@@ -206,7 +211,8 @@ def _choose_upstream(view: View) -> Upstream | None:
         return remote_primary.upstream(view, slot=True)
     upstream = member_as_upstream(view, member) if member is not None else None
     if upstream is None:
-        upstream = observe(view).upstream
+        last_configured = observe(view)
+        upstream = last_configured.upstream
     if upstream is None and leader is None:
         return remote_primary.upstream(view)
     return upstream

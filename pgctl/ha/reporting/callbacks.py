@@ -32,8 +32,8 @@ class Notified(NamedTuple):
     """The role that the last callback was given. It is empty until this agent's first callback."""
     server_run: tuple[int, float] | None = None
     """The postmaster's process ID and start time, or None once the server has stopped."""
-    change_due: bool = False
-    """on_role_change is to follow, even if the role stays."""
+    role_change_due: bool = False
+    """The next callback is on_role_change, even if the role stays the same. A standby leader gets it after on_start."""
 
 
 def on_agent_start(view: View, role: str) -> Callbacks:
@@ -47,10 +47,10 @@ def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) ->
     start_callback = next((effect for effect in effects if isinstance(effect, RunCallback)), None)
     if start_callback is not None:  # it comes from `on_agent_start`
         # For a standby leader the next cycle calls on_role_change too.
-        change_due = start_callback.role == STANDBY_LEADER
-        return (), memory.put(Notified(start_callback.role, _postmaster_identity(view), change_due=change_due))
+        role_change_due = start_callback.role == STANDBY_LEADER
+        return (), memory.put(Notified(start_callback.role, _postmaster_identity(view), role_change_due=role_change_due))
     releases_lock = any(isinstance(effect, ReleaseLease) for effect in effects)
-    role = _role(view, releases_lock=releases_lock)
+    role = _settled_role(view, releases_lock=releases_lock)
     # `on_agent_start` makes the first call, and needs the DCS for that. Only a replica without the DCS gets it from here.
     is_replica_without_dcs = view.cluster is None and role == REPLICA
     if not notified.role and not is_replica_without_dcs:
@@ -90,7 +90,7 @@ def at_exit(memory: Memory) -> Callbacks:
     return (RunCallback("on_stop", notified.role),) if notified.server_run is not None else ()
 
 
-def _role(view: View, *, releases_lock: bool) -> str:
+def _settled_role(view: View, *, releases_lock: bool) -> str:
     """Returns the role to give to a callback, or an empty string if the server has no settled role.
 
     It has none while it is down, before a promotion or a stop, and with data at a recovery target.
@@ -110,7 +110,7 @@ def _role(view: View, *, releases_lock: bool) -> str:
 
 def _callback_name(view: View, notified: Notified, role: str) -> str:
     """Returns the callback for a server that is up. A new role is on_role_change, whatever has caused it."""
-    if role != notified.role or notified.change_due:
+    if role != notified.role or notified.role_change_due:
         return "on_role_change" if notified.role else "on_start"
     return "on_restart" if view.job is not None and isinstance(view.job.job, Restart | CopySlots) else "on_start"
 

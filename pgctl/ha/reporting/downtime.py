@@ -2,10 +2,10 @@
 
 Invariant. The downtime in an event is exact, or a range that contains it. It is exact only if the agent itself stopped a
 primary that was serving. Otherwise it began between the last sign of a commit and the first sign of the failure. A
-connection that still streams is no sign of a commit, as it outlives a lost host by many seconds. A commit from before
-this agent watched may have ended a stall, so it counts as MAX_UNNOTICED_STALL earlier.
+connection that still streams is no sign of a commit, as it outlives a lost host by many seconds.
 
-A *stall* is a time in which a primary runs but acknowledges no commit, as when its disk hangs.
+A *stall* is a time in which a primary runs but acknowledges no commit, as when its disk hangs. A commit that waited in a
+stall may reach a standby without ever being acknowledged. So the first commit after a silence proves no accepted write.
 
 In each cycle `observe` updates the two bounds of the downtime's beginning (`Outage`), and `observe_commits` notes what a
 standby has replayed. When a job has made the server writable, `ended_at` turns the bounds into the downtime for its event.
@@ -30,20 +30,20 @@ MAX_UNCERTAINTY = 600.0
 """If the bounds are more seconds apart than this, the cluster was idle, and the upper bound is left out."""
 QUIET_AFTER = 1.0
 """After this many seconds without a commit, the primary may have stalled."""
-_BETWEEN_PROBES = 0.5
-"""Two probes count as in quick succession if at most this many seconds lie between them."""
+_MAX_SPREAD_OF_EXACT_DOWNTIME = 0.5
+"""An exact downtime stays a single figure if the wait for standbys adds at most so many seconds of uncertainty."""
 
 
 class Outage(NamedTuple):
     """Remembers the two times between which the present write downtime began. If they are equal, it is known exactly."""
 
-    accepted_at: Instant | None = None
+    last_accepted_at: Instant | None = None
     """The last time at which writes are known to have been accepted."""
     refused_since: Instant | None = None
     """The first time from which they are known to have been refused; None while they may be accepted."""
-    served: bool = False
+    was_serving: bool = False
     """The server here was a healthy primary when it last ran."""
-    failed_probe: bool = False
+    was_failing_probes: bool = False
     """The primary here ran, but failed its probes. WAL that it wrote meanwhile does not show that a client could commit."""
 
 
@@ -69,16 +69,19 @@ def observe_commits(view: View) -> Commits:
         return Commits()
     last_commit = replayed.timestamp()
     quiet = view.wall - last_commit > QUIET_AFTER
-    acknowledged: float | None
-    if previous.last is None and quiet:  # the commit is from before this agent watched, and may have ended a stall
-        acknowledged = last_commit - MAX_UNNOTICED_STALL
-    elif last_commit == previous.last:
-        acknowledged = previous.acknowledged
-    elif previous.quiet:  # the commit ends a silence
-        acknowledged = previous.last
-    else:
-        acknowledged = last_commit
-    return Commits(last=last_commit, quiet=quiet, acknowledged=acknowledged)
+    return Commits(last=last_commit, quiet=quiet, acknowledged=_last_acknowledged(previous, last_commit, quiet=quiet))
+
+
+def _last_acknowledged(previous: Commits, last_commit: float, *, quiet: bool) -> float | None:
+    """Returns the latest time at which a client has certainly seen a commit acknowledged, or None if none is known."""
+    if previous.last is None and quiet:
+        # The commit is from before this agent watched, so the longest possible stall may have preceded it.
+        return last_commit - MAX_UNNOTICED_STALL
+    if last_commit == previous.last:  # no new commit has arrived
+        return previous.acknowledged
+    if previous.quiet:  # the commit ends a silence, so only the one before it is certain
+        return previous.last
+    return last_commit
 
 
 def observe(view: View) -> Outage:
@@ -94,31 +97,39 @@ def observe(view: View) -> Outage:
     server = view.server
     if view.busy and outage.refused_since is not None:
         return outage
-    # The view has the last cycle's memory, by which a busy server would seem to have flushed no WAL since. So update it.
-    updated_view = replace(view, memory=view.memory.put(serving.observe(view)))
-    failure = serving.reported_failure(updated_view)
+    failure = serving.reported_failure(_with_present_probes(view))
     runs_as_primary = server.phase in (Phase.PRIMARY, Phase.HUNG) and not server.standby_signal
     if runs_as_primary and failure is not None:
         # The probe before the first failed one was at most a probe interval and a cycle earlier.
         last_good_probe_at = Instant(failure.since - view.settings.probe_interval - view.settings.loop_wait)
-        return Outage(accepted_at=min(last_good_probe_at, outage.accepted_at or last_good_probe_at), failed_probe=True)
+        return Outage(
+            last_accepted_at=min(last_good_probe_at, outage.last_accepted_at or last_good_probe_at), was_failing_probes=True
+        )
     if server.phase is Phase.PRIMARY and not server.problem:
-        return Outage(accepted_at=view.now, served=True)
+        return Outage(last_accepted_at=view.now, was_serving=True)
     may_accept_writes = server.phase in (Phase.PRIMARY, Phase.HUNG) or _others_may_accept_writes(view)
-    return Outage(accepted_at=outage.accepted_at) if may_accept_writes else outage
+    return Outage(last_accepted_at=outage.last_accepted_at) if may_accept_writes else outage
+
+
+def _with_present_probes(view: View) -> View:
+    """Returns the view with this cycle's probes in its memory.
+
+    By the last cycle's memory, a server that writes all the time would seem to have flushed no WAL since that cycle.
+    """
+    return replace(view, memory=view.memory.put(serving.observe(view)))
 
 
 def ended_at(view: View, end: Instant) -> WriteDowntime | None:
     """Returns the write downtime that a job has ended at `end`, or None if there was none."""
     outage = _outage_so_far(view)
-    accepted_at = outage.accepted_at
+    last_accepted_at = outage.last_accepted_at
     refused_since = outage.refused_since
     if refused_since is None:
         return None
     min_s = round(max(0.0, end - refused_since), 3)
-    if accepted_at is None or refused_since - accepted_at > MAX_UNCERTAINTY:
+    if last_accepted_at is None or refused_since - last_accepted_at > MAX_UNCERTAINTY:
         return WriteDowntime(min_s, None)
-    return WriteDowntime(min_s, max(min_s, round(end - accepted_at, 3)))
+    return WriteDowntime(min_s, max(min_s, round(end - last_accepted_at, 3)))
 
 
 def server_seen_at(view: View) -> Instant:
@@ -143,13 +154,13 @@ def lacks_standbys(view: View) -> bool:
 def plus_standby_wait(refused: WriteDowntime, waited: WriteDowntime) -> WriteDowntime:
     """Returns the downtime `refused`, extended by the time for which commits then `waited` for synchronous standbys.
 
-    An exact downtime stays a single figure if two probes in quick succession saw the end of the wait.
+    The wait ended between two probes. If they were close together, an exact downtime stays a single figure.
     """
     min_s = refused.min_s + waited.min_s
     if refused.max_s is None or waited.max_s is None:
         return WriteDowntime(round(min_s, 3), None)
     max_s = refused.max_s + waited.max_s
-    if refused.min_s == refused.max_s and max_s - min_s <= _BETWEEN_PROBES:
+    if refused.min_s == refused.max_s and max_s - min_s <= _MAX_SPREAD_OF_EXACT_DOWNTIME:
         middle = round((min_s + max_s) / 2, 3)
         return WriteDowntime(middle, middle)
     return WriteDowntime(round(min_s, 3), round(max_s, 3))
@@ -163,22 +174,26 @@ def _outage_so_far(view: View) -> Outage:
     """
     remembered = view.recall(Outage)
     job = view.job
-    was_primary = remembered.served or remembered.failed_probe  # the stop of a standby refuses no writes
+    was_primary = remembered.was_serving or remembered.was_failing_probes  # the stop of a standby refuses no writes
     stopped_at = job.writes_refused_at if job is not None and was_primary else None
-    first_refused_at = view.now if remembered.refused_since is None else remembered.refused_since
-    outage_began_during_job = job is not None and first_refused_at >= job.started
-    if stopped_at is not None and remembered.served and outage_began_during_job:
-        return Outage(accepted_at=stopped_at, refused_since=stopped_at)
+    if stopped_at is not None and _job_found_primary_serving(view, remembered):
+        return Outage(last_accepted_at=stopped_at, refused_since=stopped_at)
     # A beginning that is remembered stays. Otherwise the earliest sign counts: a stop, a promotion, or this cycle's probe.
     refused_since = remembered.refused_since or stopped_at or _first_sign_of_outage(view, remembered)
     if refused_since is None or view.another_leads:
         return remembered
-    accepted_at = remembered.accepted_at
-    if not remembered.failed_probe:
-        accepted_at = _last_write_accepted_at(view, remembered, refused_since)
-    if accepted_at is not None:
-        refused_since = max(refused_since, accepted_at)  # the outage cannot have begun before an accepted write
-    return remembered._replace(accepted_at=accepted_at, refused_since=refused_since)
+    last_accepted_at = remembered.last_accepted_at
+    if not remembered.was_failing_probes:
+        last_accepted_at = _last_accepted_by_evidence(view, remembered, refused_since)
+    if last_accepted_at is not None:
+        refused_since = max(refused_since, last_accepted_at)  # the outage cannot have begun before an accepted write
+    return remembered._replace(last_accepted_at=last_accepted_at, refused_since=refused_since)
+
+
+def _job_found_primary_serving(view: View, remembered: Outage) -> bool:
+    """Returns whether the primary here was healthy, and no outage had begun yet, when the view's job started."""
+    first_refused_at = view.now if remembered.refused_since is None else remembered.refused_since
+    return remembered.was_serving and view.job is not None and first_refused_at >= view.job.started
 
 
 def _first_sign_of_outage(view: View, remembered: Outage) -> Instant | None:
@@ -186,31 +201,31 @@ def _first_sign_of_outage(view: View, remembered: Outage) -> Instant | None:
     job = view.job
     is_no_primary = view.server.phase not in (Phase.PRIMARY, Phase.HUNG)
     # Without the DCS, the server here says something about the cluster only if it was the primary.
-    is_known_down = is_no_primary and (view.cluster is not None or remembered.served)
+    is_known_down = is_no_primary and (view.cluster is not None or remembered.was_serving)
     seen_down_at = server_seen_at(view) if is_known_down else None
     promotion_began_at = job.started if job is not None and isinstance(job.job, Promote) else None
     return promotion_began_at or seen_down_at
 
 
-def _last_write_accepted_at(view: View, outage: Outage, refused_since: Instant) -> Instant | None:
+def _last_accepted_by_evidence(view: View, outage: Outage, refused_since: Instant) -> Instant | None:
     """Returns the last time at which a write is known to have been accepted, or None.
 
     The evidence is the last WAL that a crashed primary wrote, or the last commit that a standby has replayed.
     """
     server = view.server
-    accepted_at = outage.accepted_at
-    beginning_is_exact = accepted_at == refused_since
+    last_accepted_at = outage.last_accepted_at
+    beginning_is_exact = last_accepted_at == refused_since
     if server.wal_written_at is not None and not beginning_is_exact:
         wal_written_at = _to_instant(view, server.wal_written_at)
-        was_idle = accepted_at is not None and wal_written_at < accepted_at - MAX_UNNOTICED_STALL
+        was_idle = last_accepted_at is not None and wal_written_at < last_accepted_at - MAX_UNNOTICED_STALL
         if was_idle or wal_written_at > refused_since:
-            return accepted_at  # WAL from long before the outage, or from during it, does not show when it began
-        # WAL is still written while a disk hangs, though no commit is flushed.
-        return wal_written_at if outage.served else Instant(wal_written_at - MAX_UNNOTICED_STALL)
+            return last_accepted_at  # WAL from long before the outage, or from during it, does not show when it began
+        # A primary that was not seen healthy may have stalled: it still writes WAL while its disk hangs, but flushes none.
+        return wal_written_at if outage.was_serving else Instant(wal_written_at - MAX_UNNOTICED_STALL)
     if (commit := observe_commits(view).acknowledged) is not None:
         committed = _to_instant(view, commit)
-        return committed if accepted_at is None else max(accepted_at, committed)
-    return accepted_at
+        return committed if last_accepted_at is None else max(last_accepted_at, committed)
+    return last_accepted_at
 
 
 def _to_instant(view: View, wall: float) -> Instant:

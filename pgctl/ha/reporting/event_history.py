@@ -47,6 +47,10 @@ digest = derived(settings_events.digest)
 """Returns the digest of a settings document, which is all that the event history stores of it."""
 
 
+_EventKey = tuple[str, str, str]
+"""An event is identified by its member, its time and its kind."""
+
+
 class RecordedConfig(NamedTuple):
     """Remembers the settings that the event history last recorded, to name those that change."""
 
@@ -71,25 +75,36 @@ def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteEventHistory, ...
 
 def with_missing_events(view: View, cluster: Cluster, settings_digest: str) -> EventHistory:
     """Returns the event history with all events that it lacks. `settings_digest` is that of the present settings."""
-    stored = cluster.event_history
-    new_events = _leadership_events(view, cluster)
-    # If the event history begins only now, it is unknown when the cluster was paused, configured or joined.
-    if not any(event.what == EventKind.RECORDED for event in new_events):
-        new_events += [
-            *_pause_events(view, cluster),
-            *_settings_events(view, cluster, settings_digest),
-            *_membership_events(view, cluster),
-        ]
-    new_events += _member_events(view, cluster)
+    stored_events = cluster.event_history.events
+    merged_events = (*_with_final_standby_waits(view, stored_events), *_missing_events(view, cluster, settings_digest))
     # Sorted by time: a member that was partitioned reports its earlier promotion only when it is back.
-    all_events = tuple(sorted((*_with_final_standby_waits(view, stored.events), *new_events), key=lambda event: event.at))
-    if all_events != stored.events:
+    all_events = tuple(sorted(merged_events, key=lambda event: event.at))
+    if all_events != stored_events:
         all_events = _with_former_primary_reports(all_events)
+    if all_events != stored_events:  # the reports may have made the events equal to the stored ones again
+        all_events = events.trimmed(all_events)
+    return EventHistory(all_events, _present_state(view, cluster, settings_digest), known=True)
+
+
+def _missing_events(view: View, cluster: Cluster, settings_digest: str) -> list[Event]:
+    """Returns the events that the event history lacks, in no order of time."""
+    missing = _leadership_events(view, cluster)
+    history_begins_now = any(event.what == EventKind.RECORDED for event in missing)
+    if not history_begins_now:  # otherwise it is unknown when the cluster was paused, configured or joined
+        missing += _pause_events(view, cluster)
+        missing += _settings_events(view, cluster, settings_digest)
+        missing += _membership_events(view, cluster)
+    return missing + _events_from_member_keys(view, cluster)
+
+
+def _present_state(view: View, cluster: Cluster, settings_digest: str) -> Reported:
+    """Returns the state that the event history covers once it has all missing events."""
+    stored = cluster.event_history
     last_event_times = {
         name: recent_events[-1].at if recent_events else stored.reported.members.get(name, "")
         for name, recent_events in _all_member_events(view, cluster)
     }
-    reported = Reported(
+    return Reported(
         leader=view.me,
         timeline=view.server.timeline or 0,
         pause=view.settings.pause,
@@ -97,9 +112,6 @@ def with_missing_events(view: View, cluster: Cluster, settings_digest: str) -> E
         members=last_event_times,
         unit=view.host.unit,
     )
-    if all_events != stored.events:
-        all_events = events.trimmed(all_events)
-    return EventHistory(all_events, reported, known=True)
 
 
 def _all_member_events(view: View, cluster: Cluster) -> Iterator[tuple[str, tuple[Event, ...]]]:
@@ -116,7 +128,7 @@ def _leader_or_timeline_changed(view: View, cluster: Cluster) -> bool:
     return not cluster.event_history.known or (reported.leader, reported.timeline) != (view.me, view.server.timeline)
 
 
-def _own_promotions(view: View, recorded: Container[tuple[str, str, str]]) -> list[Event]:
+def _unrecorded_own_promotions(view: View, recorded: Container[_EventKey]) -> list[Event]:
     """Returns the events that made this member the leader on its timeline: a bootstrap first, and then the newest first.
 
     Events in the event history are left out: a standby cluster may return to a timeline on which this member was the leader
@@ -133,8 +145,8 @@ def _own_promotions(view: View, recorded: Container[tuple[str, str, str]]) -> li
     return sorted((event for event in unrecorded if not event.failed), key=lambda event: event.what != EventKind.BOOTSTRAP)
 
 
-def _recorded_keys(cluster: Cluster) -> set[tuple[str, str, str]]:
-    """Returns what identifies each event in the event history: its member, its time and its kind."""
+def _recorded_keys(cluster: Cluster) -> set[_EventKey]:
+    """Returns the keys of the events that the event history already has."""
     return {(event.member, event.at, event.what) for event in cluster.event_history.events}
 
 
@@ -145,19 +157,21 @@ def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
     """
     if not _leader_or_timeline_changed(view, cluster):
         return []
-    promotions = _own_promotions(view, _recorded_keys(cluster))
+    promotions = _unrecorded_own_promotions(view, _recorded_keys(cluster))
     if not cluster.event_history.known:
         return [_first_event(view, promotions)]
     timeline = view.server.timeline or 0
-    # In maintenance mode an agent takes over a running primary, which Patroni may have promoted and recorded long ago.
-    last_missed_timeline = timeline if view.settings.pause and not promotions else timeline - 1
+    # `/history` supplies the promotions to earlier timelines. In maintenance mode it also supplies that to the present
+    # one, because the agent may have taken over a running primary that Patroni promoted long ago.
+    took_over_running_primary = view.settings.pause and not promotions
+    last_missed_timeline = timeline if took_over_running_primary else timeline - 1
     missed = _missed_leader_changes(cluster, last_missed_timeline)
     includes_own_promotion = bool(missed) and (missed[-1].timeline, missed[-1].target) == (timeline, view.me)
     if includes_own_promotion:
         return missed
     if promotions:
         return [*missed, _extend_upgrade_downtime(view, promotions[0])]
-    return [*missed, _timeline_change(view, cluster) or _noticed_leader_change(view, cluster)]
+    return [*missed, _timeline_change_event(view, cluster) or _noticed_leader_change(view, cluster)]
 
 
 def _first_event(view: View, promotions: list[Event]) -> Event:
@@ -185,13 +199,13 @@ def _missed_leader_changes(cluster: Cluster, last_timeline: int) -> list[Event]:
     return missed
 
 
-def _timeline_change(view: View, cluster: Cluster) -> Event | None:
+def _timeline_change_event(view: View, cluster: Cluster) -> Event | None:
     """Returns an event if this member has stayed the leader, and has reached another timeline without a promotion."""
     if cluster.event_history.reported.leader != view.me:
         return None
     if view.server.phase is Phase.STANDBY:
         why = "as the remote primary has moved to it"
-    elif cluster.upgrade.new == view.server.system_identifier:
+    elif cluster.upgrade.new == view.server.system_identifier:  # the server runs on the data that an upgrade has made
         why = f"as PostgreSQL {cluster.upgrade.to} continues from there"
     else:
         return None
@@ -222,7 +236,11 @@ def _noticed_leader_change(view: View, cluster: Cluster) -> Event:
 
 
 def _extend_upgrade_downtime(view: View, event: Event) -> Event:
-    """Extends a live upgrade's downtime up to now. Writes begin in this cycle, and not with the leader lock."""
+    """Returns a live upgrade's event with its downtime extended up to now, and any other event as it is.
+
+    The event was made when this member acquired the leader lock, but its server accepts writes only from this cycle on.
+    """
+    # The downtime of a live upgrade has no upper bound.
     if event.what != EventKind.UPGRADE or event.refused is None or event.refused.max_s is not None:
         return event
     now = own_events.event_time(view)
@@ -268,11 +286,11 @@ def _membership_events(view: View, cluster: Cluster) -> list[Event]:
     return joined + [Event(own_events.event_time(view), EventKind.GONE, name) for name in sorted(recorded - present)]
 
 
-def _member_events(view: View, cluster: Cluster) -> list[Event]:
+def _events_from_member_keys(view: View, cluster: Cluster) -> list[Event]:
     """Returns the members' own events that the history lacks, except those that `_leadership_events` covers."""
     stored = cluster.event_history
     recorded = _recorded_keys(cluster)
-    own_promotions = _own_promotions(view, recorded) if _leader_or_timeline_changed(view, cluster) else []
+    own_promotions = _unrecorded_own_promotions(view, recorded) if _leader_or_timeline_changed(view, cluster) else []
     missing: list[Event] = []
     for name, recent in _all_member_events(view, cluster):
         times = [event.at for event in recent]
@@ -358,14 +376,18 @@ def _narrowed_downtime(event: Event, earlier: tuple[Event, ...]) -> WriteDowntim
         return refused  # that stop did not begin this downtime
     if _was_handed_over(event, stop):
         return downtime_since_stop
-    if stop.timeline and event.timeline and event.timeline > stop.timeline + 1:
-        return refused  # a promotion may lie between, whose event was lost with its host
+    skips_a_timeline = stop.timeline and event.timeline and event.timeline > stop.timeline + 1
+    if skips_a_timeline:
+        return refused  # another primary may have served in between, whose event was lost with its host
     min_s_by_stop = min(downtime_since_stop.min_s, max_s)
     return refused._replace(min_s=max(refused.min_s, min_s_by_stop))
 
 
 def _may_have_run_since_stop(event: Event, stop: Event) -> bool:
-    """Returns whether an agent may have started the server between both events, and been killed before it recorded that."""
+    """Returns whether the server may have run, without an event, between `stop` and the start that `event` records.
+
+    An agent that stays up starts its server again, and may be killed before it records that. One that has exited cannot.
+    """
     is_automatic_start = event.what not in LEADER_CHANGES and not event.by
     return is_automatic_start and stop.rule != events.AT_AGENT_EXIT
 

@@ -23,12 +23,12 @@ LOW_FREE_BYTES = 1024**3
 class FreeSpace(NamedTuple):
     """Remembers samples of the free disk space, oldest first.
 
-    pg_wal grows to max_wal_size and no further. That growth is no trend, so up to max_wal_size of the WAL that was written
-    since `lsn` counts as free.
+    pg_wal grows to max_wal_size and no further, so that growth must not look like a disk that is filling. Each sample
+    therefore counts the WAL that was written since `first_lsn` as free space, up to max_wal_size.
     """
 
     samples: tuple[tuple[Instant, DiskSpace], ...] = ()
-    lsn: int | None = None
+    first_lsn: int | None = None
     """The server's WAL position when the sampling began."""
 
 
@@ -42,7 +42,7 @@ def observe(view: View) -> FreeSpace:
         last_sampled_at, _ = previous.samples[-1]
         if view.since(last_sampled_at) < SAMPLE_INTERVAL:
             return previous
-    first_lsn = previous.lsn or view.server.lsn
+    first_lsn = previous.first_lsn or view.server.lsn
     wal_written = max(0, (view.server.lsn or 0) - (first_lsn or 0))
     expected_wal_growth = min(wal_written, _max_wal_size(view))
     wal_shares_disk = disk.total == disk.wal_total  # equal sizes are taken to mean one file system
@@ -57,7 +57,7 @@ def _max_wal_size(view: View) -> int:
     """Returns max_wal_size in bytes, from the cluster's settings, or else PostgreSQL's default."""
     text = str(json_values.fields(view.settings.postgresql.get("parameters")).get("max_wal_size", "1GB"))
     try:
-        return parse_bytes(f"{text}MB" if text.isdigit() else text)
+        return parse_bytes(f"{text}MB" if text.isdigit() else text)  # a number without a unit means megabytes
     except ValueError:
         return _DEFAULT_MAX_WAL_BYTES
 

@@ -32,9 +32,9 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import Instant
 
-_RENEWAL_MISSED_TTLS = 0.75
+_TTLS_SINCE_MISSED_RENEWAL = 0.75
 """A leader had missed a renewal this many TTLs before its lease ended, as a renewal is due every quarter of a TTL."""
-_LAST_RENEWAL_TTLS = 1.5
+_MAX_TTLS_SINCE_LAST_RENEWAL = 1.5
 """A leader last renewed its lease at most this many TTLs before its lock is seen free.
 
 That is more than one TTL, because etcd extends leases after an election of its own.
@@ -55,13 +55,13 @@ class LeaderLoss(NamedTuple):
     """The switchover that was due when the leader lock became free. It may be withdrawn before the promotion."""
     failed: bool = False
     """The leader did not hand over, so what follows is a failover even if a switchover was requested."""
-    noticed_at: Instant | None = None
+    lock_free_at: Instant | None = None
     """When the leader lock was first seen free."""
     stream_ended_at: Instant | None = None
     """When this standby was first seen not to stream. It is None while it streams."""
-    commit: float | None = None
+    last_commit: float | None = None
     """The time of the last commit that was replayed, by the primary's wall clock."""
-    arrived_at: Instant | None = None
+    commit_arrived_at: Instant | None = None
     """When that commit was first seen here."""
     silent_since: Instant | None = None
     """From when the leader is known to have accepted no write."""
@@ -81,18 +81,18 @@ def observe(view: View) -> LeaderLoss:
     if view.server.phase is not Phase.STANDBY or (view.leads and view.settings.standby_cluster is not None):
         return LeaderLoss()  # a server that is no standby, or is the standby leader, has no leader to lose
     commits = downtime.observe_commits(view)
-    if commits.last != loss.commit:
-        loss = loss._replace(commit=commits.last, arrived_at=view.now)
+    if commits.last != loss.last_commit:
+        loss = loss._replace(last_commit=commits.last, commit_arrived_at=view.now)
     # Once the lock was seen free, the election itself may end the stream, which then says nothing about the leader.
-    if view.another_leads or loss.noticed_at is None:
+    if view.another_leads or loss.lock_free_at is None:
         streams = view.server.replication_state == "streaming"
         loss = loss._replace(stream_ended_at=None if streams else view.began(loss.stream_ended_at))
     if view.another_leads:
         return LeaderLoss(
             leader=cluster.leader_name or "",
             stream_ended_at=loss.stream_ended_at,
-            commit=loss.commit,
-            arrived_at=loss.arrived_at,
+            last_commit=loss.last_commit,
+            commit_arrived_at=loss.commit_arrived_at,
         )
     if cluster.leader is None:
         loss = _observe_free_lock(view, cluster, loss)
@@ -110,22 +110,24 @@ def with_best_lower_bound(view: View, refused: WriteDowntime | None, end: Instan
 
 def _observe_free_lock(view: View, cluster: Cluster, loss: LeaderLoss) -> LeaderLoss:
     """Returns `loss` with the cause of the free leader lock, and with whether this member has every acknowledged commit."""
-    if loss.noticed_at is None:
+    if loss.lock_free_at is None:
         request = cluster.failover_request if was_read(view) and failover_requests.is_due(view) else None
-        loss = loss._replace(noticed_at=view.now, switchover=request if request and request.switchover else None)
-        loss = loss._replace(cause=_cause(view, cluster, loss), failed=_has_failed(view, cluster, loss))
+        loss = loss._replace(lock_free_at=view.now, switchover=request if request and request.switchover else None)
+        loss = loss._replace(cause=_describe_loss(view, cluster, loss), failed=_left_without_handover(view, cluster, loss))
     if failsafe.was_just_released(view):  # a leader in failsafe mode has handed over, after its keys expired
         loss = loss._replace(cause="", failed=False)
     sync = cluster.sync
     requested = cluster.failover_request is not None
     is_listed_in_sync = cluster.synchronous and sync.leads(loss.leader) and sync.is_standby(view.me)
-    # Only a leader that writes the event history reports whether synchronous_commit is lowered. Patroni does neither.
-    commits_waited = cluster.event_history.reported.leader == loss.leader and not cluster.local_commits
-    may_bypass_election = requested and sync.quorum > 0
+    # `local_commits` says that a setting lets commits skip the wait for standbys. Patroni never reports that, so its
+    # absence counts only if the leader was a pgctl agent. Such a leader has written the event history.
+    leader_was_pgctl = cluster.event_history.reported.leader == loss.leader
+    commits_waited = leader_was_pgctl and not cluster.local_commits
+    may_bypass_election = requested and sync.quorum > 0  # a request may name a member that would not win the election
     return loss._replace(requested=requested, synchronous=is_listed_in_sync and commits_waited and not may_bypass_election)
 
 
-def _cause(view: View, cluster: Cluster, loss: LeaderLoss) -> str:
+def _describe_loss(view: View, cluster: Cluster, loss: LeaderLoss) -> str:
     """Returns what this member saw happen to the former leader.
 
     A server that ends closes its connections, so one that is still open suggests a lost host. That is only a guess: the
@@ -145,8 +147,11 @@ def _cause(view: View, cluster: Cluster, loss: LeaderLoss) -> str:
     return leader_change.lost_host_cause(loss.leader) if is_connected else f"{loss.leader}'s agent stopped reporting"
 
 
-def _has_failed(view: View, cluster: Cluster, loss: LeaderLoss) -> bool:
-    """Returns whether the former leader did not hand over. One that does keeps its member key, unless its agent ends."""
+def _left_without_handover(view: View, cluster: Cluster, loss: LeaderLoss) -> bool:
+    """Returns whether the former leader has failed, instead of handing over.
+
+    A leader that hands over keeps its member key. The exception is one whose agent hands over in order to exit.
+    """
     former_leader = cluster.member(loss.leader)
     agent_exited = loss.switchover is not None and loss.switchover.by == BY_AGENT_EXIT
     if agent_exited and loss.stream_ended_at is not None:
@@ -165,18 +170,18 @@ def _no_writes_since(view: View, loss: LeaderLoss, commits: downtime.Commits) ->
     server = view.server
     ttl = view.settings.ttl
     has_replayed_all = server.replay_lsn is not None and server.replay_lsn >= (server.receive_lsn or 0)
-    if not loss.synchronous or loss.requested or loss.noticed_at is None or not has_replayed_all:
+    if not loss.synchronous or loss.requested or loss.lock_free_at is None or not has_replayed_all:
         return None
     last_commit_at = None if commits.last is None else view.now - max(0.0, view.wall - commits.last)
     if (host_lost_at := host_loss.silent_since(view, loss.leader)) is not None:
         return Instant(max(host_lost_at, last_commit_at or host_lost_at))
     if view.settings.fast_failover:
         return loss.silent_since  # the lock may be free before any renewal was missed, so only the probes count
-    if last_commit_at is not None and _committed_until_lost(view, loss, commits, last_commit_at, loss.noticed_at):
+    if last_commit_at is not None and _committed_until_lost(view, loss, commits, last_commit_at, loss.lock_free_at):
         return Instant(last_commit_at + downtime.QUIET_AFTER)
-    renewal_missed_at = loss.noticed_at - _RENEWAL_MISSED_TTLS * ttl
-    times = (renewal_missed_at, loss.stream_ended_at, loss.arrived_at)
-    return Instant(max(time for time in times if time is not None))
+    renewal_missed_at = loss.lock_free_at - _TTLS_SINCE_MISSED_RENEWAL * ttl
+    possible_beginnings = (renewal_missed_at, loss.stream_ended_at, loss.commit_arrived_at)
+    return Instant(max(at for at in possible_beginnings if at is not None))  # only the latest is certain
 
 
 def _committed_until_lost(
@@ -186,6 +191,7 @@ def _committed_until_lost(
     commits_were_steady = commits.acknowledged == commits.last  # the last commit did not end a silence
     if not commits_were_steady or loss.stream_ended_at is not None:
         return False
-    arrived_promptly = view.began(loss.arrived_at) - last_commit_at <= view.settings.loop_wait + downtime.QUIET_AFTER
-    lasted_until_last_renewal = last_commit_at >= lock_free_at - _LAST_RENEWAL_TTLS * view.settings.ttl
+    arrived_at = view.now if loss.commit_arrived_at is None else loss.commit_arrived_at
+    arrived_promptly = arrived_at - last_commit_at <= view.settings.loop_wait + downtime.QUIET_AFTER
+    lasted_until_last_renewal = last_commit_at >= lock_free_at - _MAX_TTLS_SINCE_LAST_RENEWAL * view.settings.ttl
     return arrived_promptly and lasted_until_last_renewal

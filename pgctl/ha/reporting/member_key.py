@@ -42,7 +42,8 @@ def server_problem(view: View) -> str:
     """Returns what is wrong with the server. That is empty while a job makes the data directory or runs its own server."""
     job = running_job(view)
     job_makes_data = view.running is not None and view.running.owns is Owns.DATA and not view.server.running
-    return "" if job_makes_data or (job is not None and job.runs_own_server) else view.server.problem
+    job_runs_own_server = job is not None and job.runs_own_server
+    return "" if job_makes_data or job_runs_own_server else view.server.problem
 
 
 def problems(view: View) -> tuple[str, ...]:
@@ -52,13 +53,10 @@ def problems(view: View) -> tuple[str, ...]:
 
 def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
     """Returns the text of each problem of this member, with its kind, in the order in which they are shown."""
-    failure = _failure(view)
+    failure = _job_failure_or_server_problem(view)
     rejected_parameter_problems = (
         f"the server cannot take {parameter}; {parameter.consequence}" for parameter in view.server.rejected_parameters
     )
-    name_error = sync_eligibility.name_error(view.host) if view.settings.synchronous else None
-    hint = "to rename it, stop its agent, change `name`, and start it again"
-    name_problem = None if name_error is None else f"its name {name_error}; {hint}"
     possible_problems = (
         (serving.problem(view), ProblemKind.NOT_SERVING),
         (exhaustion.wraparound_problem(view), ProblemKind.WRAPAROUND),
@@ -68,7 +66,7 @@ def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
         (irreversible.long_wait_message(view), ProblemKind.NEEDS_DECISION),
         (_abandoned_data_problem(view), ProblemKind.ABANDONED_DATA),
         (failure, ProblemKind.FAILURE),
-        (name_problem, ProblemKind.NAME),
+        (_name_problem(view), ProblemKind.NAME),
         (view.server.start_error, ProblemKind.NEXT_START),
         (str(view.server.failed_start or ""), ProblemKind.FAILED_START),
         (replay_progress.problem(view) or _replay_backlog_problem(view), ProblemKind.SLOW_REPLAY),
@@ -82,10 +80,20 @@ def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
     return {text: kind for text, kind in possible_problems if text}
 
 
-def _failure(view: View) -> str:
-    """Returns why the last job has failed, while that still matters, and otherwise what is wrong with the server."""
+def _name_problem(view: View) -> str | None:
+    """Returns the problem of a member whose name is unfit for synchronous replication, if the cluster uses that."""
+    name_error = sync_eligibility.name_error(view.host) if view.settings.synchronous else None
+    hint = "to rename it, stop its agent, change `name`, and start it again"
+    return None if name_error is None else f"its name {name_error}; {hint}"
+
+
+def _job_failure_or_server_problem(view: View) -> str:
+    """Returns why the last job has failed, while that still matters, and otherwise what is wrong with the server.
+
+    The failure matters while the server is down, or while a standby still needs the clone or rewind that has failed. A
+    standby that streams needs neither, and would otherwise report the failure for ever.
+    """
     retries = view.recall(Retries)
-    # A standby that streams needs no clone or rewind any more, so no success would ever clear their failure.
     source_was_unavailable = retries.not_begun > 0  # a clone or rewind has failed before it touched the data
     still_needs_source = source_was_unavailable and view.server.replication_state != "streaming"
     last_failure_matters = not view.server.running or still_needs_source
@@ -125,7 +133,7 @@ def _abandoned_data_problem(view: View) -> str | None:
     )
 
 
-def _asks_for_release(view: View) -> bool:
+def _asks_to_leave_sync(view: View) -> bool:
     """Returns whether this standby asks the leader to take it out of `/sync`. Without a leader it stays a candidate."""
     # The gate `irreversible` is holding back a job that would replace this standby's data.
     gives_up_data = view.recall(Withheld).since is not None and view.another_leads
@@ -141,9 +149,9 @@ def _restored_data_problem(view: View) -> str | None:
 
 
 def state(view: View) -> State:
-    """Returns the state for the member key. A server that is to be stopped is running until its checkpoint is done.
+    """Returns the state for the member key. That of a running job takes precedence over that of the server.
 
-    In a pause a killed server is not started again, so it counts as stopped.
+    In a pause a killed server is not started again, so it counts as stopped rather than crashed.
     """
     if view.running is not None and (job_state := _state_during_job(view, view.running)) is not None:
         return job_state
@@ -160,8 +168,11 @@ def state(view: View) -> State:
 
 
 def _state_during_job(view: View, running: JobState) -> State | None:
-    """Returns the state that the running job shows in the member key, or None if the server's own state applies."""
-    if running.state is not None:
+    """Returns the state that the running job shows in the member key, or None if the server's own state applies.
+
+    Some jobs leave the server serving at first, as a stop does during its checkpoint. The server's own state applies then.
+    """
+    if running.state is not None:  # the job has reported a state for its present step
         return running.state
     server_serves = view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and running.writes_refused_at is None
     return None if server_serves and running.job.serves_at_first else running.job.state
@@ -178,7 +189,8 @@ def role(view: View) -> Role:
     phase = view.server.phase
     if phase is Phase.PRIMARY:
         return Role.PRIMARY
-    if phase is Phase.EMPTY or (phase is Phase.DOWN and view.server.to_recover and not view.leads):
+    has_unrecovered_backup = phase is Phase.DOWN and bool(view.server.to_recover)
+    if phase is Phase.EMPTY or (has_unrecovered_backup and not view.leads):
         return Role.UNINITIALIZED
     control = view.server.control
     was_primary = divergence.was_primary(control)
@@ -196,7 +208,7 @@ def member(view: ReadView) -> Member:
     host = view.host
     server = view.server
     is_upgrade_subscriber = view.cluster.upgrade.is_upgrade_subscriber(view.me)
-    # Clients must not find the subscriber of a live upgrade as a replica either.
+    # In a live upgrade, the subscriber runs the other major version. It must neither be promoted nor serve as a replica.
     tags = host.tags.excluded() if is_upgrade_subscriber else host.tags
     is_up = server.phase in (Phase.PRIMARY, Phase.STANDBY)
     is_standby = server.phase is Phase.STANDBY
@@ -217,7 +229,7 @@ def member(view: ReadView) -> Member:
         replication_state=server.replication_state if is_standby and not server.restored_to else None,
         delayed_by=server.delayed_by,
         replay_hangs=replay_progress.hangs(view),
-        tags=sync_release.release_tags(tags) if _asks_for_release(view) else tags,
+        tags=sync_release.release_tags(tags) if _asks_to_leave_sync(view) else tags,
         pending_restart=bool(server.pending_restart),
         pending_restart_reason=server.pending_restart,
         failed_start=server.failed_start,
@@ -247,15 +259,15 @@ def member(view: ReadView) -> Member:
 def _is_checkpoint_pending(view: ReadView) -> bool:
     """Returns whether this primary has yet to make the checkpoint that writes its timeline into pg_control.
 
-    For a primary that hangs, the last published value stays. If it has hung since its promotion, the checkpoint is pending.
+    For a primary that hangs, the last published value stays.
     """
     server = view.server
     if server.phase is Phase.HUNG:
-        published = view.memory.published or view.cluster.member(view.me)
         if role(view) is not Role.PRIMARY:
             return False
+        published = view.memory.published or view.cluster.member(view.me)
         if published is None or published.role is not Role.PRIMARY:
-            return True
+            return True  # the server has hung since its promotion
         return published.checkpoint_pending
     return server.phase is Phase.PRIMARY and server.checkpoint_timeline not in (None, server.timeline)
 

@@ -63,14 +63,15 @@ class HeldEvent(NamedTuple):
     """
 
     event: Event
-    started_at: Instant
+    wait_began_at: Instant
+    """When the job ended, and commits began to wait."""
     waited_until: Instant
-    """Commits were last seen to wait then."""
+    """When commits were last seen to wait."""
 
     @property
     def is_overdue(self) -> bool:
         """Whether commits have waited for so long that the event is recorded before the wait ends."""
-        return self.waited_until - self.started_at >= _MAX_HOLD_S
+        return self.waited_until - self.wait_began_at >= _MAX_HOLD_S
 
 
 class OwnEvents(NamedTuple):
@@ -81,9 +82,9 @@ class OwnEvents(NamedTuple):
     """What this member did last, for its member key, oldest first."""
     held: HeldEvent | None = None
     """The event whose write downtime is still being measured."""
-    runs_as: Phase | None = None
-    """What the server was when it last accepted connections. It is None once an event or a job accounts for its end."""
-    acquiring: bool = False
+    last_running_phase: Phase | None = None
+    """Whether the server last ran as a primary or a standby. It is None once an event or a job accounts for its stop."""
+    lock_event_needs_time: bool = False
     """The last event records that the leader lock was acquired, and the next cycle corrects its time.
 
     The event was stamped when its cycle began, which may then have waited for other members before it acquired the lock.
@@ -104,9 +105,8 @@ def observe(view: View) -> OwnEvents:
     is_new_agent = view.memory.published is None and not events.recent_events
     if own_key is not None and is_new_agent:
         events = events._replace(recent_events=own_key.recent_events)
-    if events.acquiring:
-        *earlier, lock_event = events.recent_events
-        events = events._replace(recent_events=(*earlier, lock_event._replace(at=event_time(view))), acquiring=False)
+    if events.lock_event_needs_time:
+        events = _correct_lock_event_time(view, events)
     if events.held is not None:
         events = _update_held_event(view, events, events.held)
     for event in view.ended_requests:
@@ -114,6 +114,13 @@ def observe(view: View) -> OwnEvents:
     if view.ended is not None:
         events = _record_ended_job(view, view.ended, events)
     return _record_unexpected_stop(view, events)
+
+
+def _correct_lock_event_time(view: View, events: OwnEvents) -> OwnEvents:
+    """Sets the time of the newest event, which records that the leader lock was acquired, to the present."""
+    *earlier_events, lock_event = events.recent_events
+    corrected_event = lock_event._replace(at=event_time(view))
+    return events._replace(recent_events=(*earlier_events, corrected_event), lock_event_needs_time=False)
 
 
 def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> OwnEvents:
@@ -128,42 +135,51 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
         events = _update_held_event(view, events, events.held)
     ended = view.ended
     if ended is not None and events.open_event is not None:
-        has_stopped = ended.job.event in STOPS and ended.writes_refused_at is not None
-        if has_stopped or ended.ok or ended.job.request_id or not interrupted:
+        if _has_begun_shutdown(ended):  # the job's own event records the stop
+            return _record_ended_job(view, ended, events)
+        was_cut_short = interrupted and not ended.ok
+        if ended.job.request_id or not was_cut_short:
             events = _record_ended_job(view, ended, events)
-        if has_stopped:
-            return events
     if last_stop is None or last_stop.writes_refused_at is None:
         return events
-    what = EventKind.DEMOTION if events.runs_as is Phase.PRIMARY else EventKind.STOP
+    what = EventKind.DEMOTION if events.last_running_phase is Phase.PRIMARY else EventKind.STOP
     stopped_at = event_time(view, last_stop.writes_refused_at)
     return _with_event(events, Event(stopped_at, what, view.me, timeline=view.server.timeline, rule=AT_AGENT_EXIT))
 
 
+def _has_begun_shutdown(job_state: JobState) -> bool:
+    """Returns whether the job is one that stops the server, and has got so far that the server refuses writes."""
+    return job_state.job.event in STOPS and job_state.writes_refused_at is not None
+
+
 def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
-    """Records a stop that no job has made: that of an operator, or of the fence. The next start records a crash."""
+    """Records a stop that no job has made: that of an operator, or of the fence.
+
+    A crash gets no event here. The event of the next start mentions it.
+    """
     server = view.server
     # A job that owns the server accounts for its stop, so that stop is not unexpected.
     if view.busy or (view.ended is not None and view.ended.owns is not Owns.NOTHING):
-        events = events._replace(runs_as=None)
+        events = events._replace(last_running_phase=None)
     if server.phase in (Phase.PRIMARY, Phase.STANDBY):
-        return events._replace(runs_as=server.phase)
-    if server.running or events.runs_as is None:
+        return events._replace(last_running_phase=server.phase)
+    if server.running or events.last_running_phase is None:
         return events
     seen_at = downtime.server_seen_at(view)
-    was_primary = events.runs_as is Phase.PRIMARY
+    was_primary = events.last_running_phase is Phase.PRIMARY
     # The fence stops a primary `margin` seconds before the end of its lease.
     lease_ran_out = was_primary and not view.settings.pause and view.lease.seconds_left(seen_at) <= view.margin
     if lease_ran_out or (server.control is not None and server.control.cleanly_stopped):
         what = EventKind.DEMOTION if was_primary else EventKind.STOP
         event = Event(event_time(view, seen_at), what, view.me, timeline=server.timeline)
         events = _with_event(events, event._replace(rule=AFTER_LEASE if lease_ran_out else "", noticed=True))
-    return events._replace(runs_as=None)
+    return events._replace(last_running_phase=None)
 
 
 def event_time(view: View, at: Instant | None = None) -> str:
     """Returns the time `at`, or else the present, as an event's timestamp: UTC in ISO 8601, with milliseconds."""
-    return event_model.stamp(view.wall - view.since(at))
+    seconds_ago = 0.0 if at is None else view.now - at
+    return event_model.stamp(view.wall - seconds_ago)
 
 
 def record_effects(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str) -> OwnEvents:
@@ -214,7 +230,7 @@ def _record_kill(view: View, events: OwnEvents, rule: str, why: str) -> OwnEvent
     what = EventKind.DEMOTION if view.leads and view.server.phase in (Phase.PRIMARY, Phase.HUNG) else EventKind.STOP
     at = event_time(view, downtime.server_seen_at(view))
     event = Event(at, what, view.me, timeline=view.server.timeline, rule=rule, why=why)
-    return _with_event(events._replace(runs_as=None), event)
+    return _with_event(events._replace(last_running_phase=None), event)
 
 
 def _record_acquired_lock(view: ReadView, events: OwnEvents, rule: str, why: str) -> OwnEvents:
@@ -232,7 +248,7 @@ def _record_acquired_lock(view: ReadView, events: OwnEvents, rule: str, why: str
     if view.settings.standby_cluster is not None and view.server.phase is Phase.STANDBY:
         event = _with_request(view, event._replace(standby_cluster=True))
     event = _as_upgrade_event(view, event)
-    return _with_event(events, event)._replace(acquiring=event.what == EventKind.LEAD)
+    return _with_event(events, event)._replace(lock_event_needs_time=event.what == EventKind.LEAD)
 
 
 def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None:
@@ -241,7 +257,8 @@ def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None
         return closed.reason or None
     event_history = view.cluster.event_history
     due_at = closed.request.scheduled_at
-    # The candidate is the leader. Only a scheduled request may have found it so without causing a change of leader.
+    # The request is fulfilled. But the candidate of a scheduled request may have become the leader for another reason,
+    # before the request was due. No change of leader then mentions the request.
     if due_at is None or event_history.reported.leader != view.me:
         return None
     leader_changed_since_due = any(
@@ -253,7 +270,8 @@ def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None
 def _as_upgrade_event(view: ReadView, lock_event: Event) -> Event:
     """Returns the event of acquiring the leader lock, turned into the upgrade's event if it completes a live upgrade."""
     upgrade = view.cluster.upgrade
-    if (upgrade.method, upgrade.step, upgrade.new_primary) != (LIVE, Step.UPGRADED, view.me):
+    completes_live_upgrade = upgrade.method == LIVE and upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me
+    if not completes_live_upgrade:
         return lock_event
     why = f"{'back ' if upgrade.is_rollback else ''}to PostgreSQL {upgrade.to}"
     refused = WriteDowntime(round(view.since(view.recall(Vacancy).since), 3), None)
@@ -336,7 +354,7 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
         return _with_event(events, event)
     if event.what in LEADER_CHANGES:  # the event history must name the leader at once, with a wait of unknown length
         events = _with_event(events, _with_standby_wait(event, WriteDowntime(min_s=0.0, max_s=None)))
-    return _update_held_event(view, events, HeldEvent(event, started_at=at, waited_until=at))
+    return _update_held_event(view, events, HeldEvent(event, wait_began_at=at, waited_until=at))
 
 
 def _time_of_job_event(view: View, ended: JobState, open_event: OpenEvent) -> Instant:
@@ -349,7 +367,8 @@ def _time_of_job_event(view: View, ended: JobState, open_event: OpenEvent) -> In
 def _completed_job_event(view: View, ended: JobState, event: Event, at: Instant) -> Event:
     """Returns the event that was opened at the job's start, with the job's results."""
     event = event._replace(failed=_job_failure(view, ended), timeline=view.server.timeline)
-    # The WAL of data that were recovered beside the cluster has none of the cluster's commits.
+    # A member that was restored to an earlier time has no commits that the cluster lacks and should have. So nothing
+    # counts as lost when a clone or a rewind replaces its data.
     gives_up_restored_data = bool(event.restored_to) and event.what not in LEADER_CHANGES
     return event._replace(
         at=event_time(view, at),
@@ -363,8 +382,7 @@ def _completed_job_event(view: View, ended: JobState, event: Event, at: Instant)
 def _job_failure(view: View, ended: JobState) -> str:
     """Returns why the job has failed, or an empty text if it has not."""
     # A shutdown that has begun goes on, even if the agent does not wait for its end.
-    has_begun_shutdown = ended.job.event in STOPS and ended.writes_refused_at is not None
-    goes_down = has_begun_shutdown and view.server.phase in (Phase.STOPPING, Phase.DOWN)
+    goes_down = _has_begun_shutdown(ended) and view.server.phase in (Phase.STOPPING, Phase.DOWN)
     return "" if ended.achieved or goes_down else quoting.clean(ended.message, longest=MAX_MESSAGE_LENGTH)
 
 
@@ -383,9 +401,11 @@ def _former_primary_may_run(view: View, event: Event, refused: WriteDowntime, jo
 
     Nothing stops a former leader in maintenance mode, or the remote primary of a standby cluster without a partner.
     """
-    # This member was the leader before its promotion, as the leader of a standby cluster is.
-    if event.what == EventKind.PROMOTION and event.source == view.me and view.settings.pair is None:
-        return refused.min_s <= round(job_took, 3)  # no outage was seen before the promotion
+    # The leader of a standby cluster holds the leader lock before its promotion, so it is its own former leader.
+    was_already_leader = event.what == EventKind.PROMOTION and event.source == view.me
+    if was_already_leader and view.settings.pair is None:
+        saw_outage_before_promotion = refused.min_s > round(job_took, 3)
+        return not saw_outage_before_promotion
     return event.what == EventKind.FAILOVER and view.settings.pause
 
 
@@ -399,20 +419,28 @@ def _update_held_event(view: View, events: OwnEvents, held: HeldEvent) -> OwnEve
     was_overdue = held.is_overdue
     if commits_wait:
         held = held._replace(waited_until=seen_at)
-    keeps_measuring = commits_wait and view.running is None
+    keeps_measuring = commits_wait and view.running is None  # a new job ends the measurement
     has_just_become_overdue = held.is_overdue and not was_overdue
     events = events._replace(held=held if keeps_measuring else None)
     if keeps_measuring and not has_just_become_overdue:
         return events
-    commits_work = view.server.phase is Phase.PRIMARY and view.server.queried and not commits_wait
-    min_s = round(held.waited_until - held.started_at, 3)
-    max_s = round(seen_at - held.started_at, 3) if commits_work else None
-    event = _with_standby_wait(held.event, WriteDowntime(min_s, max_s))
+    event = _with_standby_wait(held.event, _measured_wait(view, held, commits_wait=commits_wait))
     is_recorded_already = event.what in LEADER_CHANGES or was_overdue
-    if not is_recorded_already:
-        return _with_event(events, event)
-    completed = (event if (recent.at, recent.what) == (event.at, event.what) else recent for recent in events.recent_events)
-    return events._replace(recent_events=tuple(completed))
+    return _with_updated_event(events, event) if is_recorded_already else _with_event(events, event)
+
+
+def _measured_wait(view: View, held: HeldEvent, *, commits_wait: bool) -> WriteDowntime:
+    """Returns for how long commits have waited for standbys. There is an upper bound only once they are seen to work."""
+    commits_work = view.server.phase is Phase.PRIMARY and view.server.queried and not commits_wait
+    min_s = round(held.waited_until - held.wait_began_at, 3)
+    max_s = round(downtime.server_seen_at(view) - held.wait_began_at, 3) if commits_work else None
+    return WriteDowntime(min_s, max_s)
+
+
+def _with_updated_event(events: OwnEvents, event: Event) -> OwnEvents:
+    """Returns the events with `event` in place of its earlier version, which has the same time and kind."""
+    updated = (event if (recent.at, recent.what) == (event.at, event.what) else recent for recent in events.recent_events)
+    return events._replace(recent_events=tuple(updated))
 
 
 def _with_standby_wait(event: Event, waited: WriteDowntime) -> Event:
@@ -424,6 +452,7 @@ def _with_event(events: OwnEvents, event: Event) -> OwnEvents:
     """Returns the events with `event` as the newest. A repeated failure is left out, unless it ends another request."""
     last = events.recent_events[-1] if events.recent_events else None
     is_repeated = last is not None and (last.what, last.failed, last.why) == (event.what, event.failed, event.why)
+    # Each request of an operator gets an event of its own, even if it fails as the last one did.
     ends_request = bool(event.by) and event.what in (EventKind.RESTART, EventKind.UNFULFILLED)
     is_failure = bool(event.failed) or event.what == EventKind.UNFULFILLED
     if is_failure and is_repeated and not ends_request:

@@ -9,7 +9,10 @@ from pgctl.model.server.server_state import Phase, Slot
 _TABLE_SYNC_SLOT = r"pg_\d+_sync_\d+_\d+"
 """A subscriber copies one table through a slot such as pg_16394_sync_16385_7301234567890123456."""
 _OTHER_SLOTS_OF_POSTGRESQL = r"pg_createsubscriber_\d+_[0-9a-f]+|pg_conflict_detection"
-"""Source: PostgreSQL 15, 31.2 Subscription; 17, pg_createsubscriber; 19, retain_dead_tuples."""
+"""pg_createsubscriber and a subscription with retain_dead_tuples make these slots.
+
+Source: PostgreSQL 15, 31.2 Subscription; 17, pg_createsubscriber; 19, retain_dead_tuples.
+"""
 
 
 def reason_to_keep(view: ReadView, slot: Slot) -> str | None:
@@ -28,8 +31,9 @@ def reason_to_keep(view: ReadView, slot: Slot) -> str | None:
 def _is_needed_by_postgresql(view: View, slot: Slot) -> bool:
     """Returns whether PostgreSQL has made the slot for itself, such as for a subscriber that copies a table.
 
-    Such a slot is inactive for as long as the copy takes. On a former primary it would stay for ever, so on a standby it
-    counts only while a subscriber is connected to its database.
+    The slot for a table's copy is inactive for as long as the copy takes, so inactivity does not show that it is abandoned.
+    But one that is left on a former primary would stay for ever. So a standby keeps such a slot only while a subscriber is
+    connected to the slot's database.
     """
     if not re.fullmatch(_TABLE_SYNC_SLOT, slot.name):
         return re.fullmatch(_OTHER_SLOTS_OF_POSTGRESQL, slot.name) is not None

@@ -62,7 +62,7 @@ class CopiedSlots(NamedTuple):
     """Remembers which logical slots of this standby are ready for a promotion, and when it may restart to copy more."""
 
     ready_slots: tuple[str, ...] = ()
-    copy_slots_at: Instant = Instant(0)
+    next_copy_allowed_at: Instant = Instant(0)
     """The standby is not restarted to copy a logical slot before this time."""
 
 
@@ -117,6 +117,7 @@ def _plan_on_standby(view: ReadView, leader: Upstream) -> LogicalPlan:
     targets = {name: _advance_target(view, slot) for name, slot in existing.items() if name in defined}
     advance = tuple((defined[name], target) for name, target in targets.items() if target is not None)
     unproven_copies = _unproven_copies(view, defined) if method is LogicalSlotMethod.COPIED else ()
+    # The leader's server is asked whether the missing slots can be copied, and whether its own are failover slots.
     check_copyable = _missing_copies(view)
     check_failover = _not_yet_synced(view, defined) if method is LogicalSlotMethod.SYNCHRONIZED else ()
     make_synced = tuple(name for name, slot in existing.items() if name in defined and _may_replace_with_synced(view, slot))
@@ -141,6 +142,7 @@ def _unproven_copies(view: ReadView, defined: Mapping[str, WantedSlot]) -> tuple
 def _must_create_own_slot(view: ReadView, method: LogicalSlotMethod, name: str) -> bool:
     """Returns whether this standby has to create the slot itself, because it is neither synchronized nor copied."""
     if method is LogicalSlotMethod.SYNCHRONIZED:
+        # PostgreSQL synchronizes a slot only if the leader's is a failover slot.
         return view.logical is not None and name in view.logical.not_failover
     return method is LogicalSlotMethod.CREATED
 
@@ -203,13 +205,14 @@ def _advance_target(view: ReadView, slot: Slot) -> Lsn | None:
     """Returns the position to which to advance a standby's slot, or None if the agent should not move it."""
     # A temporary slot is one that PostgreSQL has only begun to synchronize.
     postgresql_advances_it = slot.synced or slot.temporary
-    agent_advances_it = slot.type == wanted_slots.LOGICAL and not (
-        postgresql_advances_it or slot.active or wanted_slots.is_ignored(view, slot)
-    )
+    if slot.type != wanted_slots.LOGICAL or postgresql_advances_it or slot.active:
+        return None
+    if wanted_slots.is_ignored(view, slot) or is_broken(view, slot):
+        return None
     confirmed_on_leader = view.cluster.status.slots.get(slot.name, 0)
     target = Lsn(min(confirmed_on_leader, view.server.replay_lsn or 0))
     is_behind = slot.confirmed_flush_lsn is not None and target > slot.confirmed_flush_lsn
-    return target if agent_advances_it and not is_broken(view, slot) and is_behind else None
+    return target if is_behind else None
 
 
 def is_broken(view: View, slot: Slot) -> bool:
@@ -277,9 +280,12 @@ def leaves_gap(view: ReadView, slot: Slot) -> bool:
         return False
     if (consumer_lsn := view.cluster.status.slots.get(slot.name)) is None:
         return slot.name in lost_slots.names(view)
-    # A standby asks for WAL only when it has replayed its own: before that its position says little.
+    # A standby receives WAL only once it has replayed all of its own. Until then `lsn` may not be the end of its WAL.
     consumer_is_ahead = view.server.receive_lsn is not None and consumer_lsn > (view.server.lsn or 0)
-    return consumer_is_ahead or not (_version_copies_slots(view) or is_ready(view, slot))
+    if consumer_is_ahead:
+        return True
+    is_copy = _version_copies_slots(view)
+    return not is_copy and not is_ready(view, slot)
 
 
 def promotion_warnings(view: View) -> tuple[str, ...]:
@@ -302,12 +308,12 @@ def problems(view: View) -> tuple[str, ...]:
 def observe(view: View) -> CopiedSlots:
     """Returns the slots that are ready now: those that were and still exist, and those that have become ready.
 
-    A new leader's catalogs are protected by other slots, so all copies are compared again. Any other slot stays ready, even
-    if a new leader knows only an earlier position of its consumer.
+    After a change of leader, a copied slot must be proven ready again, because the proof relied on the former leader's
+    slots. Any other slot stays ready, even if the new leader knows only an earlier position of its consumer.
     """
     remembered = view.recall(CopiedSlots)
     if view.ended is not None and isinstance(view.ended.job, CopySlots):
-        remembered = remembered._replace(copy_slots_at=Instant(view.now + COPY_AGAIN_AFTER))
+        remembered = remembered._replace(next_copy_allowed_at=Instant(view.now + COPY_AGAIN_AFTER))
     last_read_view = as_last_read(view)
     if last_read_view is None or view.server.phase not in (Phase.STANDBY, Phase.PRIMARY):
         return remembered
@@ -351,7 +357,7 @@ def _missing_copies(view: ReadView) -> tuple[str, ...]:
     """Returns the slots that this streaming standby lacks and can get only as copies, unless it has tried recently."""
     if view.server.phase is not Phase.STANDBY or copy_method(view) is not LogicalSlotMethod.COPIED:
         return ()
-    if view.now < view.recall(CopiedSlots).copy_slots_at or view.server.replication_state != "streaming":
+    if view.now < view.recall(CopiedSlots).next_copy_allowed_at or view.server.replication_state != "streaming":
         return ()
     existing = {slot.name for slot in view.server.slots}
     return tuple(name for name in wanted_here(view) if name not in existing and name in view.cluster.status.slots)
@@ -368,9 +374,16 @@ def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | No
     uses_failover_slots = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
     if not conf.standby:
         return replace(conf, confirm_slots=_slots_that_consumers_await(view) if uses_failover_slots else ())
+    return _with_standby_slot_settings(view, conf, leader, uses_failover_slots=uses_failover_slots)
+
+
+def _with_standby_slot_settings(
+    view: ReadView, conf: ServerConfig, leader: Upstream | None, *, uses_failover_slots: bool
+) -> ServerConfig:
+    """Returns a standby's `conf` with the feedback that protects logical slots, and with the way to get them."""
     last_conf = view.memory.conf
     if last_conf is not None and last_conf.standby and view.cluster.leader is None:
-        # Without a leader the last settings stay: nothing may delay an election.
+        # Without a leader the last settings stay, because applying new ones might delay the election.
         return replace(
             conf,
             hot_standby_feedback=last_conf.hot_standby_feedback,
@@ -379,9 +392,8 @@ def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | No
             leader=last_conf.leader,
         )
     keeps_slots = wanted_slots.keeps_logical(view)
-    members = view.cluster.members
     # A standby that cascades from this one needs its feedback passed on to the leader.
-    relays_feedback = any(member.tags.replicatefrom == view.me for member in members)
+    relays_feedback = any(member.tags.replicatefrom == view.me for member in view.cluster.members)
     return replace(
         conf,
         hot_standby_feedback=keeps_slots or relays_feedback or conf.hot_standby_feedback,

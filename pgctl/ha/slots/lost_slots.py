@@ -35,20 +35,27 @@ def observe(view: View) -> KnownSlots:
         return view.recall(KnownSlots)
     previous = view.recall(KnownSlots)
     status = view.cluster.status
-    server = view.server
+    # If the DCS has lost its keys, the slots that it named before still count.
     of_cluster = previous.of_cluster.union(emptied_dcs.lost_names(view).slots)
     if view.cluster.config is None:
         return previous._replace(of_cluster=of_cluster)
-    is_deposed_or_standby = view.another_leads or server.phase is Phase.STANDBY
-    of_this_primary = frozenset[str]() if is_deposed_or_standby else previous.of_this_primary
-    if server.phase is Phase.PRIMARY:
-        fully_created = (slot for slot in server.slots if slot.type == wanted_slots.PHYSICAL or slot.confirmed_flush_lsn)
-        of_this_primary |= {slot.name for slot in fully_created if not slot.temporary}
+    of_this_primary = _slots_of_this_primary(view, previous)
     defined = wanted_slots.permanent_logical_of_primary(view).keys()
     if view.settings.pair is not None and view.settings.standby_cluster is not None:
         return KnownSlots(frozenset(defined), of_this_primary)  # a consumer may have used any of them on the partner
     of_cluster = of_cluster.union(status.slots, status.lost_slots, of_this_primary)
     return KnownSlots(of_cluster.intersection(defined), of_this_primary)
+
+
+def _slots_of_this_primary(view: ReadView, previous: KnownSlots) -> frozenset[str]:
+    """Returns the slots that this server has had since it became the primary. A standby has had none."""
+    server = view.server
+    is_deposed_or_standby = view.another_leads or server.phase is Phase.STANDBY
+    earlier_slots = frozenset[str]() if is_deposed_or_standby else previous.of_this_primary
+    if server.phase is not Phase.PRIMARY:
+        return earlier_slots
+    fully_created = (slot for slot in server.slots if slot.type == wanted_slots.PHYSICAL or slot.confirmed_flush_lsn)
+    return earlier_slots | {slot.name for slot in fully_created if not slot.temporary}
 
 
 def names(view: ReadView) -> tuple[str, ...]:
@@ -66,6 +73,7 @@ def names(view: ReadView) -> tuple[str, ...]:
     if server.phase is not Phase.PRIMARY or server.problem:
         return tuple(name for name in status.lost_slots if name in defined and name not in status.slots)
     known = view.recall(KnownSlots)
+    # A slot that this primary has had, and has no more, was dropped on purpose.
     missing = known.of_cluster - known.of_this_primary - {slot.name for slot in server.slots}
     invalidated = {slot.name for slot in server.slots if slot.wal_status == "lost"}
     return tuple(sorted((missing | invalidated) & defined.keys()))

@@ -112,7 +112,8 @@ def choose_step(view: ReadView, slot: Slot, definition: WantedSlot | None, *, le
 def _step_for_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
     """Returns what to do with a wanted physical slot that is not in use."""
     nobody_should_use_it = not _owner_should_stream_from_here(view, slot.name, leading=leading)
-    holds_back_vacuum = nobody_should_use_it and slot.has_xmin and (view.another_leads or view.server.phase is Phase.PRIMARY)
+    is_primary_or_has_leader = view.another_leads or view.server.phase is Phase.PRIMARY
+    holds_back_vacuum = nobody_should_use_it and slot.has_xmin and is_primary_or_has_leader
     owner = wanted_slots.owners(view).get(slot.name)
     retains_no_wal = nobody_should_use_it and slot.restart_lsn is None
     owner_has_wal_from_elsewhere = membership.is_streaming(owner) or membership.is_leading(owner)
@@ -183,14 +184,19 @@ def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
         return None
     if wanted_slots.is_ignored(view, slot) or _owner_should_stream_from_here(view, slot.name, leading=leading):
         return None
-    if leading and slot.name in wanted_slots.member_slot_names(view) and slot.name not in wanted_slots.owners(view):
-        # The owner is absent, and may be the former leader. Its rewind would need WAL from before its position in `/status`,
+    if leading and _is_owner_absent(view, slot.name):
+        # The owner may be the former leader. Its rewind would need WAL from before its position in `/status`,
         # so the slot must stay where it is.
         return None
     target = min(owner_position(view, slot.name), local_position(view))
     if slot.name == slot_name(view.cluster.leader_name or ""):
         target = min(target, _oldest_lsn_for_rewind(view, slot.restart_lsn))
     return target if target > slot.restart_lsn else None
+
+
+def _is_owner_absent(view: ReadView, name: str) -> bool:
+    """Returns whether the slot is kept for a member, or a partner cluster, that is not among the present owners."""
+    return name in wanted_slots.member_slot_names(view) and name not in wanted_slots.owners(view)
 
 
 def _oldest_lsn_for_rewind(view: View, kept_from: Lsn) -> Lsn:
@@ -223,6 +229,15 @@ def _notes(view: ReadView, wanted: dict[str, WantedSlot], dropped: tuple[str, ..
     members_by_slot: dict[str, list[str]] = {}
     for member in wanted_slots.members_without_nostream(view):
         members_by_slot.setdefault(slot_name(member.name), []).append(member.name)
+    yield from _configuration_notes(view, members_by_slot)
+    # It is no surprise if the slot of a member or a setting is dropped, as on a member that may not be promoted.
+    # A cluster also drops its partner's slot whenever it hands over to the partner.
+    known_names = {*wanted, *members_by_slot, *wanted_slots.permanent(view), pair_setting.SLOT}
+    yield from _stray_slot_notes(view, wanted, dropped_strays=set(dropped) - known_names)
+
+
+def _configuration_notes(view: ReadView, members_by_slot: dict[str, list[str]]) -> Iterator[str]:
+    """Yields a sentence for each clash of slot names, and for each invalid definition of a permanent slot."""
     for name, members in members_by_slot.items():
         if len(members) > 1:
             yield f"members {' and '.join(members)} have one slot name, {name}: rename all but one of them"
@@ -231,11 +246,12 @@ def _notes(view: ReadView, wanted: dict[str, WantedSlot], dropped: tuple[str, ..
             yield f"permanent slot {name} has the name of a member's slot: it is not kept, give it another name"
     for name in wanted_slots.invalid_definitions(view):
         yield f"permanent slot {name} is not kept: its type must be physical, or logical with database and plugin"
-    # A member or a setting accounts for these slots. They may still be dropped, as on a member that may not be promoted.
-    dropped_without_note = {*wanted, *members_by_slot, *wanted_slots.permanent(view)}
-    dropped_without_note.add(pair_setting.SLOT)  # a cluster drops it whenever it hands over to its partner
+
+
+def _stray_slot_notes(view: ReadView, wanted: dict[str, WantedSlot], dropped_strays: set[str]) -> Iterator[str]:
+    """Yields what becomes of each *stray* slot: one that belongs to no member and no setting."""
     for slot in view.server.slots:
-        if slot.name in dropped and slot.name not in dropped_without_note:
+        if slot.name in dropped_strays:
             yield (
                 f"replication slot {slot.name} belongs to no member and no setting: it is dropped; "
                 "to keep such a slot, name it in slots or ignore_slots"

@@ -46,8 +46,8 @@ def observe(view: View) -> Retained:
 def retained(view: ReadView) -> Retained:
     """Returns the slots of all present members, and of those that vanished less than member_slots_ttl ago.
 
-    It leaves out the slots of members that are to be forgotten, and permanent slots, which are kept anyway. A drained
-    member counts as present for the time that was announced.
+    It leaves out the slots of absent members that an operator has told the cluster to forget, and permanent slots, which
+    are kept anyway. A drained member counts as present until the announced end of its drain.
     """
     # Each of these four maps a slot's name to when its member was last seen. In `last_seen` the later ones take precedence.
     present = {slot_name(member.name): view.now for member in members_without_nostream(view)}
@@ -122,7 +122,8 @@ def wanted(view: ReadView, *, leading: bool) -> dict[str, WantedSlot]:
 def _wanted_member_slots(view: ReadView, *, leading: bool) -> set[str]:
     """Returns the names of the slots to keep for members: for all of them, or only for this server's own followers."""
     followers = {name for name, member in owners(view).items() if should_stream_from_here(view, member, leading=leading)}
-    if not view.settings.member_slots_ttl or (view.host.never_leads and not leading):
+    will_never_be_primary = view.host.never_leads and not leading
+    if not view.settings.member_slots_ttl or will_never_be_primary:
         return followers
     retained_names = retained(view).names if leading else view.cluster.status.retain_slots
     return {*owners(view), *retained_names}
@@ -133,11 +134,11 @@ def keeps_logical(view: ReadView, *, leading: bool = False) -> bool:
 
     The leader does, and so does a standby that streams and may be promoted. A standby cluster keeps none.
     """
-    may_be_primary = leading or not (view.host.never_leads or _is_behind_nostream(view))
+    may_be_primary = leading or not (view.host.never_leads or _is_or_follows_nostream_member(view))
     return may_be_primary and view.settings.standby_cluster is None
 
 
-def _is_behind_nostream(view: ReadView) -> bool:
+def _is_or_follows_nostream_member(view: ReadView) -> bool:
     """Returns whether this member, or one above it in the cascade, has the tag `nostream`.
 
     The WAL that a logical slot needs to advance would then never arrive in time.
@@ -255,7 +256,7 @@ def is_ignored(view: ReadView, slot: Slot) -> bool:
 
 
 def unmanaged_names(view: View) -> tuple[str, ...] | None:
-    """Returns the usable slots here that no agent copies to another member, or None if they are unknown.
+    """Returns the slots of outside clients that exist here and that no agent keeps elsewhere, or None if they are unknown.
 
     A standby's logical slot counts only if PostgreSQL synchronizes it. Any other may be left from its time as a primary.
     """

@@ -346,7 +346,7 @@ def test_a_promotion_that_is_told_late_stands_where_it_belongs() -> None:
 )
 def test_the_downtime_of_a_restart_lasts_until_a_synchronous_standby_has_connected(at, state, refused):
     def observed(now, own, sync_state, job=None):
-        seen = view(now=now, memory=Memory().put(own, Outage(Instant(99.0), served=True)))
+        seen = view(now=now, memory=Memory().put(own, Outage(Instant(99.0), was_serving=True)))
         senders = (WalSender("", "a", None, "streaming", sync_state, 1),)
         return own_events.observe(replace(seen, job=job, server=replace(seen.server, sync_names="a", senders=senders)))
 
