@@ -192,6 +192,6 @@ def _positions(node: Any, budget: float) -> Positions:
 
 
 class _Handler(RequestHandler):
-    def _run_in_lane(self, lane: str, work: Callable[[], object], within: float = 0.0) -> Steps[object]:
+    def _run_in_lane(self, lane, work: Callable[[], object], within: float = 0.0) -> Steps[object]:
         yield from ()
         return work()
