@@ -167,7 +167,8 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
 
     Three groups of criteria are compared, in this order:
 
-    1. WAL: the later timeline, and then the higher position.
+    1. WAL: in synchronous mode the later timeline, then whether the member replaces a synchronous standby that has a hazard,
+       and then the higher position.
     2. Readiness: no hazard, few logical slots that are not ready, and little WAL left to replay.
     3. The operator's preference, by site and failover_priority.
 
