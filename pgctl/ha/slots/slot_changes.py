@@ -112,8 +112,8 @@ def choose_step(view: ReadView, slot: Slot, definition: WantedSlot | None, *, le
 def _step_for_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
     """Returns what to do with a wanted physical slot that is not in use."""
     nobody_should_use_it = not _owner_should_stream_from_here(view, slot.name, leading=leading)
-    is_primary_or_has_leader = view.another_leads or view.server.phase is Phase.PRIMARY
-    holds_back_vacuum = nobody_should_use_it and slot.has_xmin and is_primary_or_has_leader
+    has_stale_xmin = nobody_should_use_it and slot.has_xmin
+    holds_back_vacuum = has_stale_xmin and (view.another_leads or view.server.phase is Phase.PRIMARY)
     owner = wanted_slots.owners(view).get(slot.name)
     retains_no_wal = nobody_should_use_it and slot.restart_lsn is None
     owner_has_wal_from_elsewhere = membership.is_streaming(owner) or membership.is_leading(owner)
