@@ -188,7 +188,8 @@ def describe_overdue(state: RepositoryState, settings: Settings, now: float) -> 
             return f"the {run_name} on {run.member} has made no progress for {show_duration(idle_s)}"
     if state.last_backup is None or state.running or state.testing:
         return ""
-    last_test_at = state.last_test.started if state.last_test else (state.restorable_from or now)
+    untested_since = state.restorable_from or now
+    last_test_at = state.last_test.started if state.last_test else untested_since
     schedules = (
         ("backup", state.last_backup.started, settings.backup_incremental_interval),
         ("full backup", state.last_full or state.last_backup.started, settings.backup_full_interval),

@@ -114,8 +114,9 @@ def _position_samples(server: ServerState, role: str, report: MemberReport) -> l
     is_standby = server.phase is Phase.STANDBY
     received = server.receive_lsn or server.replay_lsn or 0
     replayed = server.replay_lsn or 0
+    position = server.lsn or 0
     return [
-        Sample("patroni_xlog_location", "Position of a primary in bytes", (server.lsn or 0) if is_primary else 0,
+        Sample("patroni_xlog_location", "Position of a primary in bytes", position if is_primary else 0,
                type="counter"),
         Sample("patroni_standby_leader", "1 if leader of a standby cluster", role == Role.STANDBY_LEADER),
         Sample("patroni_replica", "1 if the server is a replica", role == Role.REPLICA),

@@ -249,7 +249,9 @@ class SendClientsAway(DrainStep):
         if clients is None:
             raise PgctlError(f"could not end the sessions on {self.name}", detail=str(request.answers[0].failure))
         began_at = self.departure.began_at or request.at
-        grace_began_at = None if clients.balancers else (self.departure.grace_began_at or request.at)
+        grace_began_at = None
+        if not clients.balancers:
+            grace_began_at = self.departure.grace_began_at or request.at
         departure = Departure(
             clients,
             asked_at=request.at,

@@ -39,7 +39,10 @@ def read_options(options: Mapping[str, object]) -> ConsulOptions:
     scheme = scheme_option or "http"
     try:
         parts = urlsplit(address if "://" in address else f"{scheme}://{address}")
-        port = int(str(port_option)) if port_option else parts.port or _PORT
+        if port_option:
+            port = int(str(port_option))
+        else:
+            port = parts.port or _PORT
         host = parts.hostname or ""
     except ValueError as error:
         raise ConfigError(f"consul: {error}", hint="Write the agent's address as consul: {host: a:8500}.") from error

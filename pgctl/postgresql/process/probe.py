@@ -160,7 +160,8 @@ class Probe:
         )
         if phase not in _PHASES_WITHOUT_DATA and not is_replaced:
             return None
-        postmaster = last_postmaster if is_replaced else (postmasters.find(instance) or last_postmaster)
+        found_postmaster = None if is_replaced else postmasters.find(instance)
+        postmaster = found_postmaster or last_postmaster
         return postmaster if postmaster is not None and postmasters.is_alive(postmaster) else None
 
     def _why_unreadable(self) -> str:

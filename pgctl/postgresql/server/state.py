@@ -75,7 +75,8 @@ class StateReader:
         """Returns the probe's state, completed from the data directory, the notes, and what the agent remembers."""
         configuration = self._configuration
         data_dir = instance.data_dir
-        timeline = probed.control.last_timeline if probed.control else (probed.timeline or 0)
+        queried_timeline = probed.timeline or 0
+        timeline = probed.control.last_timeline if probed.control else queried_timeline
         has_data = probed.phase not in (Phase.EMPTY, Phase.UNREADABLE)
         notes = self._notes.read(instance, probed)
         state = replace(
