@@ -18,7 +18,7 @@ from pgctl.agent import refusal
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, late_modules, logs, memory
 from pgctl.agent.wiring import Agent
-from pgctl.config import check, load, local, machine, privileges, sample, table, units
+from pgctl.config import check, load, local, machine, privileges, sample, secret_files, table, units
 from pgctl.config.reader import Problem
 from pgctl.config.sections import Configuration, StoreSection
 from pgctl.dcs import factory
@@ -155,7 +155,10 @@ def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: 
         trial_problems.extend(_try_configuration(_read_configuration(path, environment), environment))
     except PgctlError as error:
         print(f"warning: the server's parameters are not checked: {error.message}", file=sys.stderr)
-    static_problems = check.problems(document, load_problems, machine=machine.ThisMachine(), listen_ports=listen_ports)
+    document, secret_problems = secret_files.read(document)
+    static_problems = check.problems(
+        document, (*load_problems, *secret_problems), machine=machine.ThisMachine(), listen_ports=listen_ports
+    )
     problems = [*static_problems, *trial_problems]
     for problem in problems:
         severity = "error" if problem.error else "warning"

@@ -62,6 +62,8 @@ def login(context: CommandContext, username: str | None, password: str | None, d
 def agent_login(context: CommandContext, database: str) -> Login:
     """Returns the login of this host's agent, without a role if there is no agent here."""
     username, password = context.configuration().superuser
+    if problem := context.configuration().superuser_problem:  # no error, because the server may not ask for a password
+        context.warn(problem)
     certificate, key = context.configuration().superuser_certificate
     superuser_certificate = {"sslcert": certificate, "sslkey": key} if certificate and os.access(key, os.R_OK) else {}
     return Login(username or None, password or None, database, options=superuser_certificate or host_certificate(context))

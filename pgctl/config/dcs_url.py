@@ -44,10 +44,15 @@ def section(url: str, document: Mapping[str, object]) -> StoreSection:
     hosts = _parse_hosts(host_list, url)
     kind = _choose_kind(scheme, hosts)
     hosts_with_ports = [(host, port or PORTS[kind]) for host, port in hosts]
-    options = _inherited_options(kind, document) | _address_option(kind, hosts_with_ports)
+    options = _address_option(kind, hosts_with_ports)
     if user:
         options |= {"username": unquote(user), "password": unquote(password or "")}
     options |= {name: values[-1] for name, values in parse_qs(parts.query).items()}
+    # A secret in the URL replaces the document's, whichever of them is given as a file.
+    replaced = {name.removesuffix(table.FILE_SUFFIX) for name in options}
+    inherited = _inherited_options(kind, document)
+    kept = {name: value for name, value in inherited.items() if name.removesuffix(table.FILE_SUFFIX) not in replaced}
+    options = kept | options
     path = parts.path.strip("/")
     if kind == "zookeeper":
         return StoreSection(kind, options, _zookeeper_namespace(path, namespace, document), scope)

@@ -1,4 +1,4 @@
-"""Reads the configuration from files and the environment. No other module reads them.
+"""Reads the configuration from files and the environment. No other module reads them, except `secret_files`.
 
 The result is a *document*, the parsed YAML as a nested mapping, from which `build` makes typed sections. The environment
 overrides the file. For a directory, its .yml and .yaml files are read in the order of their names. Mappings merge, lists and
@@ -15,7 +15,7 @@ from contextlib import suppress
 from functools import cache
 from typing import Any
 
-from pgctl.config import build, dcs_url, file_paths, privileges, table, text_files, units, variables, yaml_text
+from pgctl.config import build, dcs_url, file_paths, privileges, secret_files, table, text_files, units, variables, yaml_text
 from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import CtlConfiguration
 from pgctl.model.values import merge
@@ -43,6 +43,8 @@ _ACCOUNTS = {"restapi": ("authentication", "operator", "reader"), "ctl": ("authe
 If a file has a section twice, YAML drops the first occurrence. pgctl keeps the accounts of that occurrence, because without
 them the REST API would need no login.
 """
+_SUPERUSER_PASSWORD = ("postgresql.authentication.superuser.password",)
+"""The only secret of the section `postgresql` that the command line uses."""
 _QUOTE_HINT = "Quote it. If a server has the converted password by now, quote that one, or change it on the server too."
 _PREFERENCE_VARIABLES = (
     "EDITOR",
@@ -84,10 +86,21 @@ def load_ctl(
     if insecure:
         document, _ = merge.merge_patch(document, {"ctl": {"insecure": True}})
     act_for_files(document, agent=False)
-    reader = Reader(document)
+    document, problems = secret_files.read(document, _secrets_of_ctl(document))
+    document, superuser_problems = secret_files.read(document, _SUPERUSER_PASSWORD)
+    reader = Reader(document, problems)
     configuration = build.ctl_configuration(reader, source=source)
     raise_errors(reader.problems, source)
-    return configuration
+    superuser_problem = "; ".join(f"{problem.key_path}: {problem.message}" for problem in superuser_problems)
+    return configuration._replace(superuser_problem=superuser_problem)
+
+
+def _secrets_of_ctl(document: Mapping[str, Any]) -> tuple[str, ...]:
+    """Returns the beginnings of the key paths of the secrets that every command needs."""
+    sections = [*table.DCS_SECTIONS, "ctl"]
+    if not Reader(document).text("ctl.authentication.username"):
+        sections.append("restapi.authentication")
+    return tuple(f"{section}." for section in sections)
 
 
 def load_agent_file(path: str, *, insecure: bool = False) -> CtlConfiguration:
@@ -154,7 +167,9 @@ def act_for_files(document: Mapping[str, Any], *, agent: bool) -> None:
     sections = [*table.DCS_SECTIONS, "ctl", "restapi"]
     if agent:
         sections += ["postgresql", "log", "pgctl"]
-    paths = [privileges.nearest_existing(path) for name in sections for path in table.named_files(document.get(name))]
+    files = [path for name in sections for path in table.named_files(document.get(name))]
+    files += secret_files.named(document, _SUPERUSER_PASSWORD).values()
+    paths = [privileges.nearest_existing(path) for path in files]
     data_dir = Reader(document).text("postgresql.data_dir")
     if data_dir and any(map(privileges.controllers, paths)):
         with suppress(ConfigError):

@@ -7,7 +7,7 @@ import hashlib
 import os
 from collections.abc import Mapping
 
-from pgctl.config import build, load, units
+from pgctl.config import build, load, secret_files, units
 from pgctl.config.reader import Reader
 from pgctl.config.sections import Configuration
 from pgctl.primitives.errors import ConfigError
@@ -26,11 +26,12 @@ def read(path: str | None, environment: Mapping[str, str], *, only_for_dcs: bool
         )
     document = load.with_platform_settings(document, environment, agent=True)
     load.act_for_files(document, agent=True)
-    reader = Reader(document, list(problems))
+    with_secrets, secret_problems = secret_files.read(document)
+    reader = Reader(with_secrets, [*problems, *secret_problems])
     home = os.path.expanduser("~")
     configuration = build.configuration(
         reader, source=source, run_dir=lambda configured, data_dir: run_dir(configured, data_dir, environment), home=home
-    )
+    )._replace(secret_files=secret_files.named(document))
     ignored_sections = (
         ("postgresql", "restapi", "ctl", "bootstrap", "watchdog", "log", "tags", "pgctl") if only_for_dcs else ()
     )

@@ -133,7 +133,8 @@ class Reader:
         self.section(key_path)  # reports a value that is not a mapping
         username = self.text(f"{key_path}.username")
         password = self.text(f"{key_path}.password")
-        if bool(username) != bool(password):
+        # The file's key is still there only if the file was not read, which is no missing password.
+        if bool(username) != bool(password or self.raw(f"{key_path}.password_file")):
             present, missing = ("username", "password") if username else ("password", "username")
             self.report(f"{key_path}.{missing}", f"is missing, and {present} is given", "Give both or none.")
         return username, password

@@ -1,6 +1,7 @@
 # The configuration of one pgctl member. Keys that are commented out may be set as well.
 # Instead of etcd3 the distributed configuration store (DCS) may be one of: consul, etcd, kubernetes, sqlite, zookeeper.
 # All members have the same file, including the passwords. Only `name` and the member's own addresses differ.
+# Any password or token can be read from a file instead: write password_file in place of password, and so on.
 
 scope: prod  # the name of the cluster
 # namespace:  # the first part of the path of the cluster's keys in the DCS

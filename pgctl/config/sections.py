@@ -220,6 +220,8 @@ class Configuration(NamedTuple):
     """One sentence for each value that is not used as written."""
     secrets: Mapping[str, str] = {}
     """The passwords and tokens by their key paths, such as `etcd3.password`. Those of database roles are not included."""
+    secret_files: Mapping[str, str] = {}
+    """The files from which secrets were read, by their key paths, such as `etcd3.password_file`."""
     unit: str = ""
     """The systemd service whose main process this is, if any."""
 
@@ -240,6 +242,8 @@ class CtlConfiguration(NamedTuple):
     """The name and password with which that agent logs in to PostgreSQL."""
     superuser_certificate: tuple[str, str] = ("", "")
     """The files of the client certificate and the key for that login."""
+    superuser_problem: str = ""
+    """Why the file with the password of that login was not read. Most commands do not need it."""
 
     @property
     def is_relayed(self) -> bool:

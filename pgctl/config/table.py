@@ -30,6 +30,8 @@ ROLE_OPTIONS = (
 """The connection options of libpq that a database role may have."""
 BINARIES = ("pg_ctl", "initdb", "pg_controldata", "pg_basebackup", "postgres", "pg_isready", "pg_rewind")
 ROLES = ("superuser", "replication", "rewind", "pooler")
+FILE_SUFFIX = "_file"
+"""Each secret has a second key with this suffix, such as `password_file`, which names a file that contains the secret."""
 _NO_VARIABLES = ""
 """The `variable_prefix` of keys that no environment variable sets."""
 
@@ -51,7 +53,7 @@ def _keys(section: str, variable_prefix: str | None = None, **names_by_shape: st
     """Returns keys of a section. Each keyword is a shape, and lists the names of that shape: `text="host port"`.
 
     By default a key's variable begins with the section's name. `variable_prefix` gives another beginning, or is
-    `_NO_VARIABLES`.
+    `_NO_VARIABLES`. Each secret is followed by the key of its file, which has the shape `secret_file`.
     """
     if variable_prefix is None:
         variable_prefix = f"{section}_".replace(".", "_").upper()
@@ -60,6 +62,9 @@ def _keys(section: str, variable_prefix: str | None = None, **names_by_shape: st
         for name in names.split():
             variable = f"{variable_prefix}{name.upper()}" if variable_prefix else ""
             keys.append(ConfigKey(f"{section}.{name}", shape, variable))
+            if shape == "secret":
+                file_variable = variable and variable + FILE_SUFFIX.upper()
+                keys.append(ConfigKey(f"{section}.{name}{FILE_SUFFIX}", "secret_file", file_variable))
     return keys
 
 
@@ -166,10 +171,13 @@ TABLE: tuple[ConfigKey, ...] = (
 )
 OLDER_VARIABLES = {"LOGLEVEL": "log.level", "LOGFORMAT": "log.format", "LOG_DATEFMT": "log.dateformat"}
 """The older names of variables, each with the key path that it sets."""
+SECRET_FILE_KEYS = tuple(key.key_path for key in TABLE if key.shape == "secret_file")
+"""The key paths that name the file of a secret."""
 
 _PATH_NAMES = frozenset({
     "cacert", "cert", "key", "cafile", "certfile", "keyfile", "sslcert", "sslkey", "sslrootcert", "sslcrl", "sslcrldir",
     "path", "kubeconfig", "dir", "bin_dir", "data_dir", "config_dir", "run_dir",
+    *(key_path.rpartition(".")[2] for key_path in SECRET_FILE_KEYS),
 })  # fmt: skip
 PATH_KEYS = frozenset(
     {"postgresql.pgpass", *(key.key_path for key in TABLE if key.key_path.rpartition(".")[2] in _PATH_NAMES)}

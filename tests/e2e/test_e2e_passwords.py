@@ -79,3 +79,51 @@ def test_nobody_is_shut_out_while_passwords_are_changed(build: Callable[..., Clu
 
     pair.diverge(leader)  # so that the failover is followed by a rewind
     pair.heal()
+
+
+def test_passwords_are_changed_through_their_files(build: Callable[..., Cluster]) -> None:
+    pair = build(nodes=2)
+    files = {name: Path(pair.plan.ctl_file).with_name(f"{name}.secret") for name in NEW}
+    old = {name: pair.plan.passwords[name] for name in NEW}
+
+    def use_files(document: dict[str, object]) -> None:
+        section(document, "postgresql", "parameters").update(wal_retrieve_retry_interval=200)
+        for name, account in accounts(document).items():
+            files[name].write_text(f"{account.pop('password')}\n")
+            account["password_file"] = str(files[name])
+
+    def keep_old(document: dict[str, object]) -> None:
+        for name, account in accounts(document).items():
+            files[name].with_suffix(".old").write_text(old[name])
+            account["previous_password_file"] = str(files[name].with_suffix(".old"))
+
+    for name in pair.names:
+        edit(pair.plan, name, use_files)
+    pair.start()
+    with Writer(pair) as writer:
+        files["replication"].write_text("")
+        refused = pair.pgctl("reload", "--force")
+        problem = f"postgresql.authentication.replication.password_file: cannot use {files['replication']}: it is empty"
+        assert refused.returncode == 1 and problem in " ".join((refused.stdout + refused.stderr).split())
+        break_sessions(pair)  # with the former passwords
+
+        for name in pair.names:
+            edit(pair.plan, name, keep_old)
+        for name, file in files.items():
+            file.write_text(f"{NEW[name]}\n")
+        assert pair.pgctl("reload", "--force").returncode == 0
+        assert logins(pair, "pg1") == [f"accepts only the previous password of {role}" for role in ROLES.values()]
+        leader = pair.wait_leader()
+        for name, role in ROLES.items():
+            pair.query(leader, f"ALTER ROLE {role} PASSWORD $${NEW[name]}$$")
+            pair.plan = replace(pair.plan, passwords={**pair.plan.passwords, name: NEW[name]})
+        pair.wait_replayed(leader)
+        for name in pair.names:
+            edit(pair.plan, name, lambda file: [each.pop("previous_password_file") for each in accounts(file).values()])
+        assert pair.pgctl("reload", "--force", on="pg1").returncode == 0
+        break_sessions(pair)
+        assert pair.pgctl("query", "-c", "SELECT 1", on="pg1").returncode == 0
+        writer.wait_more(20)
+    assert writer.failed == 0
+    shown = pair.log("pg1") + pair.log("pg2") + pair.pgctl("doctor", "--json", on="pg1").stdout
+    assert not [name for name in NEW if old[name] in shown or NEW[name] in shown]

@@ -18,7 +18,7 @@ from pgctl.cli import own_hosts, session
 from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.doctor import survey
 from pgctl.cli.session import Session, SqlError
-from pgctl.config import build, check, load, table, units
+from pgctl.config import build, check, load, secret_files, table, units
 from pgctl.config.machine import ThisMachine
 from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import Credentials, PostgresSection
@@ -244,9 +244,10 @@ def read_host(path: str | None) -> LocalAgent | None:
     if not isinstance(section, dict) or section.keys() == {"authentication"}:  # a login alone is for `psql` and `query`
         return None
     load.act_for_files(document, agent=True)  # root continues as the agent's user
+    document, secret_problems = secret_files.read(document)
     reader = Reader(document)
     machine = ThisMachine() if _is_owner_of(reader.text("postgresql.data_dir")) else _MachineOfOtherUser()
-    faults = check.problems(document, load_problems, machine=machine, listen_ports=False)
+    faults = check.problems(document, (*load_problems, *secret_problems), machine=machine, listen_ports=False)
     return LocalAgent(
         source=f"{source}, read by {local_user()}",
         scope=reader.text("scope"),

@@ -201,6 +201,9 @@ class ClusterOrigin(_StandbyOrigin):
         if self._dry_run:
             return member
         source_config = self._fetch_certificates(member)
+        if reason := passwords.in_file(source_config):
+            hint = f"Until this host is set up, write the passwords into pgctl.yaml there. {hosts.CONTINUE}"
+            raise RequestRefused(f"{self._source} cannot hand on its passwords, because {reason}", hint=hint)
         accounts = tuple(passwords.accounts(source_config))
         login = next((account for account in accounts if account.path == ("restapi", "authentication")), None)
         if login is None or any(account.previous for account in accounts):

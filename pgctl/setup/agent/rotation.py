@@ -37,6 +37,10 @@ log = logging.getLogger(__name__)
 _APPLY_TIMEOUT = 30.0
 _TAKE_TIMEOUT = Seconds(40.0)
 _POLL_INTERVAL = Seconds(0.1)
+_PASSWORD_FILE_HINT = (
+    "Change the password where that file is made, keep the old one as previous_password_file, run `pgctl reload`, and "
+    "then change the role: docs/how-to/secrets.md#passwords-from-files"
+)
 
 
 def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Progress:
@@ -121,7 +125,11 @@ class _PasswordRotation(_Rotation):
     """Carries out the steps for the passwords, which are in pgctl.yaml."""
 
     def _read_file(self) -> str:
-        return host.required_text(self._layout.configuration)
+        """Returns the text of pgctl.yaml. Raises RequestRefused, already in the first step, if a password is elsewhere."""
+        text = host.required_text(self._layout.configuration)
+        if reason := passwords.in_file(text, also=self._config.secret_files):
+            raise RequestRefused(f"{reason}, which pgctl never writes", hint=_PASSWORD_FILE_HINT)
+        return text
 
     def progress(self) -> Progress:
         return passwords.progress(self._read_file())
@@ -163,6 +171,7 @@ class _PasswordRotation(_Rotation):
 
         That is checked, because a password from the environment would override the file's.
         """
+        self._read_file()  # refuses before anything is written
         admission.change_file(self._layout, change)
         accounts = passwords.accounts(self._read_file())
         in_file = {(account.username, account.password, account.previous) for account in accounts}

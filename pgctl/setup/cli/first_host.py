@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
-from pgctl.config import dcs_url, load, machine, table
+from pgctl.config import dcs_url, load, machine, secret_files, table
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
@@ -203,6 +203,7 @@ def _parse_store_url(url: str, scope: str) -> StoreSection:
 
 def obstacles_in_store(context: CommandContext, section: StoreSection) -> Iterator[Obstacle]:
     """Yields an obstacle if the DCS already has this cluster. Raises StoreUnreachable if it does not answer."""
+    section = section._replace(options=secret_files.read_section(section.kind, section.options))
     with closing(ClusterStore(factory.open_store(section, context.clock), section.scope)) as store:
         key_revisions = store.read(budget=context.budget(), event_history=False).revisions
     if key_revisions:

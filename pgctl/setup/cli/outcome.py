@@ -6,7 +6,7 @@ from contextlib import suppress
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import outcome
-from pgctl.config import build, load
+from pgctl.config import build, load, secret_files
 from pgctl.config.reader import Reader
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.members.member import State
@@ -69,7 +69,8 @@ def check_proxies(context: CommandContext, name: str) -> None:
     if proxy is None or name not in proxy.hosts:
         return
     document, _, _ = load.ctl_document(hosts.LAYOUT.configuration)
-    postgres = build.postgres(Reader(document), home="")
+    section = secret_files.read_section("postgresql", Reader(document).section("postgresql"))
+    postgres = build.postgres(Reader({"postgresql": section}), home="")
 
     def attempt() -> None:
         if proxy.virtual_address and len(proxy.hosts) > 1:  # a single host cannot compete for the address

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
+from pgctl.config import secret_files
 from pgctl.dcs import keys
 from pgctl.dcs.store import Applied
 from pgctl.model.settings import proxy_setting
@@ -149,11 +150,11 @@ def _superuser_section(postgresql: Mapping[str, object]) -> Mapping[str, object]
 
 
 def _read_superuser(postgresql: Mapping[str, object]) -> tuple[str, str]:
-    """Returns the superuser's name and password.
+    """Returns the superuser's name and password. Raises ConfigError if a file with the password cannot be read.
 
     During a password change that is the previous password, for as long as the local server accepts a login with it.
     """
-    role = _superuser_section(postgresql)
+    role = secret_files.read_section("postgresql.authentication.superuser", _superuser_section(postgresql))
     name = str(role.get("username") or "postgres")
     previous = role.get("previous_password")
     if previous:
@@ -173,15 +174,17 @@ def follow(context: CommandContext) -> None:
     3. Give up the virtual address, once, when a drain (`pgctl drain`) of this host is complete.
     4. Return if the watcher can take over, or else wait for the next change.
 
-    The watcher can take over once this host is in the setting `proxy`, no password change is under way, and the agent
-    writes its heartbeat. The function also returns when this host's configuration changes, or its proxies are removed.
-    After an error, also while the DCS is unavailable, the proxies keep running as they are.
+    The watcher can take over once this host is in the setting `proxy`, the superuser's password cannot change unnoticed,
+    and the agent writes its heartbeat. The function also returns when this host's configuration changes, or its proxies
+    are removed. After an error, also while the DCS is unavailable, the proxies keep running as they are.
     """
     layout = hosts.LAYOUT
     config_text = host.required_text(layout.configuration)
     postgresql = configuration.section(config_text, "postgresql")
-    # The watcher watches files, and no file shows when the server begins to accept the new password.
-    is_password_changing = bool(_superuser_section(postgresql).get("previous_password"))
+    # The watcher watches files, and no file shows when the server begins to accept the new password. Nor does it know
+    # the file of a password, which may change at any time.
+    superuser = _superuser_section(postgresql)
+    may_password_change = any(map(superuser.get, ("previous_password", "previous_password_file", "password_file")))
     last_warning = ""  # an error that repeats is printed once
     applied_file_inputs: _FileInputs | None = None
     previous_drain: Drain | None = None
@@ -207,7 +210,7 @@ def follow(context: CommandContext) -> None:
                 _give_up_address_if_drained(context, cluster, drain)
             previous_drain = drain
             is_listed = stored_setting(cluster).hosts.get(name) == address
-            if is_listed and not is_password_changing and _has_heartbeat(context):
+            if is_listed and not may_password_change and _has_heartbeat(context):
                 return
             # Once listed, wake only for the settings: a switchover changes many other keys, and needs the CPU itself.
             context.wait_for_change(cluster, _POLL_INTERVAL, key=keys.CONFIG if is_listed else None)

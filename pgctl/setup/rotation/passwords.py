@@ -6,6 +6,7 @@ The role `pooler` is left out: it belongs to a PgBouncer whose file pgctl does n
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
+from pgctl.config import secret_files
 from pgctl.model.values import json_values
 from pgctl.setup import ca, yaml_edit
 from pgctl.setup.rotation.progress import Progress
@@ -57,6 +58,19 @@ def accounts(text: str) -> Iterator[Account]:
         username, password, previous = (str(section.get(key) or "") for key in ("username", "password", "previous_password"))
         if username and password:
             yield Account(path, username, password, previous)
+
+
+def in_file(text: str, also: Mapping[str, str] | None = None) -> str | None:
+    """Returns a sentence if an account has a password in a file of its own, which is not pgctl's to write or to hand on.
+
+    `also` has further such files by their key paths: those that a running agent has read.
+    """
+    sections = {".".join(path) for path in _ACCOUNT_PATHS}
+    for key_path, path in {**secret_files.named(yaml_edit.read(text)), **(also or {})}.items():
+        section, _, name = key_path.rpartition(".")
+        if section in sections and name in ("password_file", "previous_password_file"):
+            return f"a password comes from the file {path} ({key_path})"
+    return None
 
 
 def current(text: str) -> Passwords:

@@ -85,7 +85,7 @@ def test_the_sample_has_every_key_that_is_not_out_of_place_there() -> None:
     keys = {key.key_path for key in table.TABLE if not key.ignored and not key.key_path.startswith(apart)}
     server = postgresql_section.TABLE
     keys -= {f"postgresql.{key.name}" for key in server if key.scope == "D" or key.meaning.startswith("old ")}
-    assert keys <= places
+    assert keys - set(table.SECRET_FILE_KEYS) <= places  # one sentence explains all of those
     assert {place for place in places if not place.startswith(apart)} - keys <= {
         place.rpartition(".")[0] for place in places
     }

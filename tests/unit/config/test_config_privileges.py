@@ -119,6 +119,18 @@ def test_a_link_of_another_user_does_not_lead_to_roots_files(place):
 
 
 @pytest.mark.root
+@pytest.mark.parametrize("theirs", ["pgctl.yaml", "link"])
+def test_a_password_file_does_not_lead_to_roots_files(place, theirs):
+    secret = write(place / "private/secret", "of root\n")
+    (place / "theirs/link").symlink_to(secret)
+    named = place / "theirs/link" if theirs == "link" else secret
+    text = f"{AGENT}sqlite: {{path: {place}/store.db}}\nctl: {{authentication: {{username: a, password_file: {named}}}}}"
+    config = write(place / "pgctl.yaml", text, USER if theirs == "pgctl.yaml" else None)
+    for done in (pgctl(config, "list"), python("-m", "pgctl.agent.main", "--validate-config", config)):
+        assert done.returncode == 1 and f"{named}: Permission denied" in " ".join(done.stderr.split())
+
+
+@pytest.mark.root
 def test_files_of_several_users_are_refused(place):
     done = pgctl(write(place / "theirs/pgctl.yaml", "scope: prod\n", OTHER), "list")
     assert done.returncode == 1 and "daemon can change" in done.stderr and "nobody can change" in done.stderr

@@ -1,6 +1,7 @@
 """What a member does and refuses when `pgctl rotate` asks, with its real file and a loop that reloads at once."""
 
 from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -57,6 +58,27 @@ def test_the_steps_of_another_change_are_refused(agent):
         with pytest.raises(RequestRefused, match="another change"):
             agent.ask(step, **more)
     assert agent.passwords == ("a", "secret")
+
+
+@pytest.mark.parametrize("source", ["pgctl.yaml", "variable"])
+def test_a_member_with_a_password_file_takes_no_step(agent, source):
+    key_path = "postgresql.authentication.replication.password_file"
+    file = Path(agent.host.layout.configuration)
+    if source == "variable":
+        agent.running = agent.running._replace(secret_files={key_path: "/run/secrets/r"})
+    else:
+        file.write_text(yaml_edit.put(file.read_text(), tuple(key_path.split(".")), "/run/secrets/r"))
+    before = file.read_text()
+    for step, more in (("report", {}), ("take", {"new": NEW})):
+        with pytest.raises(RequestRefused, match=f"/run/secrets/r .{key_path}") as refusal:
+            agent.ask(step, **more)
+        assert "previous_password_file" in refusal.value.hint
+    assert file.read_text() == before
+
+
+def test_a_file_with_the_password_of_the_dcs_does_not_matter(agent):
+    agent.running = agent.running._replace(secret_files={"etcd3.password_file": "/run/secrets/etcd"})
+    assert agent.ask("take", new=NEW)["pending"]
 
 
 def test_a_member_that_lets_anybody_in_takes_no_secret(agent):
