@@ -25,6 +25,10 @@ from pgctl.setup.steps import File, systemctl
 
 _MAX_FILE_BYTES = 64 * 1024
 _MANUAL_STEPS_HINT = "docs/how-to/secrets.md has the steps for other clusters."
+_BACKUP_WARNING = (
+    "the new secrets go into the backup repository, whose keys and passphrase every member has had. If a host was stolen, "
+    "shut it out of the repository first: docs/how-to/secrets.md#after-a-stolen-host"
+)
 _FILE = click.Path(dir_okay=False)
 
 
@@ -98,6 +102,8 @@ def _check_host(config_text: str, what: str, *, has_witness_option: bool) -> Non
 
 def _confirm(context: CommandContext, change: Rotation, plan: str, *, yes: bool) -> None:
     context.print_message(f"A change is half done, and this finishes it. {plan}" if change.unfinished_on else plan)
+    if change.cluster.settings.postgresql.get("backup_repository"):
+        context.warn(_BACKUP_WARNING)
     if not yes:
         prompt.confirm("Continue?", hint="Use --yes to skip the question.")
 
