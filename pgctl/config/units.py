@@ -44,6 +44,25 @@ _UNREADABLE_HINT = (
 )
 
 
+class Need(NamedTuple):
+    """A setting of a unit that the agent depends on."""
+
+    setting: str
+    value: str
+    """pgctl's drop-in sets this value."""
+    also_fit: tuple[str, ...]
+    """These values do no harm either. An empty one stands for systemd's default."""
+    otherwise: str
+    """What happens with any other value."""
+
+
+NEEDS = (
+    Need("NotifyAccess", "main", ("", "none", "exec"), "systemd kills the agent after a server of Patroni has stopped"),
+    Need("KillMode", "process", (), "a crash of the agent also ends its server and its fence"),
+    Need("Restart", "always", (), "the agent may stay down after a crash, or after `pgctl upgrade`"),
+)
+
+
 class Unit(NamedTuple):
     """A service, such as `patroni@15-main`."""
 
@@ -146,6 +165,26 @@ def _service_section(path: str) -> Iterator[tuple[str, str]]:
             section = line
         elif equals and section == "[Service]":
             yield setting.strip(), value.strip()
+
+
+def unmet_needs(unit: Unit) -> list[Need]:
+    """Returns the needs of the agent that the unit's settings do not meet."""
+    return [need for need in NEEDS if unit.value(need.setting) not in (need.value, *need.also_fit)]
+
+
+def with_drop_in(unit: Unit) -> Unit:
+    """Returns the unit with the command and the `NEEDS` that it has once pgctl's drop-in is there. Raises ConfigError.
+
+    systemd applies drop-ins in the order of their names, so a later one overrides pgctl's.
+    """
+    if unit.runs_agent:
+        return unit
+    lines = [("ExecStart", f"{AGENT} {INSTEAD_OF} {unit.name}"), *((need.setting, need.value) for need in NEEDS)]
+    _, *drop_ins = unit.files
+    for path in drop_ins:
+        if os.path.basename(path) > DROP_IN:
+            lines += _service_section(path)
+    return unit._replace(lines=(*unit.lines, *lines))
 
 
 def check_readable(unit: Unit) -> None:

@@ -70,7 +70,8 @@ def answering(name, **changes) -> Reading:
     )
 
 
-_AGENTS_UNIT = LocalUnit(Unit("pgctl-agent", (("ExecStart", "pgctl-agent"),), True, True), is_own=True)
+_AGENTS_LINES = (("ExecStart", "pgctl-agent"), ("KillMode", "process"), ("Restart", "always"))
+_AGENTS_UNIT = LocalUnit(Unit("pgctl-agent", _AGENTS_LINES, True, True), is_own=True)
 _PATRONIS_UNIT = Unit("patroni", (("EnvironmentFile", "-/etc/patroni_env.conf"), ("LimitNOFILE", "65536")))
 
 
@@ -313,7 +314,10 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
         ),
     ),
     "second-unit": (host(units=(_AGENTS_UNIT, LocalUnit(Unit("patroni", is_enabled=True)))),),
-    "unit-settings": (host(units=(_AGENTS_UNIT, LocalUnit(_PATRONIS_UNIT, frozenset({"PGBACKREST_REPO1_CIPHER_PASS"})))),),
+    "unit-settings": (
+        host(units=(_AGENTS_UNIT, LocalUnit(_PATRONIS_UNIT, frozenset({"PGBACKREST_REPO1_CIPHER_PASS"})))),
+        host(units=(LocalUnit(Unit("patroni", (*_AGENTS_LINES, ("NotifyAccess", "all")), True, True)),)),
+    ),
     "lock-delay": (
         read(failover_delay=consul_rights.TOKEN_LACKS_RIGHT),
         read(failover_delay=consul_rights.LEADER_HAS_DELAY),

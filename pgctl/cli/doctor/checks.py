@@ -35,6 +35,8 @@ CHECKS = (
           _needing_local_agent(member_units.competing_units), after="open-api"),
     Check("unit-settings", _WARNING, "The server and its commands lack them, which may break archiving or the watchdog.",
           _needing_local_agent(member_units.dropped_settings), after="open-api"),
+    Check("unit-settings", _WARNING, "systemd does not run the agent as it needs.",
+          _needing_local_agent(member_units.unfit_settings), after="open-api"),
     Check("local-settings", _WARNING, "It has no effect, or not the one that was meant.",
           _needing_local_agent(host.warnings)),
     Check("settings", _WARNING, "The finding that was meant still counts.",

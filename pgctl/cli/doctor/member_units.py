@@ -1,10 +1,11 @@
 """These checks examine the systemd units that could run this host's member. They do no I/O.
 
-They concern a host that has changed from Patroni's unit to pgctl-agent.service, and has a copy of the configuration file.
+Most concern a host that has changed from Patroni's unit to pgctl-agent.service, and has a copy of the configuration file.
 """
 
 from collections.abc import Iterator
 
+from pgctl.config import units
 from pgctl.config.units import DROP_IN
 from pgctl.model.overview.agent_advice import AGENT
 from pgctl.verdict.finding import Finding
@@ -37,6 +38,19 @@ def competing_units(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
             remedy,
             host.name,
         )
+
+
+def unfit_settings(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
+    """Reports a unit that runs the agent without a setting that the agent depends on, as when a drop-in overrides it."""
+    for unit in (local_unit.unit for local_unit in host.units):
+        for need in units.unmet_needs(unit) if unit.runs_agent and unit.is_in_use else ():
+            yield Finding(
+                f"{unit.name}.service runs the agent without {need.setting}={need.value}",
+                f"`systemctl cat {unit.name}` shows its settings, of which the last one counts",
+                f"set {need.setting}={need.value} there, and run `systemctl daemon-reload`",
+                host.name,
+                risk=f"Without that setting, {need.otherwise}.",
+            )
 
 
 def dropped_settings(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:

@@ -76,3 +76,11 @@ def test_what_only_patronis_unit_has_is_named_without_its_value():
     completed = LocalUnit(AGENT.unit._replace(lines=AGENT.unit.lines + more), patroni.variables, is_own=True)
     assert not found(member_units.dropped_settings, patroni, completed)
     assert not found(member_units.dropped_settings, LocalUnit(Unit("patroni", OF_PATRONI)), AGENT)
+
+
+def test_a_setting_that_the_agent_depends_on_is_named_only_in_a_unit_that_runs_it():
+    lines = (("KillMode", "process"), ("Restart", "always"), ("NotifyAccess", "all"))
+    moved = LocalUnit(Unit("patroni", (("ExecStart", "pgctl-agent /etc/p.yml"), *lines), is_enabled=True))
+    (finding,) = found(member_units.unfit_settings, moved)
+    assert finding.problem == "patroni.service runs the agent without NotifyAccess=main"
+    assert not found(member_units.unfit_settings, LocalUnit(Unit("patroni", OF_PATRONI + lines, is_enabled=True)))

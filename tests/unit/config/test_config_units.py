@@ -116,3 +116,35 @@ def test_the_command_line_takes_the_file_and_variables_of_the_unit_that_runs_the
 def test_the_fence_keeps_its_files_out_of_the_runtime_directory_of_debians_unit():
     environment = {"RUNTIME_DIRECTORY": "/run/postgresql/15-main.pg_stat_tmp:/run/pgctl"}
     assert local.run_dir("", "/data", environment).startswith("/run/pgctl/")
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ["Type=simple", "ExecReload=/bin/kill -s HUP $MAINPID", "KillMode=process", "TimeoutSec=30", "Restart=no"],
+        ["Type=notify", "NotifyAccess=all", "ExecReload=/bin/kill -s HUP $MAINPID", "Restart=on-failure"],
+        ["Type=notify-reload", "KillMode=mixed", "KillSignal=SIGQUIT"],
+    ],
+)
+def test_the_drop_in_sets_what_the_agent_depends_on_whatever_the_unit_had(tmp_path, lines):
+    files = {f"{ETC}/patroni.service": service("ExecStart=/bin/patroni /etc/patroni.yml", *lines)}
+    unit = units.read("patroni", write(tmp_path, files | {f"{ETC}/patroni.service.d/pgctl.conf": DROP_IN}))
+    assert [unit.value(need.setting) for need in units.NEEDS] == [need.value for need in units.NEEDS]
+    assert (unit.values("ExecReload"), unit.value("KillSignal")) == (["/bin/kill -HUP $MAINPID"], "SIGTERM")
+
+
+def test_the_agents_own_unit_meets_its_needs(tmp_path):
+    text = (Path(__file__).parents[3] / "systemd/pgctl-agent.service").read_text()
+    assert not units.unmet_needs(units.read("pgctl-agent", write(tmp_path, {f"{ETC}/pgctl-agent.service": text})))
+
+
+@pytest.mark.parametrize("is_moved", [False, True])
+@pytest.mark.parametrize(("name", "unmet"), [("override.conf", []), ("type.conf", ["NotifyAccess"])])
+def test_a_later_drop_in_overrides_pgctls(tmp_path, name, unmet, is_moved):
+    files = {
+        f"{ETC}/patroni.service": service("ExecStart=/bin/patroni /etc/patroni.yml"),
+        f"{ETC}/patroni.service.d/{name}": "[Service]\nNotifyAccess=all\n",
+    }
+    root = write(tmp_path, files | ({f"{ETC}/patroni.service.d/pgctl.conf": DROP_IN} if is_moved else {}))
+    moved = units.with_drop_in(units.read("patroni", root))
+    assert moved.runs_agent and [need.setting for need in units.unmet_needs(moved)] == unmet
