@@ -54,7 +54,16 @@ dpkg -i pgctl.deb
 echo "agent: $now, then $(agent); server: $before, then $(server)"
 [ "$(agent) $(server)" = "$now $before" ]
 
-echo "It goes, and its server with it"
+echo "It stays while its agent runs, in whichever unit"
+fails dpkg -r pgctl
+[ "$(agent) $(server)" = "$now $before" ]
+systemctl stop pgctl-agent
+systemd-run --unit other -p Type=notify -p User=postgres pgctl-agent $file
+fails dpkg -r pgctl 2>refusal
+grep 'systemctl stop other.service' refusal
+systemctl stop other
+
+echo "It goes, and leaves nothing but its configuration"
 dpkg -r pgctl
 fails pgrep postgres
 fails systemctl cat pgctl-agent 2>/dev/null

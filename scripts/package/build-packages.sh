@@ -47,6 +47,7 @@ fi
 END
 }
 
+# The package stays while a member needs it: the removal would end its agent, and an agent that ends stops its server.
 before_removal() {
     cat <<'END'
 for link in /etc/systemd/system/*.service.d/pgctl.conf; do
@@ -54,6 +55,25 @@ for link in /etc/systemd/system/*.service.d/pgctl.conf; do
     echo "pgctl: $link lets a unit of Patroni run pgctl-agent, so that member could not start again." >&2
     echo "Roll back first: stop the unit, remove that file, run systemctl daemon-reload, and start the unit." >&2
     exit 1
+done
+refuse() { # WHERE HOW_TO_STOP
+    echo "pgctl: pgctl-agent runs $1. Without it, this member's PostgreSQL server would stop." >&2
+    echo "If \`pgctl setup\` or \`pgctl join\` has made the member, run \`pgctl leave\` first." >&2
+    echo "If it came from Patroni, roll back first: stop and disable the agent, and then enable and start Patroni's unit." >&2
+    echo "To remove the package all the same, stop the agent and its server with \`$2\`." >&2
+    exit 1
+}
+# This also covers the moment between a crash of the agent and its next start.
+case $([ ! -d /run/systemd/system ] || systemctl is-active pgctl-agent) in
+active | activating | reloading) refuse "in pgctl-agent.service" "systemctl stop pgctl-agent" ;;
+esac
+for process in $(grep -lszxE '(.*/)?pgctl-agent' /proc/[0-9]*/cmdline | cut -d / -f 3); do
+    grep -qsz '^/opt/pgctl/bin/python' "/proc/$process/cmdline" || continue
+    # An agent in a container has files of its own.
+    if [ -d "/proc/$process/root/" ] && ! [ "/proc/$process/root/opt/pgctl" -ef /opt/pgctl ]; then continue; fi
+    unit=$(sed -n 's|^0::/system\.slice/\(.*/\)\{0,1\}\([^/]*\.service\)$|\2|p' "/proc/$process/cgroup")
+    [ -z "$unit" ] || refuse "in $unit" "systemctl stop $unit"
+    refuse "as process $process" "kill $process"
 done
 if [ -d /run/systemd/system ]; then
     systemctl disable --now pgctl-proxy.path # first: it would start the next one again
