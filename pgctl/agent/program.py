@@ -261,7 +261,7 @@ def _run(path: str | None, environment: Mapping[str, str]) -> int:
     for warning in configuration.warnings:
         log.warning("%s", warning)
     _check_access_and_name(configuration)
-    agent = Agent(configuration, path, environment, logs.set_up)
+    agent = Agent(configuration, path, environment, logs.set_up_after)
     for signal_number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(signal_number, lambda *_: agent.loop.stop())
     signal.signal(signal.SIGHUP, lambda *_: agent.loop.ask_reload())

@@ -4,8 +4,10 @@ The second part keeps its old values, and every reload names it until the agent 
 """
 
 from dataclasses import replace
+from typing import NamedTuple
 
 from pgctl.config.sections import Configuration, StoreSection
+from pgctl.model.stored.cluster import Cluster
 
 CREDENTIALS = frozenset(
     {"username", "password", "token", "cacert", "cert", "key", "key_password", "auth_data", "sasl_options", "set_acls"}
@@ -13,6 +15,15 @@ CREDENTIALS = frozenset(
 """These options of a DCS say how to log in, not where it is."""
 
 RESTART_AGENT = "restart the agent for it, which on the leader is a switchover"
+
+
+class Reloaded(NamedTuple):
+    """What a reload has to say, in sentences."""
+
+    not_applied: tuple[str, ...] = ()
+    """The settings that keep their former values, each with its fix."""
+    warnings: tuple[str, ...] = ()
+    """What else is wrong with the file, such as a key that is not known."""
 
 
 def split_reloadable(new: Configuration, running: Configuration) -> tuple[Configuration, tuple[str, ...]]:
@@ -30,6 +41,23 @@ def split_reloadable(new: Configuration, running: Configuration) -> tuple[Config
     if postgres != new.postgres:
         needs_restart.append("data_dir or config_dir")
     return new._replace(agent=agent, postgres=postgres, store=store), tuple(needs_restart)
+
+
+def too_late(new: Configuration, last: Configuration, cluster: Cluster | None) -> tuple[str, ...]:
+    """Returns a sentence if `bootstrap` has changed, although the cluster is known to exist."""
+    if new.bootstrap in (None, last.bootstrap) or cluster is None or not cluster.initialize:
+        return ()
+    return ("bootstrap: it counts only for a new cluster; change the settings of this one with `pgctl edit-config`",)
+
+
+def has_other_values(new: Configuration, last: Configuration) -> bool:
+    """Returns whether two readings of the file differ. etcd's hosts do not count: the agent itself keeps them up to date."""
+
+    def values(configuration: Configuration) -> Configuration:
+        options = {name: value for name, value in configuration.store.options.items() if name != "hosts"}
+        return configuration._replace(store=configuration.store._replace(options=options), warnings=())
+
+    return values(new) != values(last) or not is_same_dcs(new.store, last.store)
 
 
 def is_same_dcs(new: StoreSection, running: StoreSection) -> bool:

@@ -10,8 +10,9 @@ The parts start in this order, and stop in reverse order:
 """
 
 import logging
+import os
 from collections.abc import Callable, Mapping
-from contextlib import closing
+from contextlib import AbstractContextManager, closing, nullcontext
 from functools import partial
 
 from pgctl import features
@@ -22,6 +23,7 @@ from pgctl.agent.driver import CONFIGURATION, Driver
 from pgctl.agent.fencing import other_fences
 from pgctl.agent.loop import Loop
 from pgctl.agent.notifier import Notifier
+from pgctl.agent.reload import Reloaded
 from pgctl.agent.services import Platform, Services
 from pgctl.agent.shared.command_queue import CommandQueue
 from pgctl.agent.shared.failsafe_promise import SharedPromise
@@ -88,7 +90,7 @@ class Agent:
         configuration: Configuration,
         path: str | None,
         environment: Mapping[str, str],
-        set_up_logs: Callable[[LogSection], None] = lambda section: None,
+        set_up_logs_after: Callable[[LogSection], AbstractContextManager[object]] = nullcontext,
         platform: Platform | None = None,
         extensions: extension.Extension = FEATURES,
     ) -> None:
@@ -96,7 +98,9 @@ class Agent:
         platform = platform or this_host.platform(configuration, environment, extensions)
         self._extensions = extensions
         self._configuration = configuration
-        self._set_up_logs = set_up_logs
+        self._last_read = configuration
+        """The file as the start or the last reload has read it, also with what a running agent cannot apply."""
+        self._set_up_logs_after = set_up_logs_after
         self._path = path
         self._environment = environment
         settings = initial_settings(configuration, platform.kept_settings)
@@ -184,7 +188,9 @@ class Agent:
             promise=promise,
             published_state=published_state,
             tasks=tasks,
-            own=OwnConfiguration(read=lambda: self._configuration, ask_reload=lambda: self.loop.ask_reload()),
+            own=OwnConfiguration(
+                read=lambda: self._configuration, ask_reload=lambda: self.loop.ask_reload(), needs_reload=self._needs_reload
+            ),
             fence=fence,
             watchdog=platform.watchdog,
             jobs=Jobs(steps, {**TABLE, **self._extensions.jobs}, self._extend_stop_timeout, tasks.pool),
@@ -262,10 +268,17 @@ class Agent:
             tasks.extend(feature_tasks(services))
         return [*tasks, *dcs_servers.tasks(services)]
 
-    def reload(self) -> tuple[str, ...]:
-        """Reads the configuration again, and applies all that a running agent can apply.
+    def _needs_reload(self) -> bool | None:
+        """Returns whether the file's values have changed since it was last read, or None if that cannot be known."""
+        if self._path is None or not os.access(self._path, os.R_OK):
+            return None
+        try:
+            return reload.has_other_values(local.read(self._path, self._environment), self._last_read)
+        except ConfigError:
+            return True  # it was valid when it was read
 
-        Returns a sentence for each setting that was not applied, with its fix, and for each that has no effect.
+    def reload(self) -> Reloaded:
+        """Reads the configuration again, and applies all that a running agent can apply.
 
         Raises ConfigError; then everything stays as it was.
         """
@@ -281,37 +294,41 @@ class Agent:
         finally:
             systemd.notify(self._environment, systemd.READY)
 
-    def _reload(self) -> tuple[str, ...]:
-        """Reads the configuration, hands each part of the agent its section, and logs and returns what was not applied."""
+    def _reload(self) -> Reloaded:
+        """Reads the configuration, hands each part of the agent its section, and logs and returns what has no effect."""
         failures = self.services.server.failures
         try:
-            configuration, needs_restart = reload.split_reloadable(
-                local.read(self._path, self._environment), self._configuration
-            )
-            client = MemberClient.of_member(configuration.ctl, self.services.clock)
-            self._rest.reload(configuration.rest)
+            as_read = local.read(self._path, self._environment)
+            configuration, needs_restart = reload.split_reloadable(as_read, self._configuration)
+            self._apply_refusable_sections(configuration)
         except PgctlError as error:
             failures.note(Subject.FILES, "agent", PgctlError(str(error), hint="Correct that, and run `pgctl reload`."))
             raise
         failures.clear(Subject.FILES, "agent")
         for subject in NOT_REPEATED:  # errors of work that may never run again, so that no success would clear them
             failures.clear(subject)
-
-        self.services.client.adopt(client)
-        problems = self._apply_sections(configuration)
+        late_changes = reload.too_late(as_read, self._last_read, self.services.published_state.last_view.last_read)
+        self._last_read = as_read
+        problems = self._apply_other_sections(configuration)
 
         log.info("the configuration was read again  source=%s", configuration.source)
         for warning in filter(None, (*configuration.warnings, configuration.rest.warning)):
             log.warning("%s", warning)
-        not_applied = (*(f"{name}: {reload.RESTART_AGENT}" for name in needs_restart), *problems)
+        not_applied = (*(f"{name}: {reload.RESTART_AGENT}" for name in needs_restart), *late_changes, *problems)
         for sentence in not_applied:
             log.warning("not applied: %s", sentence)
-        return (*not_applied, *configuration.warnings)
+        return Reloaded(not_applied, configuration.warnings)
 
-    def _apply_sections(self, configuration: Configuration) -> tuple[str, ...]:
-        """Reconfigures the log, the DCS, the server, the watchdog, the jobs and the loop. Returns what was not applied."""
-        if configuration.log != self._configuration.log:
-            self._set_up_logs(configuration.log)
+    def _apply_refusable_sections(self, configuration: Configuration) -> None:
+        """Reconfigures the client, the log and the REST API: all of them, or none if this raises ConfigError."""
+        client = MemberClient.of_member(configuration.ctl, self.services.clock)
+        has_new_log = configuration.log != self._configuration.log
+        with self._set_up_logs_after(configuration.log) if has_new_log else nullcontext():
+            self._rest.reload(configuration.rest)  # it cannot be undone, so nothing may fail after it
+        self.services.client.adopt(client)
+
+    def _apply_other_sections(self, configuration: Configuration) -> tuple[str, ...]:
+        """Reconfigures the DCS, the server, the watchdog, the jobs and the loop. Returns what was not applied."""
         dcs_section_in_use, dcs_problems = self._reload_dcs_credentials(configuration)
         self.services.server.reconfigure(configuration.postgres)
         self.driver.forget_configuration()

@@ -238,6 +238,8 @@ CHECKS = (
     Check("clock", _WARNING, "Scheduled requests run at the wrong time, and logs cannot be compared.",
           members.clock_skew, needs="state"),
     Check("restart", _WARNING, "The next restart changes how the server behaves.", needing_dcs(cluster.pending_restarts)),
+    Check("reload", _WARNING, "The change has no effect now, and takes effect unannounced when the agent restarts.",
+          observed.unread_files, needs="pgctl_version"),
     Check("memory", _ERROR, "Its server does not start again, or is killed for lack of memory.",
           parameters.exceeding_memory, needs="pgctl_version"),
     Check("parameters", _WARNING, "After a failover the server behaves differently.", parameters.differing_between_members),

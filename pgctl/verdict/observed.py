@@ -181,6 +181,19 @@ def manual_edits(reading: Reading) -> Iterator[Finding]:
             yield Finding(problem, evidence, remedy, name)
 
 
+def unread_files(reading: Reading) -> Iterator[Finding]:
+    """Reports the agents whose own file has changed since they read it."""
+    for answer in reading.answers:
+        if answer.report.needs_reload:
+            yield Finding(
+                f"the configuration file of {answer.name} has changed, and was not reloaded",
+                "its agent reports this",
+                f"run `{reading.command('reload', answer.name)}`, because a restart of the server does not read that file",
+                answer.name,
+                follows=(("next-start", answer.name),),
+            )
+
+
 def _how_to_keep_edit(reading: Reading, name: str, edit: Edit) -> str:
     if edit.is_local:
         return f"repeat it under postgresql.{edit.key} in the agent's configuration file on {name}, and reload"

@@ -328,6 +328,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     ),
     "clock": (answering("db3", date=_HALF_A_MINUTE_AHEAD),),
     "restart": (read(member("db3", pending_restart=True, pending_restart_reason=_PENDING)),),
+    "reload": (on("db3", needs_reload=True),),
     "memory": (
         read(
             cluster(settings=Settings(postgresql={"parameters": {"shared_buffers": "32GB"}})),

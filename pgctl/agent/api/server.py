@@ -84,8 +84,9 @@ class RestServer:
         Raises ConfigError; then everything stays as it was.
         """
         listener.resolve_names(section)
+        options = ApiOptions.of(section)
         self._listen(section)
-        self.handler.options = ApiOptions.of(section)
+        self.handler.options = options
 
     def stop(self) -> None:
         """Closes everything; clients that wait for a command see their connection end. Harmless twice."""

@@ -29,6 +29,19 @@ class Updates(Collector):
         )
 
 
+class OwnFile(Collector):
+    """Observes whether the agent's own file has changes that no reload has applied. A restart of the server applies none."""
+
+    name = "own file"
+    every = 60.0
+
+    def condition(self, view: View) -> object:
+        return self._services.own.read().source
+
+    def collect(self, view: View, _trigger: Trigger) -> None:
+        self._publish(view, MemberReport(needs_reload=self._services.own.needs_reload()))
+
+
 class ConfigurationFiles(Collector):
     """Observes manual edits of files that the agent will overwrite, and whether the server could start with its files."""
 

@@ -6,7 +6,7 @@ A client can ask for the cheap observations, or for the *trials*, which test wha
 from pgctl.agent.collectors.collector import Trigger
 from pgctl.agent.collectors.databases import Databases
 from pgctl.agent.collectors.hazard import OwnHazard
-from pgctl.agent.collectors.host import ConfigurationFiles, Updates
+from pgctl.agent.collectors.host import ConfigurationFiles, OwnFile, Updates
 from pgctl.agent.collectors.logins import Logins
 from pgctl.agent.collectors.other_agents import OtherAgents
 from pgctl.agent.collectors.proxies import Proxies
@@ -31,8 +31,9 @@ def tasks(services: SharedServices) -> list[Task]:
     databases = Databases(services, files, subscriptions)
     hazard = OwnHazard(services)
     other_agents = OtherAgents(services)
+    server_log = ServerLog(services, databases, subscriptions)
     # Each of these may use what those before it have observed.
-    trial_collectors = (ServerLog(services, databases, subscriptions), databases, files, Logins(services), hazard)
+    trial_collectors = (OwnFile(services), server_log, databases, files, Logins(services), hazard)
     # When each kind of request last repeated the trials. The initial value lets the first request through.
     repeated_at = dict.fromkeys(Trigger, -_TRIALS_GOOD_FOR)
 

@@ -16,6 +16,7 @@ from pgctl.agent.commands import gone_member, results, scheduled_restart, switch
 from pgctl.agent.commands.ended_requests import EndedRequests
 from pgctl.agent.commands.member_requests import MemberRequests, WithdrawableJobs
 from pgctl.agent.commands.restart_schedule import RestartSchedule
+from pgctl.agent.reload import Reloaded
 from pgctl.agent.shared.command_queue import Command, Refused, Reply
 from pgctl.agent.shared.handlers import Handler, Handlers
 from pgctl.agent.shared.services import SharedServices
@@ -68,7 +69,7 @@ class CommandExecutor:
         self,
         services: SharedServices,
         jobs: WithdrawableJobs,
-        reload: Callable[[], tuple[str, ...]],
+        reload: Callable[[], Reloaded],
         rejected_parameters: Callable[[Mapping[str, object]], tuple[RejectedParameter, ...]],
         begin_long: Callable[[Handler[Any, Any], Command[Any]], Reply | None],
         handlers: Handlers,
@@ -173,9 +174,9 @@ class CommandExecutor:
 
     def reload(self, command: Command[None], view: View) -> None:
         """Reloads the configuration. The reply waits until the server's files are written and pending restarts are known."""
-        not_applied = self._reload()
+        reloaded = self._reload()
         reloaded_at = self.clock.now()
-        self.answer_later(command, lambda view: results.reload_reply(view, not_applied, reloaded_at))
+        self.answer_later(command, lambda view: results.reload_reply(view, reloaded, reloaded_at))
 
     def read_cluster(self) -> Cluster:
         return self.store.read(budget=self.budget())

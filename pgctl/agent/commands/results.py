@@ -1,5 +1,6 @@
 """Derives from a cycle's view the reply to a client that waits for the result of a command. Pure."""
 
+from pgctl.agent.reload import Reloaded
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.types.view import JobState, View
 from pgctl.model.members.member import Role
@@ -44,10 +45,10 @@ def restart_reply(job: JobState) -> Reply | None:
     return Reply(503, ApiAnswer.STILL_STARTING if job.still_starting else f"{ApiAnswer.RESTART_FAILED}: {job.message}")
 
 
-def reload_reply(view: View, not_applied: tuple[str, ...], reloaded_at: Instant) -> Reply | None:
+def reload_reply(view: View, reloaded: Reloaded, reloaded_at: Instant) -> Reply | None:
     """Returns the reply to a reload, or None until a later cycle has written the server's configuration.
 
-    The reply lists the settings that are not in effect. `not_applied` has a sentence for each that the agent did not apply.
+    The reply lists the settings that are not in effect, and then the warnings about the file.
     """
     server = view.server
     # A reload clears `memory.conf`, and the cycle that writes the server's files sets it again.
@@ -55,13 +56,14 @@ def reload_reply(view: View, not_applied: tuple[str, ...], reloaded_at: Instant)
     is_view_from_before_reload = view.now <= reloaded_at
     if is_view_from_before_reload or awaits_conf_write:
         return None
-    sentences = list(not_applied)
+    sentences = list(reloaded.not_applied)
     sentences.extend(f"the server cannot take {parameter}" for parameter in server.rejected_parameters)
     if server.running and not server.queried:
         sentences.append("the server's parameters, as far as is known: it did not answer")
     if pending_restart := ", ".join(parameter.name for parameter in server.pending_restart):
         sentences.append(f"{pending_restart}: restart the server for it")
-    return Reply(202, f"in effect, except for {'; '.join(sentences)}" if sentences else ApiAnswer.RELOADED)
+    outcome = f"in effect, except for {'; '.join(sentences)}" if sentences else ApiAnswer.RELOADED
+    return Reply(202, ". Warning: ".join((outcome, *reloaded.warnings)))
 
 
 def reinitialize_reply(_job: JobState) -> Reply:

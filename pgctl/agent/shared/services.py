@@ -24,6 +24,8 @@ class OwnConfiguration(NamedTuple):
 
     read: Callable[[], Configuration]
     ask_reload: Callable[[], None]
+    needs_reload: Callable[[], bool | None] = lambda: None
+    """Reads the file, and returns whether it has changed since the last reload, or None if that is unknown."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,8 @@ import logging
 import os
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Final
 
@@ -105,11 +106,24 @@ def check(section: LogSection) -> None:
 
 def set_up(section: LogSection) -> None:
     """Makes the root logger write as `section` says, to standard error or to `dir`/pgctl.log. Raises ConfigError."""
+    with set_up_after(section):
+        pass
+
+
+@contextmanager
+def set_up_after(section: LogSection) -> Iterator[None]:
+    """Does what `set_up` does once the block has succeeded. All that can fail, with ConfigError, comes before the block."""
     root_level = _parse_level("log.level", section.level)
     levels = _parse_logger_levels(section.loggers)
+    formatter = _make_formatter(section)
     handler = _make_handler(section)
+    try:
+        yield
+    except BaseException:
+        handler.close()
+        raise
     handler.name = _HANDLER_NAME
-    handler.setFormatter(_make_formatter(section))
+    handler.setFormatter(formatter)
     if section.deduplicate_heartbeat_logs:
         handler.addFilter(WithoutRepeats())
     root = logging.getLogger()
@@ -144,7 +158,8 @@ def _make_handler(section: LogSection) -> logging.Handler:
         return RotatingFile(path, section.mode, section.file_size, section.file_num)
     except OSError as error:
         detail = f"{path}: {error.strerror or error}"
-        raise ConfigError("cannot open the log file", detail=detail, hint="Check log.dir: it must exist.") from error
+        hint = "Check log.dir: it must exist, and be writable for the agent's user."
+        raise ConfigError("cannot open the log file", detail=detail, hint=hint) from error
 
 
 def _make_formatter(section: LogSection) -> logging.Formatter:

@@ -207,6 +207,8 @@ class MemberReport(NamedTuple):
     """The free bytes and inodes of its volumes."""
     edits: tuple[Edit, ...] | None = None
     """What somebody has changed by hand in the configuration files that the agent writes."""
+    needs_reload: bool | None = None
+    """The agent's own configuration file has changes that no reload has applied."""
     unreached_agents: tuple[UnreachedAgent, ...] | None = None
     """The members whose REST API has not answered this agent twice in a row."""
     agent_uptime_s: float | None = None

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 
 from pgctl.agent.commands.execute import CommandExecutor
+from pgctl.agent.reload import Reloaded
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.workers.jobs import Jobs
 from pgctl.agent.workers.long_commands import LongCommands
@@ -54,7 +55,7 @@ class CommandClient:
         self.clock = FakeClock()
         self.shared_store = SharedStore(self.clock)
         self.reloads = 0
-        self.left: tuple[str, ...] = ()
+        self.left = Reloaded()
         self.fault: ConfigError | None = None
         self.replies: list[Reply] = []
         self.other = InprocStore(self.shared_store, "b", self.clock)
@@ -81,7 +82,7 @@ class CommandClient:
         self.long_commands.append(command)
         return None if len(self.long_commands) == 1 else Reply(503, "too many are under way")
 
-    def reload(self) -> tuple[str, ...]:
+    def reload(self) -> Reloaded:
         self.reloads += 1
         if self.fault:
             raise self.fault

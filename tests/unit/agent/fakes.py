@@ -13,6 +13,7 @@ from pgctl.agent.driver import Driver
 from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.fencing.watchdog import Watchdog
 from pgctl.agent.loop import Loop
+from pgctl.agent.reload import Reloaded
 from pgctl.agent.services import Services
 from pgctl.agent.shared.command_queue import CommandQueue
 from pgctl.agent.shared.failsafe_promise import SharedPromise
@@ -638,11 +639,11 @@ class LoopingAgent(FakeAgent):
         self.loop = Loop(self.services, self.driver, self.executor, self.lease_renewer, self.watcher, self.host, self.reload)
         self.thread = threading.Thread(target=self.loop.run)
 
-    def reload(self) -> tuple[str, ...]:
+    def reload(self) -> Reloaded:
         self.reloads.append("read")
         if len(self.reloads) > 1:
             raise ConfigError("the configuration is wrong")
-        return ()
+        return Reloaded()
 
     @property
     def cycles(self) -> Instant:

@@ -9,6 +9,7 @@ from pgctl.agent.collectors.collector import Collector, Trigger
 from pgctl.agent.collectors.other_agents import OtherAgents
 from pgctl.agent.collectors.server_log import LogWatch
 from pgctl.agent.shared.observations import Part
+from pgctl.agent.shared.services import OwnConfiguration
 from pgctl.config.sections import PostgresSection
 from pgctl.ha.types.view import Decision
 from pgctl.model.reports.member_report import MemberReport
@@ -28,6 +29,7 @@ class Standby:
     def __init__(self):
         self.services = rest_services(replace(snapshots.host(), name="b"), FakeClock())
         self.services.name = "b"
+        self.services.own = OwnConfiguration(read=lambda: None, ask_reload=lambda: None)
         section = PostgresSection("/nonexistent")
         self.services.server = Server(section, "prod", self.services.clock, name="b", environment={})
         self.services.tasks = SteppedTasks(self.services.clock)

@@ -8,6 +8,7 @@ import pytest
 
 from pgctl.agent.commands import results, scheduled_restart
 from pgctl.agent.commands.scheduled_restart import Dropped, Timing
+from pgctl.agent.reload import Reloaded
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.types.effects import CloseFailoverRequest, RefuseRequest
 from pgctl.ha.types.jobs import Clone, Rebuild, Restart
@@ -162,7 +163,7 @@ def test_reload_is_answered_once_the_server_has_its_files(client: CommandClient)
     later = Instant(client.clock.now() + 0.3)
     assert client.finish_cycle(view(now=later)) is None
     assert client.finish_cycle(view(now=later, memory=configured)) == Reply(202, "in effect")
-    client.left = ("etcd3: restart the agent for it",)
+    client.left = Reloaded(("etcd3: restart the agent for it",))
     client.order("POST", "/reload")
     server = replace(view().server, pending_restart=(PendingParameter("port", "5432", "5433"),))
     reply = client.finish_cycle(view(now=later, memory=configured, server=server))
@@ -170,6 +171,13 @@ def test_reload_is_answered_once_the_server_has_its_files(client: CommandClient)
     client.fault = ConfigError("the configuration is wrong", detail="scope is missing")
     assert client.order("POST", "/reload") == Reply.of_error(400, client.fault)
     assert client.reloads == 3
+
+
+def test_a_warning_about_the_file_is_not_called_an_exception_to_the_reload(client: CommandClient) -> None:
+    client.left = Reloaded(warnings=("/etc/p.yml has passwords",))
+    client.order("POST", "/reload")
+    reply = client.finish_cycle(view(now=Instant(client.clock.now() + 0.3), memory=Memory(conf=ServerConfig(standby=False))))
+    assert reply == Reply(202, "in effect. Warning: /etc/p.yml has passwords")
 
 
 # --- switchover and failover ------------------------------------------------------------------------------------------

@@ -1,5 +1,6 @@
 """The program: arguments, exit codes, the run directory, and what systemd is told."""
 
+import logging
 import shutil
 import signal
 import socket
@@ -14,8 +15,8 @@ import yaml
 
 from pgctl.agent import program, this_host, wiring
 from pgctl.agent.shared.failsafe_promise import PromiseFile
-from pgctl.agent.system import run_directory, systemd
-from pgctl.config import load, local
+from pgctl.agent.system import logs, run_directory, systemd
+from pgctl.config import load, local, table
 from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError
@@ -177,14 +178,59 @@ def test_a_reload_tells_of_tags_that_contradict_each_other(file: Path, caplog: p
     assert caplog.messages.count(told) == 2
 
 
+@pytest.mark.parametrize(
+    "fault",
+    [
+        {"log": {"dir": "/absent"}},
+        {"log": {"level": "LOUD"}},
+        {"log": {"format": "%(nothing)s"}},
+        {"log": {"level": "DEBUG"}, "restapi": {"certfile": "/absent"}},
+        {"log": {"level": "DEBUG"}, "ctl": {"cacert": "/absent"}},
+    ],
+    ids=str,
+)
+def test_a_reload_that_fails_changes_nothing(file: Path, fault: dict[str, object]) -> None:
+    configuration = local.read(str(file), {})
+    agent = wiring.Agent(configuration, str(file), {}, logs.set_up_after)
+    root_log = (logging.root.level, list(logging.root.handlers))
+    account = {"restapi": {"authentication": {"username": "u", "password": "p"}}}
+    changed = table.merge_documents(yaml.safe_load(file.read_text()), account)
+    file.write_text(yaml.safe_dump(table.merge_documents(changed, fault)))
+    with pytest.raises(ConfigError):
+        agent.reload()
+    assert agent._rest.handler.options.section == configuration.rest and not agent._rest.ports
+    assert (logging.root.level, logging.root.handlers) == root_log
+    assert agent.services.own.read() == configuration
+    assert [error.work for error in agent.services.server.failures.published()] == ["agent"]
+
+
+def test_the_agent_knows_whether_its_file_waits_for_a_reload(file: Path) -> None:
+    agent = wiring.Agent(local.read(str(file), {}), str(file), {})
+    needs_reload = agent.services.own.needs_reload
+    file.write_text(file.read_text() + "# a comment\n")
+    assert needs_reload() is False
+    file.write_text(file.read_text() + "tags: {nofailover: true}\n")
+    assert needs_reload() is True
+    try:
+        agent.reload()
+    finally:
+        agent._rest.stop()
+    assert needs_reload() is False
+    file.write_text("scope: [")
+    assert needs_reload() is True
+    file.unlink()
+    assert needs_reload() is None
+
+
 def _left(file: Path, before: object, after: object) -> str:
     """What an agent that began with `before` says of `after`, twice."""
     file.write_text(yaml.safe_dump(before))
     agent = wiring.Agent(local.read(str(file), {}), str(file), {})
     file.write_text(yaml.safe_dump(after))
     try:
-        (left,) = agent.reload()
-        assert agent.reload() == (left,)
+        reloaded = agent.reload()
+        assert agent.reload() == reloaded
+        (left,) = (*reloaded.not_applied, *reloaded.warnings)
     finally:
         agent._rest.stop()
     return left

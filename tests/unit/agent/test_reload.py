@@ -6,8 +6,17 @@ import pytest
 
 from pgctl.agent import reload
 from pgctl.agent.wiring import Agent
-from pgctl.config.sections import AgentSection, Configuration, CtlSection, PostgresSection, RestSection, StoreSection
+from pgctl.config.sections import (
+    AgentSection,
+    BootstrapSection,
+    Configuration,
+    CtlSection,
+    PostgresSection,
+    RestSection,
+    StoreSection,
+)
 from pgctl.model.members.member import Tags
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError
 
@@ -49,3 +58,17 @@ def test_an_agent_whose_files_were_replaced_keeps_the_configuration_that_it_has(
     with pytest.raises(ConfigError, match="cannot be loaded") as raised:
         agent.reload()
     assert "restart it" in raised.value.hint
+
+
+def test_hosts_of_etcd_that_the_agent_writes_itself_need_no_reload() -> None:
+    last, more, others = (LAST._replace(store=StoreSection("etcd3", {"hosts": list(hosts)})) for hosts in ("a", "ab", "c"))
+    assert not reload.has_other_values(more, last)
+    assert reload.has_other_values(others, last)
+
+
+def test_a_change_of_bootstrap_is_named_once_the_cluster_exists() -> None:
+    last, new = (LAST._replace(bootstrap=BootstrapSection(dcs={"ttl": ttl})) for ttl in (30, 20))
+    existing = Cluster("prod", initialize="7000000000000000001")
+    assert "`pgctl edit-config`" in reload.too_late(new, last, existing)[0]
+    assert not reload.too_late(last, last, existing)
+    assert not reload.too_late(new, last, Cluster("prod")) and not reload.too_late(new, last, None)
