@@ -129,22 +129,42 @@ RECOVER = Operation("POST", "/recover", Level.ADMINISTER, Target, str, within=15
 
 # Questions before and after a recovery. *Links* are what connects the data to the outside, such as subscriptions.
 CHECK_ARCHIVE = Operation(
-    "POST", "/backups", Level.OPERATE, Target, _ARCHIVE_CHECK, within=65, verb={"to": ANY_VALUE, "check": ANY_VALUE}
+    "POST",
+    "/backups",
+    Level.OPERATE,
+    Target,
+    _ARCHIVE_CHECK,
+    within=65,
+    verb={"to": ANY_VALUE, "check": ANY_VALUE},
+    is_question=True,
 )
-LIST_FOR_TARGET = Operation("POST", "/backups", Level.OPERATE, Target, _BACKUP_LIST, within=65, verb={"to": ANY_VALUE})
+LIST_FOR_TARGET = Operation(
+    "POST", "/backups", Level.OPERATE, Target, _BACKUP_LIST, within=65, verb={"to": ANY_VALUE}, is_question=True
+)
 LIST_LINKS = Operation(
-    "POST", "/backups", Level.OPERATE, NO_BODY, bodies.form_requiring("active", Links), within=65, verb={"links": True}
+    "POST",
+    "/backups",
+    Level.OPERATE,
+    NO_BODY,
+    bodies.form_requiring("active", Links),
+    within=65,
+    verb={"links": True},
+    is_question=True,
 )
-NAME_ARCHIVE = Operation("POST", "/backups", Level.OPERATE, NO_BODY, UsedArchive, within=65, verb={"used": True})
-LIST_BACKUPS = Operation("POST", "/backups", Level.OPERATE, NO_BODY, _BACKUP_LIST, within=65)
+NAME_ARCHIVE = Operation(
+    "POST", "/backups", Level.OPERATE, NO_BODY, UsedArchive, within=65, verb={"used": True}, is_question=True
+)
+LIST_BACKUPS = Operation("POST", "/backups", Level.OPERATE, NO_BODY, _BACKUP_LIST, within=65, is_question=True)
 
 # The cluster's own backups. A *run* is a backup or a restore test.
 REQUEST_RUN = Operation("POST", "/backup", Level.OPERATE, RunRequest, RunRequested, within=90)
-READ_REPOSITORY = Operation("POST", "/backup-check", Level.OPERATE, RepositoryRequest, _REPOSITORY_LISTING, within=90)
+READ_REPOSITORY = Operation(
+    "POST", "/backup-check", Level.OPERATE, RepositoryRequest, _REPOSITORY_LISTING, within=90, is_question=True
+)
 
 # The steps of `pgctl backup enable`, and SHARE_KEYS, by which a member gets a repository's keys from another one later.
 CHECK_REPOSITORY = Operation(
-    "POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, within=90, verb={"step": "check"}
+    "POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, within=90, verb={"step": "check"}, is_question=True
 )
 CREATE_REPOSITORY = Operation(
     "POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, within=90, verb={"step": "create"}

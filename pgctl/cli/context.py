@@ -7,15 +7,17 @@ the DCS. A *budget* is the time that one request may take. An *access file* is t
 connect to the DCS. The agents then *relay* its keys to that user (`relayed_store`).
 """
 
+import math
 import pwd
 import socket
 import sys
-from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 
+from pgctl.cli.changes.outbox import Outbox
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import CommandOutput, Format
 from pgctl.cli.output.prompt import Declined
@@ -79,6 +81,9 @@ class CommandContext:
         self.clock = clock or SystemClock()
         self.options = GlobalOptions()
         self.output_format = Format.PRETTY
+        self.outbox = Outbox(self.seconds_until_timeout)
+        self.output_error: OSError | None = None
+        """Why output was lost after a change had begun."""
         # A command keeps the next four up to date, and `invocation` makes the message after Ctrl-C from them.
         self.sent_requests: list[str] = []
         """Descriptions of the requests that the members carry out even after Ctrl-C, such as "restart of db2"."""
@@ -118,6 +123,10 @@ class CommandContext:
             return Instant(self._started_at + self.options.timeout)
         return Instant(self.clock.now() + timeout)
 
+    def seconds_until_timeout(self) -> float:
+        """Returns the seconds until --timeout expires, which is infinity without that option."""
+        return math.inf if self.options.timeout is None else self.deadline() - self.clock.now()
+
     def time_left(self, deadline: Instant, longest: float = DEFAULT_TIMEOUT) -> Seconds:
         """Returns the seconds until `deadline`, at most `longest`. Even after the deadline it allows one short attempt."""
         return Seconds(max(_SHORTEST_ATTEMPT_S, min(longest, deadline - self.clock.now())))
@@ -131,7 +140,9 @@ class CommandContext:
     @cached_property
     def client(self) -> "MemberClient":
         """The client of the members' REST APIs. Raises ConfigError when a certificate cannot be used."""
-        return self._open_client()
+        client = self._open_client()
+        client.admit_change = self.outbox.admit_call
+        return client
 
     def _open_client(self) -> "MemberClient":
         from pgctl.rest.client import MemberClient  # noqa: PLC0415 - so `list` starts faster
@@ -161,7 +172,9 @@ class CommandContext:
     def store(self, scope: str) -> ClusterStore:
         """Returns the store for one cluster's keys, which is opened on the first call. Raises ConfigError."""
         if scope not in self._stores:
-            self._stores[scope] = ClusterStore(self._open_store(scope), scope, author=local_user)
+            store = self._open_store(scope)
+            store.send_write = self.outbox.write_key
+            self._stores[scope] = ClusterStore(store, scope, author=local_user)
         return self._stores[scope]
 
     def _open_store(self, scope: str) -> Store:
@@ -325,17 +338,31 @@ class CommandContext:
         """Where progress and explanations go: to stdout in the pretty format, else to stderr."""
         return sys.stdout if self.output_format is Format.PRETTY else sys.stderr
 
+    @contextmanager
+    def writing(self) -> Iterator[None]:
+        """Encloses output. Once a change has begun, output that cannot be written is lost, and the command goes on."""
+        try:
+            yield
+        except OSError as error:
+            if not self.outbox.has_sent:
+                raise
+            self.output_error = error
+
     def print_message(self, *lines: str) -> None:
         """Prints progress and explanations, with their control characters escaped."""
         if self.quiet:
             return
-        for line in lines:
-            messages.write_lines(self.message_stream, line)
+        with self.writing():
+            for line in lines:
+                messages.write_lines(self.message_stream, line)
 
     def print_tables(self, output: CommandOutput) -> None:
         """Prints tables as part of an explanation, such as the cluster before a question."""
         stream = self.message_stream
-        messages.write(stream, "" if self.quiet else formats.format_output(output, Format.PRETTY, colours=stream.isatty()))
+        with self.writing():
+            messages.write(
+                stream, "" if self.quiet else formats.format_output(output, Format.PRETTY, colours=stream.isatty())
+            )
 
     def print_progress(self, member: str, text: str) -> None:
         """Prints a member's progress if it has changed."""
@@ -346,30 +373,33 @@ class CommandContext:
     def print_status(self, text: str) -> None:
         """Shows on a terminal what the command waits for. The next output replaces that line."""
         if not self.quiet:
-            messages.show_status(text)
+            with self.writing():
+                messages.show_status(text)
 
     def print_text(self, text: str) -> None:
         """Prints a result that is already formatted."""
         if text:
             self._has_printed_result = True
-        messages.write(sys.stdout, text)
+        with self.writing():
+            messages.write(sys.stdout, text)
 
-    def print_failure(self, error: PgctlError) -> None:
+    def print_failure(self, error: PgctlError, code: ExitCode) -> None:
         """Prints an error on stdout as a JSON or YAML document, if the output has one of these formats.
 
         It prints nothing if a result was printed already, or under the name `patronictl`. Nor does it print an outage of
         the DCS, because programs that poll recognize an outage by the empty output.
         """
         expects_document = not self.is_patronictl and self.output_format in (Format.JSON, Format.YAML)
-        if not expects_document or self._has_printed_result or isinstance(error, StoreUnreachable):
+        if not expects_document or self._has_printed_result or code is ExitCode.DCS_UNREACHABLE:
             return
-        value = {"result": _result_field(error), "error": error.message, "detail": error.detail, "hint": error.hint}
+        value = {"result": _result_field(error, code), "error": error.message, "detail": error.detail, "hint": error.hint}
         with suppress(OSError):  # stderr has the error, and a failed write must not replace its exit code
             self.print_text(formats.format_output(CommandOutput(value=value), self.output_format))
 
     def warn(self, *lines: str) -> None:
-        for line in lines:
-            messages.write_lines(sys.stderr, f"warning: {line}")
+        with self.writing():
+            for line in lines:
+                messages.write_lines(sys.stderr, f"warning: {line}")
 
     def print_output(self, output: CommandOutput) -> ExitCode:
         """Prints a result: warnings to stderr, the rest to stdout. Returns its exit code."""
@@ -379,7 +409,8 @@ class CommandContext:
 
     def close(self) -> None:
         """Ends watches and connections. They are opened again on their next use."""
-        messages.show_status("")
+        with suppress(OSError):
+            messages.show_status("")
         for store in self._stores.values():
             store.close()
         self._stores.clear()
@@ -398,9 +429,9 @@ def local_user() -> str:
     return f"{user}@{socket.gethostname()}"
 
 
-def _result_field(error: PgctlError) -> str:
+def _result_field(error: PgctlError, code: ExitCode) -> str:
     """Returns the field `result` of an error's JSON or YAML document."""
-    if error.exit_code is ExitCode.UNKNOWN:
+    if code is ExitCode.UNKNOWN:
         return "outcome unknown"
     return "refused" if isinstance(error, (RequestRefused, UsageError, Declined)) else "failed"
 

@@ -1,17 +1,27 @@
-"""Creates the context of a command, and turns the errors that end it into messages and exit codes."""
+"""Creates the context of a command, and prints its ending: the result or the error, and what became of its requests."""
 
 import errno
-import os
 import sys
+from contextlib import suppress
 
 import click
 
+from pgctl.cli import signals
+from pgctl.cli.changes import ending
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
+from pgctl.cli.output.formats import CommandOutput
 from pgctl.config import privileges
-from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.model.stored.cluster import Cluster
+from pgctl.primitives.errors import ExitCode, Interrupted, PgctlError, UsageError
+from pgctl.primitives.units import Seconds
 
-_DISK_FULL_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
+_OUTPUT_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
+_FORESEEN = (PgctlError, OSError, click.ClickException, click.Abort)
+_LAST_READING_TIMEOUT = Seconds(1.0)
+
+Result = CommandOutput | int | BaseException | None
+"""What a command has returned or raised."""
 
 
 def new_context(program_name: str) -> CommandContext:
@@ -23,33 +33,84 @@ def new_context(program_name: str) -> CommandContext:
     return PatronictlContext()
 
 
-def report(error: Exception, context: CommandContext, *, debug: bool) -> ExitCode:
-    """Prints the error in a line or two on stderr, and returns its exit code.
+def end(result: Result, context: CommandContext, *, debug: bool) -> int:
+    """Prints a command's last words, and returns its exit code. Every command ends here, however it ends.
 
     With `debug`, an unforeseen exception other than an OSError is raised again, so that Python prints its traceback.
     """
-    match error:
-        case click.exceptions.NoArgsIsHelpError():
-            messages.write(sys.stderr, error.format_message().rstrip("\n") + "\n")
-            return ExitCode.USAGE
-        case click.ClickException():
-            code = _report_click_error(error)
-            context.print_failure(UsageError(error.format_message()))
-            return code
-        case click.Abort():  # Ctrl-C
-            return _report_interruption(context)
+    signals.ignore_further_signals()
+    context.outbox.close()
+    if debug and isinstance(result, Exception) and not isinstance(result, _FORESEEN):
+        raise result
+    try:
+        code = _print_ending(result, context)
+    except OSError as error:  # nothing was changed, or else `context.writing` would have caught it
+        code = ExitCode.FAILED
+        context.output_error = error
+    if context.output_error is not None:
+        _report_lost_output(context.output_error, has_failed=not context.outbox.has_sent)
+    return code
+
+
+def _print_ending(result: Result, context: CommandContext) -> int:
+    if isinstance(result, click.exceptions.NoArgsIsHelpError):
+        messages.write(sys.stderr, result.format_message().rstrip("\n") + "\n")
+        return ExitCode.USAGE
+    if isinstance(result, click.ClickException):
+        return _report_click_error(result, context)
+    if isinstance(result, OSError) and result.errno in _OUTPUT_ERRNOS and not context.outbox.has_sent:
+        raise result
+    if isinstance(result, int) and not isinstance(result, ExitCode):  # click's own, or that of a program that was run
+        return result
+    outbox = context.outbox
+    decision = ending.decide(_code_or_error(result), outbox.entries, outbox.announcement, _last_reading(context))
+    if decision.error is not None:
+        _print_error(decision.error, decision.code, context)
+    elif isinstance(result, CommandOutput):
+        context.print_output(result)
+    with context.writing():
+        for line in decision.lines:
+            messages.write_lines(sys.stderr, line)
+    return decision.code
+
+
+def _code_or_error(result: Result) -> ExitCode | PgctlError:
+    match result:
+        case CommandOutput():
+            return result.code
         case PgctlError():
-            messages.print_error(error.message, detail=error.detail, hint=privileges.hint(error))
-            context.print_failure(error)
-            return error.exit_code
-        case OSError():
-            return _report_full_disk(error) if error.errno in _DISK_FULL_ERRNOS else _report_bug(error)
-    if debug:
-        raise error
-    return _report_bug(error)
+            return result
+        case click.Abort():
+            is_terminated = isinstance(result.__cause__, signals.Terminated)
+            return Interrupted(f"interrupted by {result.__cause__}" if is_terminated else "interrupted")
+        case OSError() if result.errno in _OUTPUT_ERRNOS:
+            return PgctlError("a file could not be written", detail=str(result), hint="Free disk space.")
+        case BaseException():
+            hint = "Run it again as `pgctl --debug ...` and report what it prints."
+            return PgctlError(f"this is a bug in pgctl ({type(result).__name__})", detail=str(result), hint=hint)
+    return ExitCode(result or 0)
 
 
-def _report_click_error(error: click.ClickException) -> ExitCode:
+def _last_reading(context: CommandContext) -> Cluster | None:
+    """Reads the cluster that the command has changed. Returns None if there is none, or the DCS does not answer at once."""
+    announcement = context.outbox.announcement
+    if announcement is None or announcement.cluster is None or not context.outbox.has_sent:
+        return None
+    try:
+        return context.store(announcement.cluster.scope).read(budget=_LAST_READING_TIMEOUT)
+    except (PgctlError, KeyboardInterrupt):
+        return None
+
+
+def _print_error(error: PgctlError, code: ExitCode, context: CommandContext) -> None:
+    with suppress(OSError):  # there is no other place to say it, and the exit code still does
+        if isinstance(error, Interrupted):
+            messages.end_line()
+        messages.print_error(error.message, detail=error.detail, hint=privileges.hint(error))
+    context.print_failure(error, code)
+
+
+def _report_click_error(error: click.ClickException, context: CommandContext) -> ExitCode:
     """Prints the usage line and click's error, in the style of pgctl's own errors."""
     click_context = getattr(error, "ctx", None)
     if isinstance(click_context, click.Context):
@@ -58,45 +119,15 @@ def _report_click_error(error: click.ClickException) -> ExitCode:
     hint = f"`{click_context.command_path} --help` shows how to use it." if isinstance(click_context, click.Context) else ""
     lowercase_phrase = message[:1].lower() + message[1:].rstrip(".")
     messages.print_error(lowercase_phrase, hint=hint)
+    context.print_failure(UsageError(message), ExitCode.USAGE)
     return ExitCode.USAGE if isinstance(error, click.UsageError) else ExitCode.FAILED
 
 
-def _report_interruption(context: CommandContext) -> ExitCode:
-    """Reports after Ctrl-C which requests are still carried out, and which were not begun."""
-    messages.end_line()
-    if context.hint_if_interrupted:
-        messages.print_error("interrupted halfway", hint=context.hint_if_interrupted)
-        return ExitCode.FAILED
-    if not context.sent_requests:
-        messages.print_error("interrupted, and nothing was changed")
-        return ExitCode.FAILED
-    messages.print_error("interrupted")
-    for line in context.sent_requests:
-        messages.write_lines(sys.stderr, f"already requested, and carried out all the same: {line}")
-    if context.not_begun:
-        messages.write_lines(sys.stderr, f"not begun: {context.not_begun}")
-    if context.withdrawal_hint:
-        messages.write_lines(sys.stderr, context.withdrawal_hint)
-    return ExitCode.FAILED
-
-
-def _report_full_disk(error: OSError) -> ExitCode:
-    """Reports that the output could not be written."""
-    # Python flushes stdout when it exits, and would fail again. So the buffered output goes to /dev/null.
-    null_fd = os.open(os.devnull, os.O_WRONLY)
-    stdout_fd = sys.__stdout__.fileno() if sys.__stdout__ else 1
-    os.dup2(null_fd, stdout_fd)
-    messages.print_error(
-        "the output could not be written", detail=error.strerror or "", hint="Free disk space, or write it elsewhere."
-    )
-    return ExitCode.FAILED
-
-
-def _report_bug(error: Exception) -> ExitCode:
-    """Reports a bug in pgctl in one line. --debug prints the traceback instead."""
-    messages.print_error(
-        f"this is a bug in pgctl ({type(error).__name__})",
-        detail=str(error),
-        hint="Run it again as `pgctl --debug ...` and report what it prints.",
-    )
-    return ExitCode.FAILED
+def _report_lost_output(error: OSError, *, has_failed: bool) -> None:
+    """Says that output could not be written. That fails only a command which has changed nothing."""
+    message = "the output could not be written"
+    with suppress(OSError):
+        if not has_failed:
+            messages.write_lines(sys.stderr, f"warning: {message}: {error.strerror}. The exit status is not affected.")
+        elif error.errno != errno.EPIPE:  # a reader such as head(1) has left on purpose
+            messages.print_error(message, detail=error.strerror or "", hint="Free disk space, or write it elsewhere.")

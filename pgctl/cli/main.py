@@ -2,6 +2,7 @@
 
 import atexit
 import gc
+import os
 import signal
 import sys
 
@@ -15,12 +16,26 @@ def main() -> str:
         from pgctl.config import privileges
 
         privileges.enable_protection()
+        from pgctl.cli import signals
+
+        signals.install_handlers()
         from pgctl.cli.program import cli
 
         cli()
     except KeyboardInterrupt:  # only during the import: later the program handles Ctrl-C itself
         return "error: interrupted, and nothing was changed"
+    finally:
+        _discard_unwritten_output()
     return ""
+
+
+def _discard_unwritten_output() -> None:
+    """Keeps Python from exiting with a status of its own, because it still cannot write what it has buffered."""
+    for stream in filter(None, (sys.stdout, sys.stderr)):
+        try:
+            stream.flush()
+        except OSError:
+            os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
 def _repeat_lost_interrupt(unraisable: "sys.UnraisableHookArgs") -> None:

@@ -78,8 +78,9 @@ class PatronictlContext(CommandContext):
         """Prints without wrapping lines."""
         if self.quiet:
             return
-        for line in lines:
-            messages.write(self.message_stream, escape_lines(line) + "\n")
+        with self.writing():
+            for line in lines:
+                messages.write(self.message_stream, escape_lines(line) + "\n")
 
     def print_output(self, output: CommandOutput) -> ExitCode:
         # While the DCS is unavailable, an empty list would claim that all members have stopped.

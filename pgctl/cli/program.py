@@ -14,13 +14,14 @@ import click
 import pgctl
 from pgctl.cli.command_table import CORE, all_commands, load_command, sections
 from pgctl.cli.parameter_types import PATH, Duration
-from pgctl.primitives.errors import ExitCode, UsageError
+from pgctl.primitives.errors import UsageError
 from pgctl.primitives.spelling import did_you_mean
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
     from pgctl.cli.context import CommandContext
+    from pgctl.cli.invocation import Result
 
 _WIDEST_HELP = 100
 _NARROWEST_HELP = 50
@@ -45,10 +46,12 @@ class _LazyContext:
         self._context = self._context or invocation.new_context(self._program_name)
         return self._context
 
-    def report(self, error: Exception, *, debug: bool) -> ExitCode:
+    def end(self, result: "Result", *, debug: bool) -> int:
+        if self._context is None and isinstance(result, int):  # --help or --version
+            return result
         from pgctl.cli import invocation
 
-        return invocation.report(error, self.context(), debug=debug)
+        return invocation.end(result, self.context(), debug=debug)
 
     def close(self) -> None:
         if self._context is not None:
@@ -67,23 +70,23 @@ class Program(click.Group):
         lazy_context = _LazyContext(program_name, extra.pop("obj", None))
         extra["standalone_mode"] = False  # click then raises errors and returns the code, and does not exit itself
         extra["terminal_width"] = _help_width()
+        result: Result
         try:
-            code = super().main(*args, obj=lazy_context, **extra)
+            result = super().main(*args, obj=lazy_context, **extra)
         except Exception as error:  # noqa: BLE001 - even a bug is reported as a message
-            arguments = extra.get("args") or sys.argv[1:]
-            code = lazy_context.report(error, debug="--debug" in arguments)
+            result = error
+        try:
+            code = lazy_context.end(result, debug="--debug" in (extra.get("args") or sys.argv[1:]))
         finally:
             lazy_context.close()
-        sys.exit(int(code or 0))
+        sys.exit(int(code))
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Runs the command, and flushes stdout while click still handles a closed pipe."""
+        """Runs the command, and returns its result: a `CommandOutput` that is yet to be printed, or an exit code."""
         try:
-            code = super().invoke(ctx)
-            sys.stdout.flush()
-        except KeyboardInterrupt:  # click's own handler would print an empty line, even into a pipe
-            raise click.Abort from None
-        return code
+            return super().invoke(ctx)
+        except KeyboardInterrupt as interruption:  # click's own handler would print an empty line, even into a pipe
+            raise click.Abort from interruption
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(all_commands())

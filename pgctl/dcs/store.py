@@ -135,6 +135,8 @@ class Store(ABC):
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
+        self.send_write: Callable[[str, Callable[[], WriteResult]], WriteResult] = lambda _key, write: write()
+        """Every `put` and `delete` passes this function. The command line records its requests by it."""
 
     @property
     def clock(self) -> Clock:
@@ -159,13 +161,13 @@ class Store(ABC):
         granted for `ttl`. With both `expect` and `ttl`, an existing key moves to our lease. That is how a restarted agent
         takes over its leader key.
         """
-        return self._write(key, value, expect, ttl, budget)
+        return self.send_write(key, lambda: self._write(key, value, expect, ttl, budget))
 
     def delete(self, key: str, *, expect: Revision | None = None, budget: Seconds) -> WriteResult:
         """Deletes a key. If it is absent, the result is Applied without `expect` and Rejected with it."""
         if expect == ABSENT:
             return COMPARISON_FAILED
-        return self._write(key, None, expect, None, budget)
+        return self.send_write(key, lambda: self._write(key, None, expect, None, budget))
 
     @abstractmethod
     def hold(self, name: str, *, ttl: Seconds, guard: Mapping[str, Revision] = NO_GUARD, budget: Seconds) -> WriteResult:

@@ -44,7 +44,9 @@ class Superuser(NamedTuple):
     changed: bool
 
 
-def _action(name: str, request: type[Q] | Form[Q], answer: type[A] | Form[A]) -> Operation[Q, A]:
+def _action(
+    name: str, request: type[Q] | Form[Q], answer: type[A] | Form[A], *, is_question: bool = False
+) -> Operation[Q, A]:
     """Returns an operation on the shared path `PAIR_REQUEST`, where the field `action` tells the operations apart."""
     return Operation(
         "POST",
@@ -55,6 +57,7 @@ def _action(name: str, request: type[Q] | Form[Q], answer: type[A] | Form[A]) ->
         within=60,
         verb={"action": name},
         needs_login=True,
+        is_question=is_question,
     )
 
 
@@ -66,5 +69,5 @@ ADMIT = _action("admit", Admit, _REPORT_FORM)
 SWITCH = _action("switch", Switch, NewTerm)
 PROMOTE = _action("promote", NO_BODY, NewTerm)
 WITHDRAW = _action("withdraw", NO_BODY, NewTerm)
-EXAMINE = _action("examine", NO_BODY, Examination)
+EXAMINE = _action("examine", NO_BODY, Examination, is_question=True)
 OWN_SUPERUSER = _action("own-superuser", NO_BODY, Superuser)

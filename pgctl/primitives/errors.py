@@ -106,6 +106,14 @@ class OutcomeUnknown(PgctlError):
     exit_code = ExitCode.UNKNOWN
 
 
+class TimeIsUp(PgctlError):
+    """The command's --timeout has expired, so it sends no further request and waits no longer."""
+
+
+class Interrupted(PgctlError):
+    """Ctrl-C or another signal has ended the command."""
+
+
 class ServerError(PgctlError):
     """The local PostgreSQL server or one of its binaries failed."""
 

@@ -14,10 +14,11 @@ A call passes through `begin` (the thread), `_call_intended_member` (the identit
 `_send` (the HTTP request). A `budget` is the number of seconds that the caller waits at most.
 """
 
+import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from pgctl.config.sections import CtlSection
@@ -28,6 +29,7 @@ from pgctl.model.members.member import Member
 from pgctl.model.reports import api_answers
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
+from pgctl.model.stored.premises import Premises
 from pgctl.model.values import addresses, json_codec, json_values
 from pgctl.primitives import net
 from pgctl.primitives.clock import Clock, SystemClock
@@ -71,6 +73,9 @@ class ApiCall:
     """The call changes nothing and is repeated often, so it reuses a connection."""
     cluster: ClusterId = ClusterId()
     """The agent must be the member `name` of this cluster. It is empty for an address that stands for no member."""
+    may_change_something: bool = False
+    premises: Premises | None = None
+    """What the agent is to check before it acts."""
 
     @classmethod
     def for_path(cls, member: Member, method: str, path: str | None, body: Mapping[str, object] | None = None) -> "ApiCall":
@@ -80,7 +85,8 @@ class ApiCall:
 
     @classmethod
     def for_operation(cls, member: Member, operation: Operation[Q, Any], request: Q) -> "ApiCall":
-        return cls.for_path(member, operation.method, operation.path, operation.write_request(request))
+        call = cls.for_path(member, operation.method, operation.path, operation.write_request(request))
+        return replace(call, may_change_something=operation.may_change_something(request))
 
     @property
     def asks_for_status(self) -> bool:
@@ -117,9 +123,24 @@ class CallResult:
     """The agent of another member or cluster has the member's address."""
 
     @property
+    def leaves_outcome_open(self) -> bool:
+        """Whether the request may take effect, although no answer says that it has succeeded."""
+        if self.response is None:
+            return self.unknown
+        return api_answers.leaves_outcome_open(self.response.status, self.response.text)
+
+    @property
     def document(self) -> Mapping[str, object]:
         """The JSON object of the response; empty if there is none."""
         return json_values.fields(json_values.load(self.response.text)) if self.response else {}
+
+
+class Passage(NamedTuple):
+    """The way out for one call that may change something. The command line records its requests by it."""
+
+    premises: Premises | None = None
+    send: Callable[[Callable[[], CallResult]], CallResult | None] = lambda call: call()
+    """Makes the call, or returns None if it may not leave any more."""
 
 
 class PendingCall:
@@ -182,6 +203,8 @@ class MemberClient:
         if requester:
             self._headers["from"] = requester
         self._logins = _logins(section)
+        self.admit_change: Callable[[str], Passage] = lambda _member: Passage()
+        """This is called before each call that may change something. It may raise an error, and then nothing is sent."""
 
     @classmethod
     def of_member(cls, section: CtlSection, clock: Clock | None = None) -> "MemberClient":
@@ -221,10 +244,13 @@ class MemberClient:
 
         Raises the errors of `call`. If the member refuses, it raises PeerError with `otherwise` as the message.
         """
-        response = self.call(ApiCall.for_operation(member, operation, request), budget=budget)
+        call = ApiCall.for_operation(member, operation, request)
+        response = self.call(call, budget=budget)
         answer = operation.read_answer(response.text) if response.status == 200 else None
         if answer is None:
             failure = failure_in(response)
+            if call.may_change_something and CallResult(call, response).leaves_outcome_open:
+                raise OutcomeUnknown(f"{member.name} has not confirmed the request", detail=str(failure))
             raise PeerError(otherwise, detail=str(failure), hint=failure.hint)
         return answer
 
@@ -331,7 +357,7 @@ class MemberClient:
     def call_all(
         self, calls: Sequence[ApiCall], *, budget: Seconds, optional: frozenset[str] = frozenset(), grace: float = 0.0
     ) -> tuple[CallResult, ...]:
-        """Makes all calls at once, and returns their results in order within `budget`. Never raises.
+        """Makes all calls at once, and returns their results in order within `budget`. Only `admit_change` raises.
 
         The calls to the members in `optional` have only `grace` more seconds once all others have ended.
         """
@@ -346,7 +372,8 @@ class MemberClient:
     def begin(self, call: ApiCall, *, budget: Seconds) -> PendingCall:
         """Sends a call without waiting for its answer, for callers who can watch its effect meanwhile."""
         deadline = Instant(self._clock.now() + budget)
-        return PendingCall(call, lambda: self._call_intended_member(call, deadline))
+        passage = self.admit_change(call.name) if call.may_change_something else Passage()
+        return PendingCall(call, lambda: self._call_intended_member(call, deadline, passage))
 
     def close(self) -> None:
         self._http.close()
@@ -356,7 +383,7 @@ class MemberClient:
         """Returns the result of each call, or None for one that has not ended by the deadline."""
         return [pending.answer(Seconds(max(0.0, deadline - self._clock.now()))) for pending in pending_calls]
 
-    def _call_intended_member(self, call: ApiCall, deadline: Instant) -> CallResult:
+    def _call_intended_member(self, call: ApiCall, deadline: Instant, passage: Passage) -> CallResult:
         """Makes the call if the agent is the intended member. Any other agent counts as no answer.
 
         The answer to a status request names its sender, and is checked afterwards. Any other request is preceded by a status
@@ -367,10 +394,14 @@ class MemberClient:
             now = self._clock.now()
             identify_deadline = Instant(now + min(_MAX_IDENTIFY_S, _SHARE_TO_IDENTIFY * (deadline - now)))
             status_call = replace(call, method="GET", path=None, body=None, is_poll=True)
-            status_result = self._call_intended_member(status_call, identify_deadline)
+            status_result = self._call_intended_member(status_call, identify_deadline, Passage())
             if status_result.response is None or _why_access_denied(status_result.response):
                 return replace(status_result, call=call)
-        result = self._call_with_logins(call, deadline)
+        if passage.premises is not None:
+            call = replace(call, premises=passage.premises)
+        result = passage.send(partial(self._call_with_logins, call, deadline))
+        if result is None:
+            return CallResult(call, problem="no time was left to send the request")
         return _check_identity(result) if call.asks_for_status else result
 
     def _call_with_logins(self, call: ApiCall, deadline: Instant) -> CallResult:
@@ -391,6 +422,8 @@ class MemberClient:
         headers = dict(self._headers)
         if call.requester:
             headers["from"] = call.requester
+        if call.premises is not None:
+            headers[schema.PREMISES] = json.dumps(call.premises._asdict())
         headers.update(login)
         http = self._http_for_polls if call.is_poll else self._http
         try:
@@ -435,7 +468,11 @@ class MemberClient:
 def failure_in(response: Response) -> Failure:
     """Returns the error that a response reports. Patroni and earlier releases send only its text."""
     failure = json_codec.read_stored(Failure, json_values.load(response.headers.get(schema.FAILURE, "")))
-    return failure if failure.message else Failure.parse(response.text.strip()[:4000])
+    if failure.message:
+        return failure
+    if api_answers.is_page(response.text):
+        return Failure(f"answered {response.status}")
+    return Failure.parse(response.text.strip()[:4000])
 
 
 def _check_ca_of_access_file(text: str) -> None:

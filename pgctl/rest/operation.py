@@ -55,6 +55,8 @@ class Operation(Generic[Q, A]):
     """The fields of the body that tell this operation from the others with the same method and path."""
     needs_login: bool = False
     """If the API has no accounts, it accepts this operation only from its own host."""
+    is_question: bool = False
+    """It changes nothing, whatever its method is."""
 
     def is_meant_by(self, body: Document) -> bool:
         """Returns whether the body has this operation's verb. Raises ValueError if a field of the verb has a wrong type."""
@@ -70,6 +72,9 @@ class Operation(Generic[Q, A]):
     def is_dry_run(self, request: Q) -> bool:
         """Returns whether the request only asks what would happen."""
         return bool(self.verb.get("dry_run") or getattr(request, "dry_run", False))
+
+    def may_change_something(self, request: Q) -> bool:
+        return not (self.is_question or self.is_dry_run(request))
 
     def write_request(self, request: Q) -> Document | None:
         """Returns the body, which has the verb and the request's fields, or None if the operation has neither.

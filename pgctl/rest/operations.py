@@ -216,7 +216,7 @@ As in Patroni, a member that would refuse every ping says so before it looks at 
 
 PATCH_SETTINGS = Operation("PATCH", schema.CONFIG, Level.ADMINISTER, DOCUMENT, DOCUMENT)
 REPLACE_SETTINGS = Operation("PUT", schema.CONFIG, Level.ADMINISTER, DOCUMENT, DOCUMENT)
-CHECK_SETTINGS = Operation("POST", schema.CONFIG, Level.ADMINISTER, DOCUMENT, SettingsCheck)
+CHECK_SETTINGS = Operation("POST", schema.CONFIG, Level.ADMINISTER, DOCUMENT, SettingsCheck, is_question=True)
 PAUSE = Operation("POST", schema.PAUSE, Level.OPERATE, NO_BODY, str)
 RESUME = Operation("DELETE", schema.PAUSE, Level.OPERATE, NO_BODY, str)
 RELOAD = Operation("POST", schema.RELOAD, Level.OPERATE, NO_BODY, str)
@@ -227,7 +227,7 @@ STOP = Operation("POST", "/stop", Level.OPERATE, DryRun, str, within=300)
 REINITIALIZE = Operation("POST", schema.REINITIALIZE, Level.OPERATE, _REINITIALIZE, str)
 CANCEL_REINITIALIZE = Operation("DELETE", schema.REINITIALIZE, Level.OPERATE, NO_BODY, str)
 PLAN_CLONE = Operation(
-    "POST", schema.REINITIALIZE_CHECK, Level.OPERATE, _REINITIALIZE, _PLAN, within=clone_plan.ANSWER_WITHIN
+    "POST", schema.REINITIALIZE_CHECK, Level.OPERATE, _REINITIALIZE, _PLAN, within=clone_plan.ANSWER_WITHIN, is_question=True
 )
 SWITCHOVER = Operation("POST", schema.SWITCHOVER, Level.OPERATE, _SWITCHOVER, str)
 FAILOVER = Operation("POST", schema.FAILOVER, Level.OPERATE, _SWITCHOVER, str)

@@ -70,6 +70,9 @@ OFFER: Final = "pgctl-offer"
 FAILURE: Final = "pgctl-error"
 """The header that has an error's `message`, `detail` and `hint` as JSON. The body has them as one line, for all clients."""
 
+PREMISES: Final = "pgctl-premises"
+"""The header that has a request's `Premises` as JSON. Patroni and earlier releases ignore it."""
+
 READS: Final = ("GET", "HEAD", "OPTIONS")
 """The HTTP methods that change nothing."""
 

@@ -41,7 +41,7 @@ TELL_NEEDS = Operation("POST", "/join", Level.NOTHING, admission.Inquiry, DOCUME
 JOIN = Operation("POST", "/join", Level.NOTHING, Form(admission.read_request), admission.Answer, within=30)
 RESTART_ETCD = Operation("POST", "/restart-etcd", Level.OPERATE, DryRun, EtcdHost, within=90)
 """The time limit is long, because etcd reads all its data when it starts."""
-CHECK_PROXIES = Operation("POST", "/proxy-check", Level.ADMINISTER, CheckProxies, Standing, within=20)
+CHECK_PROXIES = Operation("POST", "/proxy-check", Level.ADMINISTER, CheckProxies, Standing, within=20, is_question=True)
 ROTATE = {
     step: Operation("POST", "/rotate", Level.ADMINISTER, Rotate, Progress, within=120, verb={"step": step}) for step in Step
 }

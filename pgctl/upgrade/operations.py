@@ -55,7 +55,7 @@ class RollBack(NamedTuple):
     copies: tuple[str, ...] = ()
 
 
-CHECK_HOST = Operation("POST", "/upgrade-check", Level.OPERATE, CheckHost, _REPORT, _LONG_TIMEOUT)
+CHECK_HOST = Operation("POST", "/upgrade-check", Level.OPERATE, CheckHost, _REPORT, _LONG_TIMEOUT, is_question=True)
 RESTART_AGENT = Operation("POST", "/restart-agent", Level.OPERATE, DryRun, AgentRelease, 25)
 CANCEL = Operation("POST", "/upgrade", Level.ADMINISTER, DryRun, str, verb={"cancel": True})
 FALL_BACK = Operation("POST", "/upgrade", Level.ADMINISTER, DryRun, str, verb={"way": BACK, "force": True})

@@ -28,7 +28,7 @@ from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.model.documents import cluster_documents, explanation_document
 from pgctl.model.event_history import event_text
 from pgctl.model.failover.failover_checks import rejections
-from pgctl.model.overview import forecast
+from pgctl.model.overview import announcement, forecast
 from pgctl.model.settings import secret_settings
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -274,7 +274,7 @@ def _switchover_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Ins
     problems = tuple(
         f"{rejection.own_text or rejection.text}. {rejection.hint}".strip() for rejection in switchover_rejections
     )
-    return _json_reply(200, forecast.document(cluster.scope, prediction._replace(steps=steps, problems=problems)))
+    return _json_reply(200, announcement.document(cluster.scope, prediction._replace(steps=steps, problems=problems)))
 
 
 def _as_sentence(text: str) -> str:
@@ -296,7 +296,7 @@ def _restart_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Instan
     else:
         obstacles = {}
     prediction = forecast.of_restart(cluster, (member,) if member else (), obstacles)
-    return _json_reply(200, forecast.document(cluster.scope, prediction))
+    return _json_reply(200, announcement.document(cluster.scope, prediction))
 
 
 _DOCUMENTS: Mapping[str, Callable[[Cluster], object]] = {

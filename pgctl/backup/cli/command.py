@@ -13,8 +13,9 @@ import click
 from pgctl.backup import operations
 from pgctl.backup.cli import follow, plan
 from pgctl.cli import choices, options
+from pgctl.cli.changes import consent
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, member_operations, permission
+from pgctl.cli.operations import member_operations, permission
 from pgctl.cli.output import formats, prompt, times
 from pgctl.model.members.member import Member
 from pgctl.model.server import outside_links
@@ -68,8 +69,8 @@ def recover(
     # The forecast lists the steps, how long writes will wait, and which data will be lost.
     expected = plan.forecast(current_cluster, member, to, recovery_plan, only=only)
     if dry_run:
-        return context.print_output(forecast.render(current_cluster.scope, expected))
-    context.print_message(*expected.steps, *forecast.costs(expected))
+        return context.print_output(consent.dry_run(current_cluster.scope, expected))
+    context.print_message(*expected.lines)
     changes_nothing = is_resumed and only
     if not force and not changes_nothing:
         question = f"Restore {member.name}?" if only else f"Recover {current_cluster.scope} to {times.to_exact_text(to)}?"

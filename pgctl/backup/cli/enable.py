@@ -113,7 +113,7 @@ def _store_settings(
         patch["postgresql"] = repository.patch_to_enable(new_repository.location, cluster.settings.postgresql)
     else:
         patch["postgresql"] = {repository.SETTINGS[ordinal]: new_repository.location}
-    settings_operations.change(context, cluster, patch, action="backups")  # Ctrl-C reports `action` as requested
+    settings_operations.change(context, cluster, patch, title="backups")  # Ctrl-C reports `action` as requested
     _set_interrupt_message(context, cluster.scope, ordinal)
 
 
@@ -354,7 +354,7 @@ def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, forc
     if not force:
         prompt.confirm(question)
     # After Ctrl-C, the user is told that `action` was requested, and is shown the hint.
-    settings_operations.change(context, current_cluster, {"postgresql": patch}, action="no backups")
+    settings_operations.change(context, current_cluster, {"postgresql": patch}, title="no backups")
     context.withdrawal_hint = "`pgctl backup enable` turns them on again."
     if membership.is_leading(current_cluster.leader_member):
         _await_disabled(context, current_cluster.scope, ordinals_to_disable)

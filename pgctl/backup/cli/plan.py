@@ -21,7 +21,8 @@ from pgctl.cli.operations.member_operations import LONGEST
 from pgctl.cli.output import times
 from pgctl.model.event_history.events import EventKind
 from pgctl.model.members.member import Member
-from pgctl.model.overview.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, measured_downtime
+from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, WritesWait
+from pgctl.model.overview.forecast import measured_downtime
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -190,7 +191,7 @@ def check_handover(context: CommandContext, cluster: Cluster, member: Member, to
         )
 
 
-def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan | None, *, only: bool) -> Forecast:
+def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan | None, *, only: bool) -> Announcement:
     """Returns what the recovery would do. `plan` is None if the member has that data already."""
     target_text = times.to_exact_text(to)
     leader = cluster.leader_name
@@ -200,7 +201,7 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
         steps = _describe_restore(plan, member.name, target_text, is_leader=member.name == leader)
     if only:
         steps.append(f"{cluster.scope} continues without {member.name}, which can be read from.")
-        return Forecast("recovery", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
+        return Announcement("recovery", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
     handover = "starts on that data." if member.name == leader else f"{member.name} is promoted. All others follow it."
     steps += [
         f"After that, {leader} stops and {handover}",
@@ -210,7 +211,7 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
         f" That is about {show_bytes(plan.lost_bytes)} of WAL." if plan is not None and not plan.abandoned_timeline else ""
     )
     loss = f"Everything that was written after {target_text} will be lost, up to the moment when {leader} stops.{lost_wal}"
-    return Forecast("recovery", tuple(steps), measured_downtime(cluster.event_history, EventKind.SWITCHOVER), loss)
+    return Announcement("recovery", tuple(steps), measured_downtime(cluster.event_history, EventKind.SWITCHOVER), loss)
 
 
 def _describe_restore(plan: RecoveryPlan, name: str, target_text: str, *, is_leader: bool) -> list[str]:

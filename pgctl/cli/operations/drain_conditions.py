@@ -32,7 +32,7 @@ def wait_for(condition: Condition, name: str, seen: Observation, hint: str = "")
 
 def wait_or_raise(seen: Observation, subject: str, missing: str, hint: str = "") -> Wait:
     """Returns a Wait for what is `missing`. Raises OutcomeUnknown when the time is up."""
-    if (wait := seen.wait(subject, missing, STEP_TIMEOUT)) is None:
+    if not isinstance(wait := seen.wait(subject, missing, STEP_TIMEOUT), Wait):
         raise OutcomeUnknown(f"the command stopped waiting, because {missing}", hint=hint)
     return wait
 

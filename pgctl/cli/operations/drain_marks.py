@@ -5,7 +5,7 @@ from typing import Any
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Again, Observation
+from pgctl.cli.operations.procedure import Again, Observation, Wait
 from pgctl.dcs.store import Rejected
 from pgctl.model.overview import agent_advice
 from pgctl.model.stored.cluster import Cluster
@@ -50,7 +50,7 @@ def again_if_contended(seen: Observation, result: MemberResult, problem: str) ->
     if result.status != DRAINS_CHANGED:
         require_done(result, problem)
         return None
-    if wait := seen.wait("mark", "another drain has just begun or ended", _CONTENTION_TIMEOUT):
+    if isinstance(wait := seen.wait("mark", "another drain has just begun or ended", _CONTENTION_TIMEOUT), Wait):
         return Again(wait)
     raise RequestRefused("other drains keep beginning or ending", hint="Try again.")
 

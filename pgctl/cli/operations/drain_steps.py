@@ -233,7 +233,7 @@ class SendClientsAway(DrainStep):
 
     def precondition(self, seen: Observation) -> Wait | None:
         is_too_soon = self.departure.asked_at is not None and seen.now - self.departure.asked_at < _REQUEST_INTERVAL
-        return seen.wait("clients", f"{self.name} still has clients", _REQUEST_INTERVAL) if is_too_soon else None
+        return seen.wait_at_most("clients", f"{self.name} still has clients", _REQUEST_INTERVAL) if is_too_soon else None
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         request = EndSessions(after_balancers=True)

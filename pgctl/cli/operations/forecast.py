@@ -9,37 +9,12 @@ from pgctl.cli import watch
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
 from pgctl.cli.output import prompt
-from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.views import cluster_view
 from pgctl.model.documents import explanation_document
 from pgctl.model.members.member import Member
 from pgctl.model.overview import pictures
-from pgctl.model.overview.forecast import Forecast, document
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode
 from pgctl.rest import schema
-
-
-def render(scope: str, forecast: Forecast) -> CommandOutput:
-    """Returns a forecast as output. The exit code is the one that the request is expected to have."""
-    value = document(scope, forecast)
-    lines = (
-        *forecast.steps,
-        *costs(forecast),
-        f"The request is {'not possible now' if forecast.problems else 'possible'}. Nothing was changed.",
-    )
-    table = Table(tuple(value), (tuple(_cell_text(field) for field in value.values()),))
-    code = ExitCode.FAILED if forecast.problems else ExitCode.DONE
-    return CommandOutput(lines, table, value, forecast.problems, code)
-
-
-def _cell_text(field: object) -> str:
-    return "; ".join(map(str, field)) if isinstance(field, list) else str(field or "")
-
-
-def costs(forecast: Forecast) -> tuple[str, str]:
-    """Returns the expected write downtime and loss, a line each."""
-    return forecast.writes.text, forecast.loss
 
 
 def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: str, warnings: Sequence[str] = ()) -> None:

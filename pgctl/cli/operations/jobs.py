@@ -53,4 +53,4 @@ def _await_any_result(judge: Judge, seen: Observation) -> Wait | dict[str, Membe
     is_starting = any(seen.answer(name).state == State.STARTING for name in results)
     patience = max(NO_NEWS_TIMEOUT, seen.keys.settings.primary_start_timeout) if is_starting else NO_NEWS_TIMEOUT
     wait = seen.wait("job", reason, patience, is_at_work=is_at_work, notes=notes)
-    return wait or {name: result._replace(outcome=RequestOutcome.UNKNOWN) for name, result in results.items()}
+    return wait.or_else({name: result._replace(outcome=RequestOutcome.UNKNOWN) for name, result in results.items()})

@@ -5,11 +5,12 @@ server keeps running. In a standby cluster, pgctl's agent switches over without 
 then has an ordinary turn.
 
 A *turn* is one member's part in a rolling restart, and a `Turn` says how it has ended. `seen.wait` returns a `Wait` until
-its time is up, and then None (see `procedure`).
+its time is up, and then a `TimeUp` (see `procedure`).
 """
 
 from dataclasses import dataclass
 
+from pgctl.cli.changes.record import Change
 from pgctl.cli.operations import switchover
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Wait
@@ -43,6 +44,9 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
     def switchover_step(self) -> Switchover:
         return Switchover(FailoverRequest(self.member.name))
 
+    def change(self, seen: Observation) -> Change:
+        return RestartServer.change(self, seen)._replace(is_followed=True)
+
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         """Returns None if the switchover may be requested now, a Wait, or the turn of a leader that is not restarted."""
         name = self.member.name
@@ -67,7 +71,7 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
             return self._end_after_switchover(seen, request, result)
         # The switchover has failed. If another `pgctl restart` has moved the primary meanwhile, the step is chosen again.
         has_other_leader = seen.keys.leader_name not in (None, name)
-        if has_other_leader and (wait := seen.wait(subject="faster", reason="another run was faster", patience=1.0)):
+        if has_other_leader and (wait := seen.wait_at_most("faster", "another run was faster", 1.0)):
             return Again(wait)
         outcome = RequestOutcome.UNKNOWN if result.code is ExitCode.UNKNOWN else RequestOutcome.FAILED
         return Turn.of(MemberResult(name, outcome, switchover.describe(seen.keys.scope, "switchover", result)))
@@ -83,12 +87,12 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
         is_standby_cluster = request.keys.settings.standby_cluster is not None
         # In a standby cluster, only Patroni restarts the former leader's server during a switchover.
         has_kept_running = is_standby_cluster and not request.before.answer_by_name[name].patroni
-        if has_kept_running and (wait := seen.wait(subject="standby", reason=f"{name} is a standby now", patience=1.0)):
+        if has_kept_running and (wait := seen.wait_at_most("standby", f"{name} is a standby now", 1.0)):
             return Again(wait)  # the procedure now chooses an ordinary restart for it
         downtime = _write_downtime(request.keys, seen.keys)
         is_recorded = downtime.min_s == downtime.max_s  # the two bounds meet once the new leader has recorded it
         if not is_recorded:
-            wait = seen.wait_at_most("downtime", "the downtime is not recorded yet", _DOWNTIME_RECORD_TIMEOUT)
+            wait = seen.wait_for_details("downtime", "the downtime is not recorded yet", _DOWNTIME_RECORD_TIMEOUT)
             if wait:
                 return wait
         return Turn.of(_success_result(name, result, downtime.max_s), before=request.keys)
@@ -120,7 +124,8 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
     }
     patience = _CATCH_UP_PATIENCE + 2 * cluster.settings.loop_wait
     notes = {cluster.leader_name or "": "waiting until a standby is synchronous again"}
-    return seen.wait("synchronous standby", "no standby is synchronous", patience, distances=lags, notes=notes)
+    wait = seen.wait("synchronous standby", "no standby is synchronous", patience, distances=lags, notes=notes)
+    return wait.or_else(None)  # `blocker` then says why no standby can take over
 
 
 def _write_downtime(before: Cluster, after: Cluster) -> WriteDowntime:

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import Any, NamedTuple
 
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model.documents import explanation_document
@@ -17,8 +18,7 @@ from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, Failure, PgctlError
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.errors import ExitCode, Failure, OutcomeUnknown, PgctlError
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, CallResult, failure_in
 from pgctl.rest.operation import A, Operation, Q
@@ -40,7 +40,6 @@ class RequestOutcome(StrEnum):
 
 SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutcome.STARTED, RequestOutcome.SCHEDULED})
 NO_ADDRESS = "the address of its API is not known. Check the agent on its host"
-_NO_ANSWER = frozenset({RequestOutcome.UNREACHABLE, RequestOutcome.UNKNOWN})
 _TRIALS_TIMEOUT = 9.0
 """Seconds for one request that waits while a member tests its databases and logins."""
 LONGEST = 7 * 86400.0
@@ -122,7 +121,7 @@ def ask_status_after_trials(context: CommandContext, members: Sequence[Member]) 
 
 def explain(context: CommandContext, *members: Member) -> list[Explanation]:
     """Asks the members what their agents are doing, and why. A member that does not answer gets `NO_EXPLANATION`."""
-    answers = context.client.call_all([get_call(member, schema.EXPLAIN) for member in members], budget=Seconds(2.0))
+    answers = context.client.call_all([get_call(member, schema.EXPLAIN) for member in members], budget=context.budget(2.0))
     return [explanation_document.read(answer.document) for answer in answers]
 
 
@@ -141,8 +140,13 @@ def describe_job_step(explanation: Explanation) -> str | None:
 
 
 def ask(context: CommandContext, member: Member, operation: Operation[Q, A], request: Q, *, otherwise: str) -> A:
-    """Returns the member's answer. Without one, it raises PgctlError with the message `otherwise` and the reason."""
+    """Returns the member's answer. Without one, it raises PgctlError with the message `otherwise` and the reason.
+
+    It raises OutcomeUnknown instead if the request may have changed something all the same.
+    """
     result = call(context, member, operation, request)
+    if result.outcome is RequestOutcome.UNKNOWN and operation.may_change_something(request):
+        raise OutcomeUnknown(f"{member.name} has not confirmed the request", detail=result.text)
     answer = result.read(operation)
     if answer is None:
         failure = Failure("its agent is too old for this") if result.is_unsupported else result.failure
@@ -175,14 +179,17 @@ def send(
 
 
 def send_to_any(context: CommandContext, cluster: Cluster, operation: Operation[Q, Any], request: Q) -> MemberResult | None:
-    """Tries the leader's agent, then the others, and returns the first answer. Returns None if no agent answers."""
+    """Tries the leader's agent, then the others, and returns the first result. Returns None if no agent is reached.
+
+    A request that may have arrived is not sent to the next agent, or the first one could repeat it at any later time.
+    """
     for member in sorted(cluster.members, key=lambda member: member.name != cluster.leader_name):
         api_call = ApiCall.for_operation(member, operation, request)
         (answer,) = context.client.call_all((api_call,), budget=context.budget(5.0))
         if answer.access_problem is AccessProblem.AGENT_CERTIFICATE:
             context.warn(f"the certificate of {member.name} cannot be verified, see ctl.cacert: {answer.problem}")
         result = read_answer(answer)
-        if result.outcome not in _NO_ANSWER:
+        if result.outcome is not RequestOutcome.UNREACHABLE:
             return result
     return None
 
@@ -196,7 +203,7 @@ _SETTING_TO_CHECK: Mapping[ApiAnswer | None, str] = {
 
 
 def read_answer(answer: CallResult) -> MemberResult:
-    """Maps an answer to a result: 202 is scheduled, any other 2xx done, 5xx failed, and the rest refused."""
+    """Maps an answer to a result: 202 is scheduled, any other 2xx done, 5xx failed or unknown, and the rest refused."""
     name = answer.call.name
     if not answer.call.api_url:
         return MemberResult(name, RequestOutcome.UNREACHABLE, NO_ADDRESS)
@@ -207,7 +214,7 @@ def read_answer(answer: CallResult) -> MemberResult:
         return MemberResult(name, RequestOutcome.UNKNOWN if answer.unknown else RequestOutcome.UNREACHABLE, answer.problem)
     status = answer.response.status
     body = answer.response.text
-    text = body.strip().split("\n", 1)[0][:2000]
+    text = "" if api_answers.is_page(body) else body.strip().split("\n", 1)[0][:2000]
     result = MemberResult(name, RequestOutcome.DONE, text, status=status, body=body, answer=api_answers.recognize(text))
     error = failure_in(answer.response) if text else None
     if status in (401, 403):
@@ -216,7 +223,10 @@ def read_answer(answer: CallResult) -> MemberResult:
         return result._replace(outcome=RequestOutcome.SCHEDULED)
     if status < 300:
         return result
-    outcome = RequestOutcome.FAILED if status >= 500 else RequestOutcome.REFUSED
+    if answer.call.may_change_something and answer.leaves_outcome_open:
+        outcome = RequestOutcome.UNKNOWN
+    else:
+        outcome = RequestOutcome.FAILED if status >= 500 else RequestOutcome.REFUSED
     return result._replace(outcome=outcome, text=text or f"answered {status}", error=error)
 
 
@@ -228,6 +238,13 @@ def _as_access_refusal(result: MemberResult, error: Failure | None) -> MemberRes
     return result._replace(
         outcome=RequestOutcome.REFUSED, text=f"{result.text or result.status}{hint}", error=None if hint else error
     )
+
+
+def settled_outcome(result: MemberResult) -> Outcome:
+    """Returns what a command records of a change that has ended with this result."""
+    if result.outcome is RequestOutcome.UNKNOWN:
+        return Outcome.UNKNOWN
+    return Outcome.DONE if result.outcome in SUCCESSFUL else Outcome.REFUSED
 
 
 def exit_code(results: Sequence[MemberResult]) -> ExitCode:

@@ -62,7 +62,6 @@ def await_service(context: CommandContext, before: Cluster, started: Collection[
     It waits for the members that were in service `before`, and for those in `started`. After that it waits a little for the
     findings that the change has caused, and only warns of those that remain.
     """
-    context.withdrawal_hint = ""
     service = Runner(context, before).wait(partial(judge_service, before, started), Detail.VERDICT)
     context.warn(*service.warnings)
     return service.missing
@@ -79,12 +78,14 @@ def judge_service(before: Cluster, started: Collection[str], seen: Observation) 
     else:
         missing = _why_not_serving(before, seen.keys, seen.reading, started)
     if missing is not None:
-        return seen.wait("service", missing, NO_PROGRESS_TIMEOUT, distances=replay_lags(seen)) or ServiceResult(missing)
+        return seen.wait("service", missing, NO_PROGRESS_TIMEOUT, distances=replay_lags(seen)).or_else(
+            ServiceResult(missing)
+        )
     if wait := _await_possible_delays(before, started, seen):
         return wait
     problems = _new_problems(before, seen.keys, seen.reading, started)
     report_timeout = 2 * seen.keys.settings.loop_wait + _REPORT_TIMEOUT
-    if problems and (wait := seen.wait_at_most("reports", problems[0], report_timeout)):
+    if problems and (wait := seen.wait_for_details("reports", problems[0], report_timeout)):
         return wait
     return ServiceResult(missing=None, warnings=problems)
 
@@ -97,7 +98,7 @@ def _await_possible_delays(before: Cluster, started: Collection[str], seen: Obse
     lags = {name: lag for name, lag in replay_lags(seen).items() if name in names}
     if not names:
         return None
-    return seen.wait_at_most("replay", f"{names[0]} has WAL to replay", _REPORT_TIMEOUT, distances=lags)
+    return seen.wait_for_details("replay", f"{names[0]} has WAL to replay", _REPORT_TIMEOUT, distances=lags)
 
 
 def _why_not_serving(before: Cluster, latest: Cluster, reading: Reading, started: Collection[str]) -> str | None:

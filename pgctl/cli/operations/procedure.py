@@ -6,7 +6,7 @@ The `runner` reads, sends, waits and prints. `preview` calls the same function w
 for the confirmation prompt.
 
 No condition blocks. One that has to wait returns what `Observation.wait` gives it, and is called again with the next
-observation. `Observation.wait` gives None once the time is up, and the condition then returns a result, usually a failure.
+observation. Once the time is up that gives a `TimeUp`, which is no result: the condition must say what follows from it.
 """
 
 import math
@@ -14,8 +14,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, NamedTuple, NoReturn, TypeVar
 
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.member_operations import MemberResult
 from pgctl.model.members.member import Member
@@ -64,7 +65,7 @@ class Progress(NamedTuple):
 
 
 class Wait(NamedTuple):
-    """A condition does not hold yet, and there is time left. Only `Observation.wait` and `wait_at_most` make one."""
+    """A condition does not hold yet, and there is time left. Only the methods of `Observation` make one."""
 
     subject: str
     """This key identifies the wait from one observation to the next, so that its time keeps running."""
@@ -73,6 +74,24 @@ class Wait(NamedTuple):
     progress: Progress
     notes: Mapping[str, str]
     """A line of progress for each member, by name. It is printed whenever it changes."""
+
+    def or_else(self, _result: object) -> "Wait":
+        return self
+
+
+class TimeUp:
+    """A condition does not hold, and its time is up. It is neither true nor false, so nobody can take it for success."""
+
+    def __init__(self, reason: str) -> None:
+        self.reason = reason
+        """What was still missing, to follow "because"."""
+
+    def or_else(self, result: R) -> R:
+        """Returns the result that the condition has if its time is up."""
+        return result
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError("a wait whose time is up is neither true nor false")
 
 
 class Again(NamedTuple):
@@ -127,6 +146,11 @@ class Observation:
         """The cluster as the DCS and the members' answers show it together."""
         return self.reading.picture
 
+    @property
+    def is_time_up(self) -> bool:
+        """Whether --timeout has expired."""
+        return self.time_limit is not None and self.now >= self.time_limit
+
     def answer(self, name: str) -> PeerStatus:
         """Returns the member's fresh answer, which says that it is unreachable if there is none."""
         return self.reading.answer_by_name.get(name) or PeerStatus(name, reachable=False)
@@ -144,23 +168,16 @@ class Observation:
         distances: Mapping[str, int] | None = None,
         is_at_work: bool = False,
         notes: Mapping[str, str] | None = None,
-    ) -> Wait | None:
-        """Returns a Wait, or None once there was no progress for `patience` seconds. --timeout replaces that limit.
+    ) -> Wait | TimeUp:
+        """Returns a Wait, or a TimeUp once there was no progress for `patience` seconds. --timeout replaces that limit.
 
         `distances` says how far each member is from the goal, such as the bytes of WAL to replay. It is progress if one of
         them is smaller than ever before, or if the caller passes `is_at_work` because an agent reports ongoing work.
         `subject`, `reason` and `notes` become the fields of the Wait.
         """
-        progress = self.since(subject)
-        shorter_distances = {
-            name: distance
-            for name, distance in (distances or {}).items()
-            if distance < progress.distances.get(name, math.inf)
-        }
-        if shorter_distances or is_at_work:
-            progress = Progress(self.now, self.reading, {**progress.distances, **shorter_distances})
+        progress = self._progress(subject, distances or {}, is_at_work=is_at_work)
         deadline = progress.at + patience if self.time_limit is None else self.time_limit
-        return Wait(subject, reason, progress, notes or {}) if self.now < deadline else None
+        return Wait(subject, reason, progress, notes or {}) if self.now < deadline else TimeUp(reason)
 
     def wait_at_most(
         self,
@@ -171,12 +188,27 @@ class Observation:
         distances: Mapping[str, int] | None = None,
         notes: Mapping[str, str] | None = None,
     ) -> Wait | None:
-        """Returns a Wait for something that the procedure can do without, or None after `longest` seconds of no progress.
+        """Returns a Wait for something that may never come, or None after `longest` seconds of no progress.
 
-        A short --timeout ends this wait early, but unlike with `wait`, a long one does not prolong it.
+        Only the whole wait shows that it does not come. So --timeout does not shorten it, but ends the command.
         """
-        wait = self.wait(subject, reason, longest, distances=distances, notes=notes)
-        return wait if wait is not None and self.now < wait.progress.at + longest else None
+        progress = self._progress(subject, distances or {}, is_at_work=False)
+        return Wait(subject, reason, progress, notes or {}) if self.now < progress.at + longest else None
+
+    def wait_for_details(
+        self, subject: str, reason: str, longest: float, *, distances: Mapping[str, int] | None = None
+    ) -> Wait | None:
+        """Waits as `wait_at_most` does, for something that only adds to a known result. --timeout ends this wait."""
+        return None if self.is_time_up else self.wait_at_most(subject, reason, longest, distances=distances)
+
+    def _progress(self, subject: str, distances: Mapping[str, int], *, is_at_work: bool) -> Progress:
+        progress = self.since(subject)
+        shorter_distances = {
+            name: distance for name, distance in distances.items() if distance < progress.distances.get(name, math.inf)
+        }
+        if shorter_distances or is_at_work:
+            return Progress(self.now, self.reading, {**progress.distances, **shorter_distances})
+        return progress
 
 
 class Step(ABC, Generic[R]):
@@ -208,12 +240,13 @@ class Step(ABC, Generic[R]):
         """
         return {}
 
-    def titles(self) -> tuple[str, str]:
-        """Returns two phrases for the message after Ctrl-C: what this step requests, and what has not begun yet.
+    def change(self, seen: Observation) -> Change | None:
+        """Returns what the step's request is for, or None if it changes nothing."""
+        return None
 
-        A phrase is like "restart of db2". Either may be empty.
-        """
-        return "", ""
+    def outcome(self, result: R) -> Outcome | None:
+        """Returns what the step's result says about its change, or None if the answers say all."""
+        return None
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
         """Returns the arguments of the `pgctl flush` that withdraws the request, if one still can."""

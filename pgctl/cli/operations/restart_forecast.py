@@ -17,7 +17,8 @@ from pgctl.cli.output import times
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts
-from pgctl.model.overview.forecast import Forecast, cautions, of_restart
+from pgctl.model.overview.announcement import Announcement
+from pgctl.model.overview.forecast import cautions, of_restart
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -143,7 +144,7 @@ def _describe_conditions(options: RestartOptions) -> str:
     return if_pending + if_older
 
 
-def predict(context: CommandContext, restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> Forecast:
+def predict(context: CommandContext, restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> Announcement:
     """Returns the forecast for --dry-run, after asking the members whether they would accept the request."""
     options = restart.options
     unready = forecast.find_unready_members(context, restart.members, busy=options.scheduled_at is None)
@@ -160,7 +161,7 @@ def predict(context: CommandContext, restart: RollingRestart, seen: Observation,
 
 def _build_forecast(
     restart: RollingRestart, seen: Observation, unready: Mapping[str, str], down: Mapping[str, str]
-) -> Forecast:
+) -> Announcement:
     """Returns what the procedure would do. Members in `unready` would refuse, and those in `down` confirm no commits."""
     cluster = restart.before
     options = restart.options
@@ -184,7 +185,7 @@ def _build_forecast(
     return _with_commits_warning(expected, restart, down)
 
 
-def _with_commits_warning(expected: Forecast, restart: RollingRestart, down: Mapping[str, str]) -> Forecast:
+def _with_commits_warning(expected: Announcement, restart: RollingRestart, down: Mapping[str, str]) -> Announcement:
     """Adds to the forecast that commits will wait, if the only possible synchronous standby restarts."""
     cluster = restart.before
     standby = _only_synchronous_candidate(cluster, restart.members, down)

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import NamedTuple
 
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
 from pgctl.cli.operations import jobs, member_operations, outcome, runner
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
@@ -30,6 +31,7 @@ from pgctl.model.overview.expectations import Expected
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.premises import Premises
 from pgctl.primitives.units import parse_duration, parse_seconds
 from pgctl.rest import operations
 from pgctl.rest.client import PendingCall
@@ -130,6 +132,10 @@ class Turn(NamedTuple):
         return cls(result, tried=restarts.testable_changes(member), was_leader=member.name == before.leader_name)
 
 
+def restart_title(name: str) -> str:
+    return f"the restart of {name}"
+
+
 def may_have_left_server_down(result: MemberResult) -> bool:
     """Returns whether the server may have been stopped and not started again."""
     return result.answer in (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING) or result.outcome is RequestOutcome.UNKNOWN
@@ -148,7 +154,7 @@ def _await_dcs(seen: Observation) -> Wait | str | None:
     if seen.store_error is None:
         return None
     reason = f"the DCS does not answer ({seen.store_error})"
-    return seen.wait("DCS", reason, seen.keys.settings.ttl) or reason
+    return seen.wait("DCS", reason, seen.keys.settings.ttl).or_else(reason)
 
 
 def await_others(seen: Observation, options: RestartOptions) -> Wait | str | None:
@@ -169,11 +175,13 @@ def await_others(seen: Observation, options: RestartOptions) -> Wait | str | Non
         patience = restarts.longest_start(cluster) if may_retry_forever else options.longest_restart(cluster)
         subject = f"{'start' if may_retry_forever else 'restart'} of {name}"
         wait = seen.wait(subject, f"{name} restarts", patience, notes={name: _AWAITING_RESTART})
-        return wait or f"{name} did not come up again"
+        return wait.or_else(f"{name} did not come up again")
     if (down_member := restarts.member_left_down(cluster, seen.restarted)) is not None:
         return f"{down_member} did not come up again"
     if cluster.leader is not None and request_conflicts.under_way(cluster, seen.reading.now) is not None:
-        return seen.wait("switchover", "a switchover is under way", options.longest_restart(cluster))
+        return seen.wait("switchover", "a switchover is under way", options.longest_restart(cluster)).or_else(
+            "a switchover has not ended"
+        )
     return None
 
 
@@ -188,9 +196,11 @@ class RestartServer(Step[Turn]):
     broken: Collection[str] = field(default=(), kw_only=True)
     """These standbys did not stream before the first turn, so no turn waits for them to stream."""
 
-    def titles(self) -> tuple[str, str]:
-        not_begun = f"restart of {', '.join(self.later)}" if self.later else ""
-        return f"restart of {self.member.name}", not_begun
+    def change(self, seen: Observation) -> Change:
+        return Change(restart_title(self.member.name), premises=Premises.of(seen.keys))
+
+    def outcome(self, result: Turn) -> Outcome:
+        return member_operations.settled_outcome(result.result)
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
         return self.member.name, "restart"
@@ -230,7 +240,7 @@ class RestartServer(Step[Turn]):
         if not without_stream or not membership.is_leading(seen.picture.cluster.leader_member):
             return None
         reason = f"{without_stream[0]} does not stream"
-        return seen.wait("stream", reason, outcome.NO_PROGRESS_TIMEOUT, distances=outcome.replay_lags(seen)) or reason
+        return seen.wait("stream", reason, outcome.NO_PROGRESS_TIMEOUT, distances=outcome.replay_lags(seen)).or_else(reason)
 
     def _skip_primary_if_untried(self, seen: Observation, member: Member) -> Turn | None:
         """Keeps the primary from being the first to try a change that a standby could have tried."""
@@ -310,7 +320,7 @@ class RestartServer(Step[Turn]):
             return Turn.not_needed(name, response.status)
         if response.answer is ApiAnswer.BUSY and self.options.pending:
             wait = seen.wait("busy", f"{name} is busy", self.options.longest_restart(seen.keys))
-            return Again(wait) if wait else Turn.of(response)
+            return Again(wait) if isinstance(wait, Wait) else Turn.of(response)
         result = _follow_job(seen, request) if response.answer is ApiAnswer.RESTART_UNFINISHED else response
         if isinstance(result, Wait):
             return result
@@ -346,7 +356,8 @@ class RestartServer(Step[Turn]):
         longest = restarts.longest_start(seen.keys)
         # A member that has not answered has no state. One that says "running" has yet to answer a query.
         may_still_start = status.state in (*restarts.IN_TRANSITION, State.RUNNING, "")
-        if may_still_start and (wait := seen.wait("own answer", f"{name} {text}", longest, notes={name: _AWAITING_RESTART})):
+        wait = seen.wait("own answer", f"{name} {text}", longest, notes={name: _AWAITING_RESTART})
+        if may_still_start and isinstance(wait, Wait):
             return wait
         return Turn.of(MemberResult(name, RequestOutcome.FAILED, f"it {text}", answer=ApiAnswer.RESTART_FAILED))
 
@@ -408,15 +419,14 @@ def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
     job = member_operations.describe_job(explanation)
     if job is not None or not explanation.answered:
         note = member_operations.describe_job_step(explanation) or job or "its agent does not answer"
-        if wait := seen.wait(
-            "job", f"{name} restarts", jobs.NO_NEWS_TIMEOUT, is_at_work=job is not None, notes={name: note}
-        ):
+        wait = seen.wait("job", f"{name} restarts", jobs.NO_NEWS_TIMEOUT, is_at_work=job is not None, notes={name: note})
+        if isinstance(wait, Wait):
             return wait
     new_events = _restart_events(seen.keys, name) - _restart_events(request.keys, name)
     event = min(new_events, key=lambda new_event: new_event.at, default=None)
     if event is None:
         wait = seen.wait("event", f"{name} has not reported its restart", DEFAULT_TIMEOUT)
-        return wait or answer._replace(outcome=RequestOutcome.UNKNOWN)
+        return wait.or_else(answer._replace(outcome=RequestOutcome.UNKNOWN))
     if event.failed:
         text = f"{ApiAnswer.RESTART_FAILED}: {event.failed}"
         return MemberResult(name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)

@@ -3,25 +3,27 @@
 A *procedure* is a function that chooses the next `Step`. A step has a precondition, a request, and an end condition. Each
 condition is called with an `Observation` of the cluster, and returns a `Wait` for as long as it does not hold.
 
-The runner also updates the message that Ctrl-C would print. It decides nothing.
+Every wait for a cluster goes through the runner, which outlasts an outage of the DCS. It tells the outbox what each request
+is for, and how it has ended. It decides nothing.
 """
 
 import shlex
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.member_operations import MemberResult
-from pgctl.cli.operations.procedure import Again, Detail, Observation, Procedure, R, SentRequest, Sources, Step, Wait
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.operations.procedure import Again, Detail, Observation, Procedure, R, SentRequest, Sources, Step, TimeUp, Wait
 from pgctl.model.members.member import Member
 from pgctl.model.overview import restarts
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.errors import StoreUnreachable, TimeIsUp
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall, PendingCall
 from pgctl.rest.operation import Operation, Q
@@ -33,6 +35,9 @@ _FAST_POLL_INTERVAL = Seconds(0.25)
 _SLOW_POLL_INTERVAL = Seconds(1.0)
 _FAST_POLL_PERIOD = 5.0
 
+Phases = Callable[[Observation], Mapping[str, str]]
+"""Returns a sentence for each phase that has been reached, by the phase's name."""
+
 
 class Runner:
     """This is one run of a procedure on one cluster. `seen` is its latest observation."""
@@ -43,6 +48,7 @@ class Runner:
         time_limit = None if context.options.timeout is None else context.deadline()
         reading = Reading(cluster.scope, self._wall_time(), cluster, answers=tuple(answers))
         self.seen = Observation(reading, context.clock.now(), time_limit)
+        self._last_sources: Sources | None = None
 
     def run(
         self, procedure: Procedure[R], report: Callable[[R], None] = lambda _: None, detail: Detail = Detail.STATUSES
@@ -66,9 +72,7 @@ class Runner:
                 self._show_wait(result.wait)
                 self._context.clock.sleep(_FAST_POLL_INTERVAL)
                 continue
-            # The step has ended: its request can no longer be withdrawn, and the next step's waits begin anew.
-            self._context.withdrawal_hint = ""
-            self.seen = replace(self.seen, waits={})
+            self.seen = replace(self.seen, waits={})  # the next step's waits begin anew
             results.append(result)
             report(result)
         return results
@@ -78,11 +82,27 @@ class Runner:
         condition: Callable[[Observation], Wait | R],
         detail: Detail = Detail.STATUSES,
         explained: Sequence[Member] = (),
+        phases: Phases = lambda _: {},
     ) -> R:
-        """Reads the cluster until the condition gives a result, and returns that."""
-        result = self._poll(self._with_restart_tracking(condition), lambda: Sources(detail, explained))
+        """Reads the cluster until the condition gives a result, and returns that. Each of the `phases` is printed once."""
+        condition = self._with_phases(self._with_restart_tracking(condition), phases, self._context.clock.now())
+        result = self._poll(condition, lambda: Sources(detail, explained))
         self.seen = replace(self.seen, waits={})
         return result
+
+    def wait_until(
+        self, missing: Callable[[Cluster], str | None], patience: float, phases: Phases = lambda _: {}
+    ) -> Cluster | TimeUp:
+        """Returns the keys once `missing` finds nothing missing in them. --timeout replaces `patience`.
+
+        `missing` returns a clause such as "db2 does not stream". It is called only with keys that were just read.
+        """
+
+        def condition(seen: Observation) -> Wait | TimeUp | Cluster:
+            reason = missing(seen.keys) if seen.store_error is None else f"the DCS does not answer ({seen.store_error})"
+            return seen.keys if reason is None else seen.wait("keys", reason, patience)
+
+        return self.wait(condition, Detail.KEYS, phases=phases)
 
     def take(self, step: Step[R]) -> R:
         """Carries out a single step, and returns its result. It skips the precondition, which the command has checked."""
@@ -93,13 +113,15 @@ class Runner:
     def _carry_out(self, step: Step[R]) -> R | Again:
         """Sends the step's request, and polls until its end condition gives a result. Each phase is printed once."""
         context = self._context
-        self._set_withdrawal_hint(step, request=None)
-        self._announce(step)
+        change = step.change(self.seen)
+        if change is not None:
+            context.outbox.begin(change)
+            context.print_status(f"waiting for {change.title}")
+        self._advise_withdrawal(step, request=None)
         sent_at = context.clock.now()
         answers_or_call = step.send(context, self.seen)
         answers = () if isinstance(answers_or_call, PendingCall) else answers_or_call
         request = SentRequest(sent_at, self.seen.reading, answers, was_answered_at_once=bool(answers))
-        printed_phases: set[str] = set()
 
         def collect_answer_and_choose_sources() -> Sources:
             """Stores a pending call's answer in `request` once it has come, and returns what is to be read next."""
@@ -109,24 +131,31 @@ class Runner:
                 request = request._replace(answers=(member_operations.read_answer(answer),))
             return step.sources(self.seen, request)
 
-        def print_phases_and_check_end(seen: Observation) -> Wait | Again | R:
-            self._set_withdrawal_hint(step, request)
-            for key, sentence in step.phases(seen, request).items():
-                if key not in printed_phases:
-                    printed_phases.add(key)
-                    context.print_message(f"{seen.now - sent_at:6.1f}s  {sentence}")
+        def check_end(seen: Observation) -> Wait | Again | R:
+            self._advise_withdrawal(step, request)
             return step.end(seen, request)
 
-        return self._poll(print_phases_and_check_end, collect_answer_and_choose_sources)
+        condition = self._with_phases(check_end, lambda seen: step.phases(seen, request), sent_at)
+        result = self._poll(condition, collect_answer_and_choose_sources)
+        outcome = Outcome.REFUSED if isinstance(result, Again) else step.outcome(result)
+        if change is not None and outcome is not None:
+            context.outbox.settle(outcome)
+        return result
 
-    def _announce(self, step: Step[R]) -> None:
-        """Shows what the step requests, and records that for the message after Ctrl-C."""
-        context = self._context
-        requested, not_begun = step.titles()
-        if requested:
-            context.sent_requests[:] = [requested]
-            context.not_begun = not_begun
-            context.print_status(f"waiting for the {requested}" + (f", then for the {not_begun}" if not_begun else ""))
+    def _with_phases(
+        self, condition: Callable[[Observation], R], phases: Phases, began: float
+    ) -> Callable[[Observation], R]:
+        """Wraps a condition so that each new phase is printed first, with the seconds since `began`."""
+        printed_phases: set[str] = set()
+
+        def print_and_check(seen: Observation) -> R:
+            for key, sentence in phases(seen).items():
+                if key not in printed_phases:
+                    printed_phases.add(key)
+                    self._context.print_message(f"{seen.now - began:6.1f}s  {sentence}")
+            return condition(seen)
+
+        return print_and_check
 
     def _with_restart_tracking(self, condition: Callable[[Observation], R]) -> Callable[[Observation], R]:
         """Wraps a condition so that each observation first records which members are restarting.
@@ -141,12 +170,18 @@ class Runner:
         return note_and_check
 
     def _poll(self, condition: Callable[[Observation], Wait | R], sources: Callable[[], Sources]) -> R:
-        """Reads the cluster until the condition returns something other than a Wait, and returns that."""
+        """Reads the cluster until the condition returns something other than a Wait, and returns that.
+
+        Raises TimeIsUp if the condition would wait beyond --timeout.
+        """
         context = self._context
         began = context.clock.now()
         while isinstance(result := condition(self._observe(sources())), Wait):
+            if self.seen.is_time_up:
+                raise TimeIsUp("--timeout has expired", detail=result.reason)
             self._show_wait(result)
-            pause = _FAST_POLL_INTERVAL if context.clock.now() - began < _FAST_POLL_PERIOD else _SLOW_POLL_INTERVAL
+            interval = _FAST_POLL_INTERVAL if context.clock.now() - began < _FAST_POLL_PERIOD else _SLOW_POLL_INTERVAL
+            pause = Seconds(max(0.0, min(interval, context.seconds_until_timeout())))
             if self.seen.store_error is None:
                 context.wait_for_change(self.seen.keys, pause)
             else:
@@ -176,7 +211,12 @@ class Runner:
             str(member.name): explanation for member, explanation in zip(sources.explained, answers, strict=True)
         }
         now = context.clock.now()
-        self.seen = replace(self.seen, reading=reading, now=now, store_error=store_error, explanations=explanations)
+        latest = replace(self.seen, reading=reading, now=now, store_error=store_error, explanations=explanations)
+        # A reading that --timeout has cut short does not show that the DCS or a member has stopped answering.
+        is_incomplete = store_error is not None or not all(answer.answered for answer in reading.answers)
+        is_cut_short = latest.is_time_up and is_incomplete and sources == self._last_sources
+        self.seen = replace(self.seen, now=now) if is_cut_short else latest
+        self._last_sources = sources
         return self.seen
 
     def _ask_members(self, keys: Cluster, sources: Sources) -> Reading:
@@ -195,13 +235,14 @@ class Runner:
     def _wall_time(self) -> datetime:
         return datetime.fromtimestamp(self._context.clock.wall(), UTC)
 
-    def _set_withdrawal_hint(self, step: Step[R], request: SentRequest | None) -> None:
-        """Sets the hint, printed after Ctrl-C, that says how the step's request can still be withdrawn."""
-        flush_arguments = step.withdrawal(self.seen, request)
-        command = shlex.join(("pgctl", "flush", self.seen.keys.scope, *flush_arguments))
-        self._context.withdrawal_hint = (
-            f"Until the server begins to stop, `{command}` withdraws it." if flush_arguments else ""
-        )
+    def _advise_withdrawal(self, step: Step[R], request: SentRequest | None) -> None:
+        """Tells the outbox how the step's request can still be withdrawn, or else followed."""
+        scope = self.seen.keys.scope
+        if flush_arguments := step.withdrawal(self.seen, request):
+            flush = shlex.join(("pgctl", "flush", scope, *flush_arguments))
+            self._context.outbox.advise(f"Until the server begins to stop, `{flush}` withdraws it.")
+        elif step.withdrawal(self.seen, None):  # it is too late by now
+            self._context.outbox.advise(f"`{shlex.join(('pgctl', 'status', scope))}` shows how it proceeds.")
 
 
 def call_with_progress(
@@ -210,6 +251,8 @@ def call_with_progress(
     """Sends a request that takes long, and prints what the member's job waits for until the answer comes."""
     pending = context.client.begin(ApiCall.for_operation(member, operation, request), budget=context.budget(timeout))
     while (answer := pending.answer(_SLOW_POLL_INTERVAL)) is None:
+        if context.seconds_until_timeout() < -_SLOW_POLL_INTERVAL:
+            return MemberResult(member.name, RequestOutcome.UNKNOWN, "no answer before --timeout expired")
         if not context.quiet:
             (explanation,) = member_operations.explain(context, member)
             if job_step := member_operations.describe_job_step(explanation):

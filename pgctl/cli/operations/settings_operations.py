@@ -1,14 +1,16 @@
 """Changes the cluster-wide settings through the leader's agent, else through another agent, else in the DCS itself."""
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.cli import target
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.operations.procedure import Detail, Observation, Wait
+from pgctl.cli.operations.runner import Runner
 from pgctl.dcs.store import Rejected
 from pgctl.model.members.member import Member, RejectedParameter
 from pgctl.model.reports.api_answers import ApiAnswer
@@ -16,12 +18,14 @@ from pgctl.model.server.server_config import OverriddenSetting
 from pgctl.model.settings import config_owners, postgresql_section
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values, merge
-from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 from pgctl.primitives.units import show_list
 from pgctl.rest import operations
 
 _REPORT_TIMEOUT = 5.0
 """Seconds for an agent that has read new parameters to check them, reload its server, and report."""
+_LATE_WRITE_TIMEOUT = 3.0
+"""Seconds for a write whose answer was lost to show in the DCS."""
 _STATUSES_OF_KNOWN_REQUEST = (200, 403, 503)
 """An agent that knows the requests for pause and resume answers them with one of these HTTP statuses."""
 
@@ -39,13 +43,37 @@ class ParameterCheck(NamedTuple):
     overridden: MembersByOverride = MappingProxyType({})
 
 
-def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], action: str) -> str:
+def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], title: str) -> str:
     """Merges `patch` into the settings. Returns "" if an agent did that, or a remark if it was written to the DCS itself.
 
-    `action` names the change in the message after Ctrl-C, such as "a change of pg_hba".
-    Raises PgctlError, OutcomeUnknown, StoreUnreachable.
+    `title` names the change for the command's ending, such as "the change of pg_hba". Raises PgctlError and
+    StoreUnreachable if it was not made, and OutcomeUnknown if it may have been.
     """
-    context.sent_requests.append(action)
+    context.outbox.begin(Change(title, advice="`pgctl show-config` shows whether it was stored."))
+    try:
+        remark = _send_patch(context, cluster, patch)
+    except OutcomeUnknown:
+        if not is_stored_after_all(context, cluster, patch):
+            raise
+        remark = ""
+    context.outbox.settle(Outcome.DONE)
+    return remark
+
+
+def is_stored_after_all(context: CommandContext, before: Cluster, patch: Mapping[str, object]) -> bool:
+    """Waits a little for a patch whose answer was lost, and returns whether the settings have it."""
+
+    def has_patch(seen: Observation) -> Wait | bool:
+        config = seen.keys.config
+        if seen.store_error is None and config is not None and merge.patch_settings(config, dict(patch))[0] == config:
+            return True
+        return seen.wait_for_details("settings", "the change is not confirmed", _LATE_WRITE_TIMEOUT) or False
+
+    return Runner(context, before).wait(has_patch, Detail.KEYS)
+
+
+def _send_patch(context: CommandContext, cluster: Cluster, patch: Mapping[str, object]) -> str:
+    """Sends the patch to an agent, or else writes it to the DCS. Returns and raises as `change` does."""
     result = member_operations.send_to_any(context, cluster, operations.PATCH_SETTINGS, patch)
     if result is not None and result.status == 403 and patch.keys() == {"pause"}:
         # An account with an operator's rights may not change settings. But it may use the requests for pause and resume.
@@ -58,6 +86,8 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
     # An agent without a login refuses dangerous settings from other hosts. Whoever can write to the DCS may still set them.
     if result.answer is ApiAnswer.ASKS_NO_LOGIN:
         return write(context, cluster, patch, why=f"{result.member} has no restapi.authentication")
+    if result.outcome is RequestOutcome.UNKNOWN:
+        raise OutcomeUnknown(f"{result.member} has not confirmed the change", detail=result.text)
     if result.outcome is not RequestOutcome.DONE:
         raise PgctlError(f"{result.member} refused", detail=result.text)
     return ""
@@ -99,15 +129,14 @@ def await_pending_restarts(context: CommandContext, cluster: Cluster, restarts: 
     if not awaited:
         return
 
-    def have_all_reported(current: Cluster) -> bool:
-        """Removes the members that have reported from `awaited`, and returns whether none is left."""
+    def why_not_reported(current: Cluster) -> str | None:
+        """Removes the members that have reported from `awaited`, and names those that are left."""
         awaited.difference_update(
             member.name for member in current.members if _has_pending_restart_for(member, restarts.get(member.name) or ())
         )
-        return not awaited
+        return f"no pending restart shows for {show_list(sorted(awaited))}" if awaited else None
 
-    with suppress(StoreUnreachable):
-        context.read_until(cluster.scope, context.deadline(cluster.settings.loop_wait + _REPORT_TIMEOUT), have_all_reported)
+    Runner(context, cluster).wait_until(why_not_reported, cluster.settings.loop_wait + _REPORT_TIMEOUT)
     if awaited:
         context.warn(f"no pending restart shows for {show_list(sorted(awaited))} yet: check `pgctl list` before you restart")
 
@@ -155,8 +184,5 @@ def write(context: CommandContext, cluster: Cluster, patch: Mapping[str, object]
     kind = config_owners.kind_of_patch(patch)
     write_outcome = context.store(cluster.scope).change_config(cluster, document, kind, budget=context.budget())
     if isinstance(write_outcome, Rejected):
-        raise OutcomeUnknown(
-            "another user changed the settings meanwhile",
-            hint="An agent may have made this change all the same: `pgctl show-config` shows it.",
-        )
+        raise PgctlError("nothing was changed: another user changed the settings meanwhile", hint="Run the command again.")
     return f"{why}: written to the DCS itself"

@@ -98,7 +98,7 @@ class ChangeMaintenanceMode(Step[Results]):
             return ()
         problem = f"{late_members} has not followed the change of maintenance mode"
         # An agent reads the setting in one cycle, and shows it in its key by the next.
-        if wait := seen.wait("agents", problem, 2 * seen.keys.settings.loop_wait + 10):
+        if isinstance(wait := seen.wait("agents", problem, 2 * seen.keys.settings.loop_wait + 10), Wait):
             return wait
         raise seen.store_error or PgctlError(problem, hint=AFTER_PARTIAL_STOP if self.turns_on else AFTER_PARTIAL_START)
 
@@ -113,7 +113,7 @@ class ResumeWithPrimary(ChangeMaintenanceMode):
         needs_no_primary = seen.keys.settings.standby_cluster is not None  # any of its servers may become the leader
         if needs_no_primary or membership.is_leading(seen.keys.leader_member):
             return None
-        if wait := seen.wait("primary", "the primary has not started", DEFAULT_TIMEOUT):
+        if isinstance(wait := seen.wait("primary", "the primary has not started", DEFAULT_TIMEOUT), Wait):
             return wait
         failed = [member_operations.describe(result) for result in self.started if result.outcome not in SUCCESSFUL]
         raise seen.store_error or PgctlError(
@@ -141,7 +141,7 @@ class StopServers(Step[Results]):
             member.name for member in seen.keys.members if member.name in stopped and member.state != State.STOPPED
         ]
         wait = (
-            seen.wait_at_most("keys", f"{late_members[0]} has not reported its stop", DEFAULT_TIMEOUT)
+            seen.wait_for_details("keys", f"{late_members[0]} has not reported its stop", DEFAULT_TIMEOUT)
             if late_members
             else None
         )

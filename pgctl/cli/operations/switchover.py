@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from pgctl.cli import target
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext, local_user
 from pgctl.cli.operations import member_operations
 from pgctl.cli.operations import switchover_course as course
@@ -30,6 +31,7 @@ from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.premises import Premises
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Seconds
@@ -113,7 +115,7 @@ def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest
                 _with_failsafe_leader(seen.keys, statuses.values()), request, statuses, seen.reading.now, action, final=True
             )
         except RequestRefused as refusal:
-            if wait := seen.wait("candidate", refusal.detail, election.CATCH_UP_WITHIN):
+            if isinstance(wait := seen.wait("candidate", refusal.detail, election.CATCH_UP_WITHIN), Wait):
                 return wait
             raise
         return None
@@ -181,10 +183,18 @@ class Switchover(Step[SwitchoverResult]):
         if scheduled_at is not None and not sent.answers:
             detail = "the agent did not answer; `pgctl list` shows what is scheduled"
             wait = seen.wait("answer", "the agent has not answered", DEFAULT_TIMEOUT)
-            return wait or SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail)
+            return wait.or_else(SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail))
         if scheduled_at is not None:
             return SwitchoverResult(ExitCode.DONE, "scheduled", f"for {times.to_text(scheduled_at)}")
         return None if self.is_followed else SwitchoverResult(ExitCode.DONE, "ordered", "not waited for")
+
+    def change(self, seen: Observation) -> Change:
+        action = "switchover" if self.request.switchover else "failover"
+        time = f" at {times.to_text(self.request.scheduled_at)}" if self.request.scheduled_at else ""
+        return Change(f"the {action} of {seen.keys.scope}{time}", is_followed=True, premises=Premises.of(seen.keys))
+
+    def outcome(self, result: SwitchoverResult) -> Outcome | None:
+        return {ExitCode.DONE: Outcome.DONE, ExitCode.FAILED: Outcome.REFUSED}.get(result.code)
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return course.sources(seen, request)
@@ -207,6 +217,9 @@ class StepBySwitchover(Step[R]):
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
         return self.switchover_step.send(context, seen)
+
+    def change(self, seen: Observation) -> Change:
+        return self.switchover_step.change(seen)
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return self.switchover_step.sources(seen, request)

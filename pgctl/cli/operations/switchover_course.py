@@ -80,7 +80,7 @@ def follow(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait 
     reason = f"{missing} has not ended" if phases.has_new_leader(before, seen.keys) else "there is no new leader yet"
     detail = f"the command stopped waiting for {missing}, but the request may still be carried out"
     wait = seen.wait("promotion", reason, patience, is_at_work=is_at_work)
-    return wait or SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, seen.keys.leader_name)
+    return wait.or_else(SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, seen.keys.leader_name))
 
 
 def sources(seen: Observation, sent: SentRequest) -> Sources:
@@ -131,7 +131,7 @@ def _after_promotion(candidate: str | None, seen: Observation, sent: SentRequest
     }
     may_return = set(late) - lost_members - {leader_without_dcs(sent.keys, sent.before.answer_by_name)}
     reason = "; ".join(f"{name} does not stream" for name in late)
-    if may_return and (wait := seen.wait(_REJOIN, reason, _REJOIN_TIMEOUT)):
+    if may_return and isinstance(wait := seen.wait(_REJOIN, reason, _REJOIN_TIMEOUT), Wait):
         return wait
     causes = "".join(_describe_last_error(seen.answer(name)) for name in late)
     remark = f", but these members do not stream from it yet: {', '.join(late)}{causes}"
@@ -192,7 +192,7 @@ def _await_failure_reason(seen: Observation, sent: SentRequest) -> Wait | Switch
     3. Any other answer of the agent, except "status unknown", or else a general sentence.
     """
     wait_reason = "the leader has not said why it gave the request up"
-    if not sent.answers and (wait := seen.wait_at_most("answer", wait_reason, _REASON_TIMEOUT)):
+    if not sent.answers and (wait := seen.wait_for_details("answer", wait_reason, _REASON_TIMEOUT)):
         return wait
     informative = (result for result in sent.answers if result.text and result.answer is not ApiAnswer.STATUS_UNKNOWN)
     answer = next(informative, None)
@@ -201,7 +201,7 @@ def _await_failure_reason(seen: Observation, sent: SentRequest) -> Wait | Switch
         reason = describe_refusal(answer)
     else:
         reason = _recorded_failure_reason(sent.keys, seen.keys)
-    if not reason and (wait := seen.wait_at_most("event", wait_reason, _REASON_TIMEOUT)):
+    if not reason and (wait := seen.wait_for_details("event", wait_reason, _REASON_TIMEOUT)):
         return wait
     if not reason:
         reason = answer.text if answer else "the leader's agent gave it up; `pgctl explain` says why"
@@ -227,5 +227,5 @@ def _describe_failed_promotions(before: Cluster, latest: Cluster) -> str:
 
 
 def _new_events(before: Cluster, latest: Cluster) -> list[Event]:
-    earlier_events = phases.known_events(before)
-    return [event for event in phases.known_events(latest) if event not in earlier_events]
+    earlier_events = before.known_events
+    return [event for event in latest.known_events if event not in earlier_events]

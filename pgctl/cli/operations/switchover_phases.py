@@ -2,7 +2,6 @@
 
 from pgctl.cli.operations import monitor
 from pgctl.model.event_history import event_text
-from pgctl.model.event_history.events import Event
 from pgctl.model.members.member import Role, State
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -41,9 +40,9 @@ def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
 
 def _side_effects(before: Cluster, now: Cluster) -> list[str]:
     """Returns the sentences about side effects that the new events report, each once."""
-    earlier_events = {(event.at, event.member) for event in known_events(before)}
+    earlier_events = {(event.at, event.member) for event in before.known_events}
     sentences: list[str] = []
-    for event in known_events(now):
+    for event in now.known_events:
         if (event.at, event.member) not in earlier_events:
             sentences += event_text.side_effects(event)
     return list(dict.fromkeys(sentences))
@@ -76,8 +75,3 @@ def waiting_for(before: Cluster, now: Cluster) -> str | None:
         return f"the promotion of {now.leader_name}"
     _streaming, late = monitor.split_standbys(before, now)
     return ", ".join(late) or None
-
-
-def known_events(cluster: Cluster) -> tuple[Event, ...]:
-    """Returns all known events. A member's key has an event before the event history does."""
-    return (*cluster.event_history.events, *(event for member in cluster.members for event in member.recent_events))

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import drain_conditions as conditions
 from pgctl.cli.operations import drain_marks, member_operations
@@ -56,8 +57,11 @@ class _RemoveMark(Step[Stage]):
         hint = f"{name} stays drained. Try again, or end the drain at once with --no-wait."
         return conditions.wait_for(conditions.why_still_absent, name, seen, hint)
 
-    def titles(self) -> tuple[str, str]:
-        return f"end of the drain of {self.undraining.name}", ""
+    def change(self, seen: Observation) -> Change:
+        return Change(f"the end of the drain of {self.undraining.name}", advice="`pgctl list` shows the drains.")
+
+    def outcome(self, result: Stage) -> Outcome:
+        return Outcome.DONE
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         return (drain_marks.remove(context, seen.keys, self.undraining.name),)

@@ -1,11 +1,12 @@
 """Asks the user for a confirmation, a password or another answer.
 
-On a terminal there is no time limit. Otherwise the answer must be there already, as in `yes | pgctl ...`.
+On a terminal only --timeout limits the time. Otherwise the answer must be there already, as in `yes | pgctl ...`.
 """
 
 import fcntl
 import getpass
 import io
+import math
 import os
 import select
 import stat
@@ -17,7 +18,7 @@ import click
 
 from pgctl.cli.output import messages
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import PgctlError, UsageError
+from pgctl.primitives.errors import PgctlError, TimeIsUp, UsageError
 from pgctl.primitives.escapes import escape
 from pgctl.primitives.units import Seconds
 
@@ -67,6 +68,7 @@ def ask(question: str, hint: str, *, wraps: bool = True) -> str:
     if not _can_read():
         messages.write(sys.stderr, "\n")
         raise UsageError("an answer is needed, and stdin is not a terminal", hint=hint)
+    _await_answer()
     line = _read_line()
     if not line:
         messages.write(sys.stderr, "\n")
@@ -111,6 +113,18 @@ def _can_read() -> bool:
         return sys.stdin.isatty() or bool(select.select([sys.stdin.fileno()], [], [], _PIPED_ANSWER_TIMEOUT)[0])
     except (OSError, ValueError, io.UnsupportedOperation):
         return True  # a stream in memory: reading it cannot block
+
+
+def _await_answer() -> None:
+    """Waits until there is something to read. Raises TimeIsUp if --timeout expires first."""
+    click_context = click.get_current_context(silent=True)
+    seconds = click_context.obj.seconds_until_timeout() if click_context is not None else math.inf
+    if seconds == math.inf:
+        return
+    with suppress(OSError, ValueError):  # a stream in memory
+        if not select.select([sys.stdin.fileno()], [], [], max(0.0, seconds))[0]:
+            messages.write(sys.stderr, "\n")
+            raise TimeIsUp("--timeout has expired before the answer")
 
 
 def _read_line() -> str:

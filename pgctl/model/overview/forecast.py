@@ -4,7 +4,6 @@ The write downtime is not a guess: the event history records that of earlier eve
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import NamedTuple
 
 from pgctl.model.event_history.events import EventHistory, EventKind
 from pgctl.model.failover import election, holdups, promotion_losses, sync_candidate
@@ -12,6 +11,7 @@ from pgctl.model.failover.election import Assume, Election
 from pgctl.model.failover.promotion_losses import Kind, Wal
 from pgctl.model.members.member import Member
 from pgctl.model.overview import pictures
+from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, WritesWait
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import WalLag
 from pgctl.model.reports.peer_status import PeerStatus
@@ -21,43 +21,10 @@ from pgctl.model.stored.membership import is_streaming
 from pgctl.model.wal import lsns, replay
 from pgctl.primitives.units import show_bytes, show_duration, show_list
 
-NO_WAIT = "Writes will not pause."
-NO_LOSS = "No data will be lost."
 _NOTABLE_WAL = 1024**2
 """A candidate's replay is listed as a step of its own from this many bytes on."""
 _MAX_UNCERTAINTY_S = 5.0
 """A measured downtime predicts the next one only if its bounds are at most so many seconds apart."""
-
-
-class WritesWait(NamedTuple):
-    """The expected write downtime, as whole sentences in `text`, and as seconds in `last` if there is an estimate."""
-
-    text: str
-    last: float | None = None
-
-
-class Forecast(NamedTuple):
-    """What `action` would do. `loss` has whole sentences. Each of the `problems` would make the command exit with 1."""
-
-    action: str
-    steps: tuple[str, ...]
-    writes: WritesWait
-    loss: str
-    problems: tuple[str, ...] = ()
-
-
-def document(scope: str, forecast: Forecast) -> dict[str, object]:
-    """Returns the forecast as a document for JSON or YAML output."""
-    return {
-        "cluster": scope,
-        "action": forecast.action,
-        "result": "not possible as asked" if forecast.problems else "possible",
-        "steps": [step.strip() for step in forecast.steps],
-        "writes_wait": forecast.writes.text,
-        "writes_wait_s": forecast.writes.last,
-        "could_be_lost": forecast.loss,
-        "problems": list(forecast.problems),
-    }
 
 
 def measured_downtime(event_history: EventHistory, what: EventKind) -> WritesWait:
@@ -83,21 +50,21 @@ def measured_downtime(event_history: EventHistory, what: EventKind) -> WritesWai
 
 def of_switchover(
     cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], action: str = "switchover"
-) -> Forecast:
+) -> Announcement:
     """Returns the forecast of a switchover or failover."""
     steps = switchover_steps(cluster, request, statuses)
     if request.scheduled_at:
         steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *steps)
     lost = _losses_besides_commits(cluster, request, statuses)
     if request.switchover:
-        return Forecast(action, steps, _downtime_until_promoted(cluster, request, statuses), loss_with_all_wal(lost))
+        return Announcement(action, steps, _downtime_until_promoted(cluster, request, statuses), loss_with_all_wal(lost))
     also_lost = f" The promotion may also lose {' and '.join(lost)}." if lost else ""
     candidate = request.candidate or ""
     if cluster.leader is None:
         writes = _downtime_without_leader(candidate)
     else:
         writes = _downtime_until_promoted(cluster, request, statuses)
-    return Forecast(action, steps, writes, _wal_loss_of_failover(cluster, statuses, candidate) + also_lost)
+    return Announcement(action, steps, writes, _wal_loss_of_failover(cluster, statuses, candidate) + also_lost)
 
 
 def _wal_loss_of_failover(cluster: Cluster, statuses: Mapping[str, PeerStatus], candidate: str) -> str:
@@ -174,7 +141,7 @@ def of_restart(
     condition: str = "",
     *,
     moves: bool = False,
-) -> Forecast:
+) -> Announcement:
     """Returns the forecast of restarting `members` in this order. Those in `unready` are skipped, for the reason given.
 
     `when` says for when the restart is scheduled, and `condition` on which condition it is made. Each is empty, or a phrase
@@ -195,7 +162,7 @@ def of_restart(
             steps.append(_restart_of_standby(cluster, member, condition))
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     loss = f"Sessions on these servers will end. {NO_LOSS}" if members else NO_LOSS
-    return Forecast("restart", tuple(steps), writes, loss, problems)
+    return Announcement("restart", tuple(steps), writes, loss, problems)
 
 
 def _restart_of_standby(cluster: Cluster, member: Member, condition: str) -> str:
@@ -318,7 +285,7 @@ def of_reinit(
     unready: Mapping[str, str],
     data_go_first: Mapping[str, str],
     set_aside: Collection[str] = (),
-) -> Forecast:
+) -> Announcement:
     """Returns the forecast of cloning `members` again.
 
     `unready` says why a member is skipped, and `data_go_first` why its data must be deleted before the clone. The members
@@ -340,7 +307,7 @@ def of_reinit(
         problems = (*problems, "there is no leader, and there is nothing to clone")
     deleted = [name for name in names if name not in set_aside]
     loss = f"Any data that is only on {', '.join(deleted)} will be lost." if deleted else NO_LOSS
-    return Forecast("reinitialization", tuple(steps), writes, loss, problems)
+    return Announcement("reinitialization", tuple(steps), writes, loss, problems)
 
 
 def _eligible_by_keys(cluster: Cluster, standbys: Sequence[Member]) -> tuple[str, ...]:

@@ -17,6 +17,7 @@ class ApiAnswer(StrEnum):
     SWITCHOVER_FAILED = "Switchover failed"  # the reason may follow it
     FAILOVER_FAILED = "Failover failed"  # likewise
     STATUS_UNKNOWN = "status unknown"  # it follows "Switchover" or "Failover"
+    REQUEST_NOT_CONFIRMED = "failed to write failover key into DCS"  # also if the DCS has not answered
     ACCESS_DENIED = "Access is denied"
     CERTIFICATE_REQUIRED = "client certificate required"
     # These are pgctl's own, and the command line of an earlier release relies on them.
@@ -26,6 +27,8 @@ class ApiAnswer(StrEnum):
     FORGOTTEN = "forgotten"
     FILE_REFUSED = "the access file is refused"  # the reason follows it
     ASKS_NO_LOGIN = "this member does not ask who sends an order"  # it is part of a refusal
+    OUTCOME_UNKNOWN = "the outcome is not known"  # it is part of an answer that is no refusal
+    MAY_STILL_HAPPEN = "the request may still be carried out"  # likewise
 
 
 _WITH_REASON = (
@@ -34,6 +37,14 @@ _WITH_REASON = (
     ApiAnswer.SWITCHOVER_FAILED,
     ApiAnswer.FAILOVER_FAILED,
     ApiAnswer.FILE_REFUSED,
+)
+_PART_OF_A_TEXT = (ApiAnswer.ASKS_NO_LOGIN, ApiAnswer.STATUS_UNKNOWN, ApiAnswer.OUTCOME_UNKNOWN, ApiAnswer.MAY_STILL_HAPPEN)
+_OPEN_OUTCOMES = (
+    ApiAnswer.STATUS_UNKNOWN,
+    ApiAnswer.REQUEST_NOT_CONFIRMED,
+    ApiAnswer.RESTART_UNFINISHED,
+    ApiAnswer.OUTCOME_UNKNOWN,
+    ApiAnswer.MAY_STILL_HAPPEN,
 )
 
 
@@ -44,7 +55,24 @@ def recognize(text: str) -> ApiAnswer | None:
             return answer
     if text.endswith(ApiAnswer.BUSY):
         return ApiAnswer.BUSY
-    return next((answer for answer in (ApiAnswer.ASKS_NO_LOGIN, ApiAnswer.STATUS_UNKNOWN) if answer in text), None)
+    return next((answer for answer in _PART_OF_A_TEXT if answer in text), None)
+
+
+def leaves_outcome_open(status: int, body: str) -> bool:
+    """Returns whether a request may take effect, although it got this answer, which is no success.
+
+    A server's error without a reason may come from a proxy, or from a write to the DCS that got no answer.
+    """
+    if status < 500 or status == 501:  # Not Implemented
+        return False
+    first_line = body.strip().split("\n", 1)[0]
+    gives_no_reason = status != 503 or not first_line or is_page(body)
+    return gives_no_reason or recognize(first_line) in _OPEN_OUTCOMES
+
+
+def is_page(body: str) -> bool:
+    """Returns whether the body is a page of HTML, as Patroni and proxies send for some errors."""
+    return body.lstrip().startswith("<")
 
 
 def reason(text: str) -> str:

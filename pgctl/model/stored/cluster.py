@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple, NewType
 
-from pgctl.model.event_history.events import EventHistory
+from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.features.backups import BackupState
 from pgctl.model.features.upgrade import Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName
@@ -109,6 +109,11 @@ class Cluster(NamedTuple):
     def leader_member(self) -> Member | None:
         """The leader's own document; None without a leader or without its key."""
         return self.member(self.leader.name) if self.leader else None
+
+    @property
+    def known_events(self) -> tuple[Event, ...]:
+        """All known events. A member's key has an event before the event history does."""
+        return (*self.event_history.events, *(event for member in self.members for event in member.recent_events))
 
     def why_tagged(self, name: str, tag: str) -> str:
         """Returns the origin of a member's tag, as text to follow its name: a drain, or else its configuration."""

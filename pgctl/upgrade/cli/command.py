@@ -9,13 +9,14 @@ from collections.abc import Sequence
 import click
 
 from pgctl.cli import options, session
+from pgctl.cli.changes import consent
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, member_operations, outcome, permission
+from pgctl.cli.operations import member_operations, outcome, permission
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.session import Login
-from pgctl.model.overview.forecast import Forecast
+from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 from pgctl.primitives.units import show_count
@@ -157,7 +158,7 @@ def _render_fix_script(reading: Reading) -> CommandOutput:
 def _follow(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool) -> ExitCode:
     """Follows an upgrade that is under way. A dry run only reports it, because following also updates extensions."""
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, major.forecast_under_way(cluster)))
+        return context.print_output(consent.dry_run(cluster.scope, major.forecast_under_way(cluster)))
     return major_run.follow(context, cluster, login)
 
 
@@ -181,7 +182,7 @@ def _upgrade_major(
     else:
         announcement = major.forecast_in_place(cluster, reading, obstacles)
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, announcement))
+        return context.print_output(consent.dry_run(cluster.scope, announcement))
     hint = f"`{reading.command('upgrade', '--check', '--to', str(reading.to))}` says more."
     if is_live and not checks.blockers(obstacles, Method.IN_PLACE):
         hint += _IN_PLACE_HINT
@@ -197,7 +198,7 @@ def _upgrade_major(
 
 
 def _announce_and_confirm(
-    context: CommandContext, announcement: Forecast, question: str, refusal: str, hint: str, *, force: bool
+    context: CommandContext, announcement: Announcement, question: str, refusal: str, hint: str, *, force: bool
 ) -> None:
     """Prints what will be done, and asks `question`. Raises RequestRefused with `refusal` and `hint` for a blocker."""
     if announcement.problems:
@@ -221,7 +222,7 @@ def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
         problems=announcement.problems or major_run.read_blockers(context, cluster, operations.CHECK_ROLLBACK)
     )
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, announcement))
+        return context.print_output(consent.dry_run(cluster.scope, announcement))
     question = f"Roll {cluster.scope} back to its former major version?"
     hint = "`pgctl list` shows the members."
     _announce_and_confirm(context, announcement, question, "nothing was changed", hint, force=force)
@@ -241,7 +242,7 @@ def _fall_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
         problems=major_run.read_blockers(context, cluster, operations.FALL_BACK, former_leader)
     )
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, announcement))
+        return context.print_output(consent.dry_run(cluster.scope, announcement))
     question = f"Give up what only {cluster.upgrade.new_primary} has, and fall back to PostgreSQL {cluster.upgrade.former}?"
     _announce_and_confirm(
         context, announcement, question, "nothing was changed", "`pgctl explain` says why there is no leader.", force=force
@@ -259,7 +260,7 @@ def _cancel(context: CommandContext, cluster: Cluster, dry_run: bool, force: boo
         problems=major_run.read_blockers(context, cluster, operations.CANCEL)
     )
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, announcement))
+        return context.print_output(consent.dry_run(cluster.scope, announcement))
     hint = "`pgctl list` shows how it stands."
     skip_question = force or not prompt.is_interactive()
     _announce_and_confirm(
@@ -273,7 +274,7 @@ def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run:
     """Removes the remains of the former version. It asks only on a terminal, because scripts call it without --force."""
     announcement = major.forecast_finish(cluster, read.read_hosts(context, cluster))
     if dry_run:
-        return context.print_output(forecast.render(cluster.scope, announcement))
+        return context.print_output(consent.dry_run(cluster.scope, announcement))
     context.print_message(*announcement.steps)
     if announcement.steps and not force and prompt.is_interactive():
         prompt.confirm(f"Finish the upgrade of {cluster.scope}?")
@@ -309,7 +310,7 @@ def _upgrade_minor(context: CommandContext, cluster: Cluster, login: Login, dry_
     announcement = announcement._replace(steps=(*announcement.steps, *etcd.describe_steps(etcd_hosts)))
     if dry_run:
         announcement = announcement._replace(steps=(*announcement.steps, *proxies.describe_changes(proxy_changes)))
-        return context.print_output(forecast.render(cluster.scope, announcement))
+        return context.print_output(consent.dry_run(cluster.scope, announcement))
     if plan.blockers:
         raise RequestRefused(
             "nothing was restarted", detail="; ".join(plan.blockers), hint="All members must be healthy: `pgctl doctor`."

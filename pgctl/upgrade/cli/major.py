@@ -12,7 +12,8 @@ from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member
 from pgctl.model.overview import upgrade_status
-from pgctl.model.overview.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, pooler_steps
+from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, WritesWait
+from pgctl.model.overview.forecast import pooler_steps
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import is_leading, is_streaming
 from pgctl.primitives.units import show_bytes, show_duration, show_version
@@ -33,7 +34,7 @@ _WAIT_IN_PLACE = WritesWait(
 )
 
 
-def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle]) -> Forecast:
+def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle]) -> Announcement:
     """Returns the forecast of an upgrade in place, for --dry-run and the confirmation."""
     leader = reading.leader
     other_names = sorted(member.name for member in cluster.members if member.name != leader)
@@ -50,7 +51,7 @@ def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Iterable[Ob
         )
     else:
         steps.append("There is no standby that could take over, before or after.")
-    return Forecast(
+    return Announcement(
         "upgrade", tuple(steps), _WAIT_IN_PLACE, LOSS_UNTIL_COPIED, _problems(cluster, obstacles, Method.IN_PLACE)
     )
 
@@ -128,7 +129,7 @@ def assign(cluster: Cluster, reading: Reading) -> assignment.Assignment:
 
 def forecast_live(
     cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle], keep_rollback: bool = False
-) -> Forecast:
+) -> Announcement:
     """Returns the forecast of a live upgrade. With `keep_rollback` the former leader keeps the old version afterwards."""
     leader = reading.leader
     new_primary, copies = assign(cluster, reading)
@@ -163,7 +164,7 @@ def forecast_live(
     if cluster.settings.synchronous and cluster.settings.synchronous_mode_strict:
         write_downtime += " Commits will also wait until that standby confirms them."
     problems = _problems(cluster, obstacles, Method.LIVE, copies, new_primary)
-    return Forecast("upgrade", tuple(steps), WritesWait(write_downtime), loss, problems)
+    return Announcement("upgrade", tuple(steps), WritesWait(write_downtime), loss, problems)
 
 
 def _steps_after_handover(
@@ -184,13 +185,13 @@ def _any_eligible(members: Iterable[Member]) -> bool:
     return any(is_streaming(member) and not member.tags.nofailover for member in members)
 
 
-def forecast_under_way(cluster: Cluster) -> Forecast:
+def forecast_under_way(cluster: Cluster) -> Announcement:
     """Returns the forecast of a command that would only follow the upgrade, or the rollback, that is under way."""
     plan = cluster.upgrade
     step = (
         f"{cluster.scope} is already on its way to PostgreSQL {plan.to}. The command would follow that, and request nothing."
     )
-    return Forecast(
+    return Announcement(
         "return" if plan.is_rollback else "upgrade",
         (step,),
         WritesWait("The command adds no pause of writes."),
@@ -198,7 +199,7 @@ def forecast_under_way(cluster: Cluster) -> Forecast:
     )
 
 
-def forecast_cancel(cluster: Cluster) -> Forecast:
+def forecast_cancel(cluster: Cluster) -> Announcement:
     """Returns the forecast of --cancel."""
     plan = cluster.upgrade
     steps = [
@@ -206,7 +207,7 @@ def forecast_cancel(cluster: Cluster) -> Forecast:
     ]
     if plan.is_upgrade_subscriber(plan.new_primary) and not plan.is_rollback:
         steps.append(f"{plan.new_primary} is cloned from it, and becomes a standby again.")
-    return Forecast("cancellation", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
+    return Announcement("cancellation", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
 
 
 def describe_cancellation(cluster: Cluster) -> Iterator[str]:
@@ -234,7 +235,7 @@ def conclusion(cluster: Cluster) -> tuple[str, ...]:
     return (f"{cluster.scope} runs PostgreSQL {plan.to}. Left to do:", *(f"  - {task}" for task in todo))
 
 
-def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -> Forecast:
+def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -> Announcement:
     """Returns the forecast of --finish: the remains of former versions that it would remove."""
     plan = cluster.upgrade
     steps = list[str]()
@@ -245,7 +246,7 @@ def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -
             steps.append(f"{name} removes what it keeps, which is not known: {host}")
         else:
             steps += [f"{name} removes {path}" for path in host.kept]
-    return Forecast(
+    return Announcement(
         "finish",
         tuple(steps),
         WritesWait(NO_WAIT),

@@ -12,8 +12,8 @@ from pgctl.cli.session import Login
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.members.member import Member, State
 from pgctl.model.overview import agent_advice, forecast
+from pgctl.model.overview.announcement import Announcement
 from pgctl.model.overview.expectations import Expected
-from pgctl.model.overview.forecast import Forecast
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_list, show_version
@@ -168,7 +168,7 @@ def describe(cluster: Cluster, installed: InstalledSoftware) -> tuple[str, ...]:
     return (*lines, *agents.describe(installed.agents))
 
 
-def forecast_upgrade(cluster: Cluster, plan: Plan, installed: InstalledSoftware) -> Forecast:
+def forecast_upgrade(cluster: Cluster, plan: Plan, installed: InstalledSoftware) -> Announcement:
     """Returns the forecast of the plan, for --check and the confirmation."""
     # With `moves` the leader restarts by a switchover.
     restart_forecast = forecast.of_restart(cluster, plan.members, unready={}, moves=True)

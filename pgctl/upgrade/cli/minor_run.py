@@ -169,7 +169,7 @@ def _why_not_healthy(seen: Observation, name: str) -> str | None:
 
 def _wait_for_health(seen: Observation, problem: str) -> Wait | None:
     """Returns the wait for the problem to end, or None once the time for that is over."""
-    return seen.wait("health", problem, _HEALTHY_WITHIN, distances=outcome.replay_lags(seen))
+    return seen.wait("health", problem, _HEALTHY_WITHIN, distances=outcome.replay_lags(seen)).or_else(None)
 
 
 def _merge_results_by_member(results: Sequence[MemberResult]) -> list[MemberResult]:

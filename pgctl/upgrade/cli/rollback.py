@@ -7,7 +7,8 @@ from collections.abc import Collection, Iterator, Mapping
 
 from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import Step, UpgradePlan
-from pgctl.model.overview.forecast import Forecast, WritesWait, pooler_steps
+from pgctl.model.overview.announcement import Announcement, WritesWait
+from pgctl.model.overview.forecast import pooler_steps
 from pgctl.model.stored.cluster import Cluster
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.rules import assignment
@@ -56,7 +57,7 @@ def members_with_space(reports: Mapping[str, HostReport | str]) -> tuple[str, ..
     return tuple(name for name, host in reports.items() if isinstance(host, HostReport) and host.can_copy(host.size))
 
 
-def forecast(cluster: Cluster, may_clone: Collection[str] = ()) -> Forecast:
+def forecast(cluster: Cluster, may_clone: Collection[str] = ()) -> Announcement:
     """Returns the forecast of a rollback. `may_clone` are the members that have the disk space for a clone."""
     plan = cluster.upgrade
     leader = cluster.leader_name or ""
@@ -68,7 +69,7 @@ def forecast(cluster: Cluster, may_clone: Collection[str] = ()) -> Forecast:
         problems.append(cluster_view.rollback_state(cluster) or _NO_ROLLBACK_MEMBER)
     if blocker := assignment.strict_mode_blocker(cluster, copies, plan.keeper):
         problems.append(blocker)
-    return Forecast("return", steps, WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, tuple(problems))
+    return Announcement("return", steps, WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, tuple(problems))
 
 
 def _rollback_steps(cluster: Cluster, copies: Collection[str]) -> tuple[str, ...]:
@@ -97,7 +98,7 @@ def _rollback_steps(cluster: Cluster, copies: Collection[str]) -> tuple[str, ...
     return tuple(steps)
 
 
-def forecast_fallback(cluster: Cluster) -> Forecast:
+def forecast_fallback(cluster: Cluster) -> Announcement:
     """Returns the forecast of a rollback without a leader, whose last writes the former version may lack."""
     plan = cluster.upgrade
     loss = f"what {plan.new_primary} has written, and {plan.leader} has not received"
@@ -106,6 +107,6 @@ def forecast_fallback(cluster: Cluster) -> Forecast:
         "Sequences are moved past the values in their columns. Materialized views may be stale.",
         f"If {plan.new_primary} returns, its data are set aside, and it becomes a standby.",
     )
-    return Forecast(
+    return Announcement(
         "return", steps, WritesWait(f"Writes will resume when {plan.leader} is promoted."), f"The cluster loses {loss}."
     )

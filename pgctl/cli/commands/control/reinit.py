@@ -11,6 +11,7 @@ from typing import NamedTuple
 import click
 
 from pgctl.cli import options, target
+from pgctl.cli.changes import consent
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, jobs, member_operations, outcome, permission
 from pgctl.cli.operations.jobs import JobState
@@ -131,7 +132,7 @@ def reinit(
         permission.check(context, members, schema.REINITIALIZE)
         unready = forecast.find_unready_members(context, members, busy=not force)
         predicted = of_reinit(cluster, members, refusals | unready, plans.may_delete_first, plans.set_aside)
-        return context.print_output(forecast.render(cluster.scope, predicted))
+        return context.print_output(consent.dry_run(cluster.scope, predicted))
     if refusals:
         detail = "; ".join(f"{name} {refusal}" for name, refusal in refusals.items())
         raise PgctlError(

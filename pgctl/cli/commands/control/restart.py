@@ -14,8 +14,9 @@ from typing import Any
 import click
 
 from pgctl.cli import options, target
+from pgctl.cli.changes import consent
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, member_operations, outcome, permission, restart_forecast, rolling_restart
+from pgctl.cli.operations import member_operations, outcome, permission, restart_forecast, rolling_restart
 from pgctl.cli.operations.fleet_restart import FleetRestart
 from pgctl.cli.operations.procedure import Detail, Observation, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, await_others, current_cluster
@@ -115,7 +116,7 @@ def _forecast_and_restart(context: CommandContext, plan: RollingRestart, runner:
         permission.check(context, plan.members, schema.RESTART)
         context.warn(*restart_forecast.warnings(plan, down_members))
         expected = restart_forecast.predict(context, plan, runner.seen, down_members)
-        return context.print_output(forecast.render(plan.before.scope, expected))
+        return context.print_output(consent.dry_run(plan.before.scope, expected))
     if plan.options.force or context.quiet:
         context.warn(*restart_forecast.warnings(plan, down_members))
     else:

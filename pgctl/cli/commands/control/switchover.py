@@ -12,6 +12,7 @@ from collections.abc import Mapping
 import click
 
 from pgctl.cli import choices, options, other_site, target
+from pgctl.cli.changes import consent
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, member_operations, outcome, permission
 from pgctl.cli.operations import switchover as switchover_operations
@@ -157,7 +158,7 @@ def _request(
     if dry_run:
         switchover_operations.rehearse(context, cluster, request, action)
         expected = of_switchover(cluster, request_if_due_now, statuses, action)
-        return context.print_output(forecast.render(cluster.scope, expected))
+        return context.print_output(consent.dry_run(cluster.scope, expected))
 
     if not force:
         _confirm(context, cluster, request, request_if_due_now, statuses, action)
@@ -200,7 +201,7 @@ def _confirm(
 ) -> None:
     """Shows the steps and the forecast, and asks the user whether to go ahead."""
     expected = of_switchover(cluster, request_if_due_now, statuses, action)
-    explanation = (*switchover_steps(cluster, request_if_due_now, statuses), *forecast.costs(expected))
+    explanation = (*switchover_steps(cluster, request_if_due_now, statuses), expected.writes.text, expected.loss)
     new_leader = "the best standby" if request.scheduled_at else describe_new_leader(cluster, request, statuses)
     question = f"{action.capitalize()} {cluster.scope} to {request.destination or new_leader}{_time_suffix(request)}?"
     forecast.confirm(context, cluster, question, *explanation)

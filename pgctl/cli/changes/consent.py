@@ -1,0 +1,89 @@
+"""Obtains the user's consent to a change. A "yes" covers only what was announced.
+
+A command passes a function that reads the cluster, makes all its checks, and returns a `Proposal`. The user may take long to
+answer, so that function runs again afterwards. The command then acts on the second proposal, if the answer covers it.
+"""
+
+from collections.abc import Callable
+from typing import Generic, NamedTuple, TypeVar
+
+from pgctl.cli import watch
+from pgctl.cli.context import CommandContext
+from pgctl.cli.output import prompt
+from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.cli.views import cluster_view
+from pgctl.model.overview import pictures
+from pgctl.model.overview.announcement import Announcement, document, objections
+from pgctl.primitives.errors import ExitCode, RequestRefused
+
+P = TypeVar("P")
+Ask = Callable[[CommandContext, Announcement], None]
+"""Shows an announcement and asks its question. It returns on yes, and otherwise raises as `prompt.confirm` does."""
+
+
+class Proposal(NamedTuple, Generic[P]):
+    """An announcement, with the plan that the command needs to carry it out."""
+
+    announcement: Announcement
+    plan: P
+
+
+def ask_with_steps(context: CommandContext, announcement: Announcement) -> None:
+    """Prints the steps, the costs and the warnings, and asks."""
+    context.print_message(*announcement.lines)
+    context.warn(*announcement.warnings)
+    prompt.confirm(announcement.question)
+
+
+def ask_with_members(context: CommandContext, announcement: Announcement) -> None:
+    """Prints the table of the members, and then asks as `ask_with_steps` does."""
+    if announcement.cluster is not None:
+        picture = pictures.draw(announcement.cluster)
+        context.print_tables(cluster_view.render((picture,), for_people=watch.is_for_people(context)))
+    ask_with_steps(context, announcement)
+
+
+def obtain(context: CommandContext, propose: Callable[[], Proposal[P]], *, force: bool, ask: Ask = ask_with_members) -> P:
+    """Returns the plan to which the user has consented, made from a reading that is younger than the answer.
+
+    Nobody is asked with `force`, or if the announcement has no question. Raises what `propose` and `ask` raise, and
+    RequestRefused if the answer no longer covers the change and nobody can be asked again.
+    """
+    proposal = propose()
+    while not force and proposal.announcement.question:
+        accepted = proposal.announcement
+        ask(context, accepted)
+        if prompt.assumes_yes():  # no time has passed
+            return _proceed(context, proposal)
+        proposal = propose()
+        reasons = "; ".join(objections(accepted, proposal.announcement))
+        if not reasons:
+            return _proceed(context, proposal)
+        if proposal.announcement.question and not prompt.is_interactive():
+            raise RequestRefused(
+                "nothing was changed, because the answer no longer covers what would happen",
+                detail=reasons,
+                hint="Run the command again.",
+            )
+        context.warn(f"while the question waited, {reasons}")
+    context.warn(*proposal.announcement.warnings)
+    return _proceed(context, proposal)
+
+
+def _proceed(context: CommandContext, proposal: Proposal[P]) -> P:
+    context.outbox.announcement = proposal.announcement
+    return proposal.plan
+
+
+def dry_run(scope: str, announcement: Announcement) -> CommandOutput:
+    """Returns an announcement as the output of --dry-run. The exit code is the one that the command is expected to have."""
+    value = document(scope, announcement)
+    verdict = f"The request is {'not possible now' if announcement.problems else 'possible'}. Nothing was changed."
+    table = Table(tuple(value), (tuple(_cell_text(field) for field in value.values()),))
+    code = ExitCode.FAILED if announcement.problems else ExitCode.DONE
+    warnings = (*announcement.warnings, *announcement.problems)
+    return CommandOutput((*announcement.lines, verdict), table, value, warnings, code)
+
+
+def _cell_text(field: object) -> str:
+    return "; ".join(map(str, field)) if isinstance(field, list) else str(field or "")
