@@ -26,24 +26,14 @@ the last three on the server's command line, so that `ALTER SYSTEM` cannot chang
 
 | parameter | default | accepted |
 |---|---|---|"""
-_FORMER = {
-    "maximum_delay_on_syncnode": "0",
-    "failover_catchup_timeout": "0",
-    "primary_probe_timeout": "0",
-    "prewarm_timeout": "0",
-    "analyze_after_promotion": "false",
-    "host_silence_timeout": "0",
-    "maximum_backup_age": "0",
-    "pooler_reset": "off",
-    "pooler_refusal": "off",
-    "read_port_lag_check": "off",
-    "read_port_affinity": "off",
-}
-"""The values that bring back the behaviour from before a setting existed."""
 _NOTES = {
     "primary_start_timeout": "it also limits a crash recovery that is preferred to a failover which would lose a slot",
     "member_slots_ttl": "with 0 a standby also keeps no extra WAL for a rewind of the primary",
     "notify": "`format: json` sends the same body to every receiver",
+    "pooler_reset": "with `off` one client can get another's settings and rows; `pending` acts as `off`",
+    "pooler_refusal": "with `off` or `pending` clients wait for a primary",
+    "read_port_lag_check": "with `off` or `pending` these get clients too",
+    "read_port_affinity": "with `off` or `pending` they are spread, and a cancel request may miss its query",
 }
 OTHERS = """\
 | `wal_retrieve_retry_interval` | 1s | any. With Patroni's 5s, a reconnecting standby delays synchronous commits |
@@ -69,8 +59,7 @@ def page() -> str:
 
 
 def _meaning(row: settings_table.Setting) -> str:
-    former = f"earlier builds behaved as with `{_FORMER[row.name]}`" if row.name in _FORMER else ""
-    return "; ".join(filter(None, (row.meaning, _NOTES.get(row.name), former)))
+    return "; ".join(filter(None, (row.meaning, _NOTES.get(row.name))))
 
 
 def _range(row: settings_table.Setting) -> str:
