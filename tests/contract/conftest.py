@@ -2,7 +2,7 @@
 
 import signal
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -177,10 +177,10 @@ def _backend(kind: str, request: pytest.FixtureRequest, tmp_path: Path) -> Backe
     return served(kind, server, server.port, uuid.uuid4().hex)
 
 
-def served(kind: str, server: Server, port: int, name: str) -> Backend:
-    """A cluster of that name on a server, reached at that port."""
+def served(kind: str, server: Server, port: int, name: str, more: Mapping[str, object] | None = None) -> Backend:
+    """A cluster of that name on a server, reached at that port, with `more` options."""
     launcher = EVERY[kind]
-    options = {**launcher.options(server, port), **launcher.apart(server, name)}
+    options = {**launcher.options(server, port), **launcher.apart(server, name), **(more or {})}
     found = backend_of(StoreSection(launcher.kind or kind, options, f"test-{name}", "prod"))
     bare, admit = found.make, launcher.admit
 

@@ -2,8 +2,9 @@
 
 As with Patroni, keys are annotations. The cluster's keys are on ConfigMaps or on Endpoints, and members' keys are on their
 pods. The keys `status`, `sync` and `failover` are *spread*: Patroni gives each of their fields an annotation of its own, and
-they are joined for reading. A key that Patroni does not know has its own object. The leader lock may be on a Lease instead,
-whose fields are treated as annotations.
+they are joined for reading. Any other field of these keys goes into `pgctl/<key>.more`, so that it hides nothing from
+Patroni. A key that Patroni does not know has its own object. The leader lock may be on a Lease instead, whose fields are
+treated as annotations.
 
 Each write of pgctl leaves a *stamp*: a unique text in the annotation `pgctl/<key>`. So every write changes the object's
 version, a recreated key differs from the old one, and an empty document differs from none. Writes without a stamp are read
@@ -27,6 +28,7 @@ from typing import NamedTuple
 
 from pgctl.dcs import keys
 from pgctl.model.stored.cluster import Revision
+from pgctl.model.values import json_values
 
 Texts = Mapping[str, str]
 """Annotations of one object, by name."""
@@ -40,11 +42,7 @@ _SPREAD_KEYS: Mapping[str, tuple[str, ...]] = {
 _BY_FIELD = "by"
 """The field of a switchover request that names the requester. Patroni has no annotation for it."""
 _REQUESTER_ANNOTATION = "pgctl/failover.by"
-"""Holds a digest of the switchover request, a space, and the name of the requester.
-
-Patroni and earlier releases leave this annotation when they replace the request. The digest then no longer matches, so their
-request is not attributed to the earlier requester.
-"""
+"""Holds the name of the requester, after a digest (see `_digest`). Earlier releases read it here."""
 _JSON_ANNOTATIONS = frozenset({"optime", "quorum", "slots", "retain_slots", "lost_slots"})
 """Annotations that hold JSON instead of a plain string."""
 _KEYS_BY_SUFFIX: Mapping[str, tuple[str, ...]] = {
@@ -223,21 +221,28 @@ def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | 
 def _spread_key_annotations(
     key: str, value: str | None, stamp_annotation: Mapping[str, str | None]
 ) -> dict[str, str | None]:
-    """Returns an annotation for each field of the JSON document `value`, and removes the key's other annotations."""
-    cleared_fields: dict[str, str | None] = dict.fromkeys(_SPREAD_KEYS[key])
-    new_fields = _spread_document(value, _SPREAD_KEYS[key])
-    whole_text = value if new_fields is None else None  # a value that cannot be spread is stored whole
-    annotations = {**stamp_annotation, f"{_PREFIX}{key}.text": whole_text, **cleared_fields, **(new_fields or {})}
+    """Returns the annotations for the fields of the JSON document `value`, and removes the key's other annotations."""
+    document = _spreadable_document(key, value)
+    whole_text = value if document is None else None  # a value that cannot be spread is stored whole
+    other_fields = dict(document or {})
+    spread_fields = {name: _annotation_text(other_fields.pop(name, None)) for name in _SPREAD_KEYS[key]}
+    annotations = {**stamp_annotation, f"{_PREFIX}{key}.text": whole_text, **spread_fields}
+    digest = _digest(key, annotations)
     if key == keys.FAILOVER:
-        requester = json.loads(value).get(_BY_FIELD) if value and new_fields else None
-        annotations[_REQUESTER_ANNOTATION] = f"{_request_digest(annotations)}{requester}" if requester else None
+        requester = other_fields.pop(_BY_FIELD, None)
+        annotations[_REQUESTER_ANNOTATION] = f"{digest}{requester}" if requester else None
+    annotations[f"{_PREFIX}{key}.more"] = f"{digest}{_annotation_text(other_fields)}" if other_fields else None
     return annotations
 
 
-def _request_digest(annotations: Mapping[str, str | None]) -> str:
-    """Returns a hash of the switchover request's stamp and fields, followed by a space."""
-    request = [annotations.get(name) for name in (f"{_PREFIX}{keys.FAILOVER}", *_SPREAD_KEYS[keys.FAILOVER])]
-    return f"{hashlib.blake2b(json.dumps(request).encode(), digest_size=6).hexdigest()} "
+def _digest(key: str, annotations: Mapping[str, str | None]) -> str:
+    """Returns a hash of a spread key's stamp and spread fields, followed by a space.
+
+    It begins each annotation that holds further fields. Patroni and earlier releases leave those annotations when they
+    replace the document. The digest then no longer matches, so their document does not inherit the fields of the former one.
+    """
+    texts = [annotations.get(name) for name in (f"{_PREFIX}{key}", *_SPREAD_KEYS[key])]
+    return f"{hashlib.blake2b(json.dumps(texts).encode(), digest_size=6).hexdigest()} "
 
 
 def acquisition_annotations(name: str, stamp: str, ttl: int, now: str, before: Texts | None) -> dict[str, str | None]:
@@ -328,22 +333,28 @@ def _read_spread_key(annotations: Texts, key: str) -> StoredKey | None:
     if not fields and whole_text is not None:
         return _stored_key(annotations, key, whole_text)
     document = {name: _parse_annotation(name, value) for name, value in fields.items()}
-    digest_and_requester = annotations.get(_REQUESTER_ANNOTATION, "")
-    if key == keys.FAILOVER and digest_and_requester.startswith(_request_digest(annotations)):
-        _, _, requester = digest_and_requester.partition(" ")
-        document[_BY_FIELD] = requester
+    document |= _further_fields(annotations, key)
     return _stored_key(annotations, key, json.dumps(document, separators=(",", ":"), ensure_ascii=False))
 
 
-def _spread_document(value: str | None, names: tuple[str, ...]) -> dict[str, str | None] | None:
-    """Converts a document to annotations; None if there is no value, or it is not an object with only these fields."""
-    try:
-        document = json.loads(value) if value is not None else None
-    except ValueError:
-        return None
-    if not isinstance(document, dict) or not set(document) <= {*names, _BY_FIELD}:
-        return None
-    return {name: _annotation_text(field_value) for name, field_value in document.items() if name != _BY_FIELD}
+def _further_fields(annotations: Texts, key: str) -> dict[str, object]:
+    """Returns the fields of a spread key that have no annotation of their own, if they belong to its present document."""
+    digest = _digest(key, annotations)
+    further_fields: dict[str, object] = {}
+    more = annotations.get(f"{_PREFIX}{key}.more", "")
+    if more.startswith(digest):
+        further_fields |= json_values.fields(json_values.load(more.removeprefix(digest)))
+    requester = annotations.get(_REQUESTER_ANNOTATION, "")
+    if key == keys.FAILOVER and requester.startswith(digest):
+        further_fields[_BY_FIELD] = requester.removeprefix(digest)
+    return further_fields
+
+
+def _spreadable_document(key: str, value: str | None) -> Mapping[str, object] | None:
+    """Parses the value of a spread key. Returns None unless it is an object that is empty or has a field to spread."""
+    document = None if value is None else json_values.mapping(json_values.load(value))
+    has_only_other_fields = document and document.keys().isdisjoint(_SPREAD_KEYS[key])
+    return None if has_only_other_fields else document
 
 
 def _annotation_text(value: object) -> str | None:

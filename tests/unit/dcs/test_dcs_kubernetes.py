@@ -116,6 +116,7 @@ def test_what_is_written_is_what_patroni_reads() -> None:
         "quorum": "0",
         "pgctl/sync": "S",
         "pgctl/sync.text": None,
+        "pgctl/sync.more": None,
     }
     assert layouts.annotations_for("status", '{"optime":5,"slots":{"a":5}}', "S") == {
         "optime": "5",
@@ -125,6 +126,7 @@ def test_what_is_written_is_what_patroni_reads() -> None:
         "local_commits": None,
         "pgctl/status": "S",
         "pgctl/status.text": None,
+        "pgctl/status.more": None,
     }
     assert layouts.annotations_for("failover", "{}", "S") == {
         "leader": None,
@@ -132,6 +134,7 @@ def test_what_is_written_is_what_patroni_reads() -> None:
         "scheduled_at": None,
         "pgctl/failover": "S",
         "pgctl/failover.text": None,
+        "pgctl/failover.more": None,
         "pgctl/failover.by": None,
     }
     assert layouts.annotations_for("members/a", "{}", "S") == {"status": "{}", "pgctl/member": "S"}
@@ -156,6 +159,25 @@ def test_any_text_comes_back(key: str, value: str) -> None:
     gone = layouts.annotations_for(key, None, "")
     left = {name: text for name, text in notes.items() if name not in gone}
     assert values(MAPS, thing(MAPS.object_of(key).name, 2, left)) == {}
+
+
+@pytest.mark.parametrize(("key", "field"), [("status", "optime"), ("sync", "quorum"), ("failover", "leader")])
+def test_a_field_that_patroni_lacks_hides_no_other_and_ends_with_its_document(key: str, field: str) -> None:
+    def read(notes: dict[str, str]) -> object:
+        return json.loads(values(MAPS, thing(MAPS.object_of(key).name, 1, notes))[key])
+
+    document = {field: "x", "of_a_later_release": ["\u00e4", 1]}
+    notes = {name: text for name, text in layouts.annotations_for(key, json.dumps(document), "S").items() if text}
+    assert notes[field] == "x"
+    assert read(notes) == document
+    assert read(notes | {field: "of Patroni"}) == {field: "of Patroni"}
+    assert read(notes | {f"pgctl/{key}": "of an earlier release"}) == {field: "x"}
+    assert read({name: text for name, text in notes.items() if name != field}) == {}
+
+
+def test_a_document_that_an_earlier_release_kept_whole_is_read() -> None:
+    text = '{"optime":5,"current_site":"a"}'
+    assert values(MAPS, thing("prod-leader", 1, {"pgctl/status": "S", "pgctl/status.text": text})) == {"status": text}
 
 
 def test_what_a_peer_writes_counts_more_than_a_text_kept_whole() -> None:
