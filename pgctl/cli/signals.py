@@ -1,6 +1,10 @@
 """Turns SIGTERM and SIGHUP into an interruption like Ctrl-C, so that a command still says what it has done."""
 
 import signal
+import sys
+
+_SERVICE = ["proxy", "follow"]
+"""systemd runs this command. It takes an end by SIGTERM for a clean stop, and the exit status 1 for a failure."""
 
 
 class Terminated(KeyboardInterrupt):
@@ -13,6 +17,8 @@ class _Signals:
 
 def install_handlers() -> None:
     """Handles SIGINT, SIGTERM and SIGHUP, except one that the caller has chosen to ignore, as nohup does."""
+    if sys.argv[1:3] == _SERVICE:
+        return
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, _interrupt)

@@ -43,7 +43,7 @@ def decide(
         result = objection
     error = result if isinstance(result, PgctlError) else None
     own_code = result.exit_code if isinstance(result, PgctlError) else result
-    has_changed_something = bool(record.titles(entries, Outcome.DONE, *OPEN))
+    has_changed_something = bool(record.titles(entries, Outcome.DONE, Outcome.UNFINISHED, *OPEN))
     if not has_changed_something:
         return _ending_without_change(own_code, error, entries)
     not_begun = _not_begun(entries, announcement)
@@ -84,18 +84,20 @@ def _exit_code(own_code: ExitCode, error: PgctlError | None, entries: Sequence[E
         # A command that returns its results has weighed them. A failure on one member then outweighs an unknown outcome.
         has_failed_elsewhere = error is None and any(entry.has_failed_somewhere for entry in entries)
         return own_code if has_failed_elsewhere else ExitCode.UNKNOWN
-    has_only_missed_the_result = isinstance(error, _CUT_SHORT) and not not_begun
+    has_work_left = bool(not_begun or record.titles(entries, Outcome.UNFINISHED))
+    has_only_missed_the_result = isinstance(error, _CUT_SHORT) and not has_work_left
     return ExitCode.UNKNOWN if has_only_missed_the_result else own_code
 
 
 def _not_begun(entries: Sequence[Entry], announcement: Announcement) -> list[str]:
-    begun = {entry.change.title for entry in entries if entry.recipients_by_outcome()}
+    begun = {entry.change.title for entry in entries if entry.recipients_by_outcome() or entry.seen_outcome is Outcome.DONE}
     return [title for title in announcement.changes if title not in begun]
 
 
 def _list_changes(entries: Sequence[Entry], not_begun: Sequence[str], *, has_printed_results: bool) -> list[str]:
     """Returns a line for each outcome, with its changes. A command's own results already say what has ended."""
     open_changes = {
+        "begun, and not finished": record.titles(entries, Outcome.UNFINISHED),
         "requested, and carried out all the same": record.titles(entries, Outcome.UNDER_WAY),
         "requested, and may still happen": record.titles(entries, Outcome.UNKNOWN),
     }

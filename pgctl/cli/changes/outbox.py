@@ -33,6 +33,8 @@ class Outbox:
         """What the user has consented to."""
         self.entries: list[Entry] = []
         self._current: Entry | None = None
+        self._enclosing: Entry | None = None
+        """The change of the innermost `carrying_out` block."""
         self._is_closed = False
         self._lock = threading.Lock()
 
@@ -52,7 +54,22 @@ class Outbox:
         """Records how the present change has ended, as the command has seen it."""
         if self._current is not None:
             self._current.seen_outcome = outcome
-            self._current = None
+            self._current = self._enclosing
+
+    @contextmanager
+    def carrying_out(self, title: str) -> Iterator[None]:
+        """Encloses the steps of a change that the command carries out itself. It is done only if the block ends.
+
+        Another change may begin within the block. Once that is settled, the requests are for this one again.
+        """
+        outer = self._enclosing
+        self.begin(Change(title, has_steps=True))
+        entry = self._enclosing = self.entries[-1]
+        try:
+            yield
+            entry.seen_outcome = Outcome.DONE
+        finally:
+            self._current = self._enclosing = outer
 
     @property
     def has_sent(self) -> bool:
@@ -139,6 +156,8 @@ class Outbox:
 
 
 def _accepted(change: Change) -> Outcome:
+    if change.has_steps:
+        return Outcome.UNFINISHED
     return Outcome.UNDER_WAY if change.is_followed else Outcome.DONE
 
 

@@ -18,6 +18,8 @@ class Outcome(Enum):
     REFUSED = auto()
     """It has ended without the effect that was asked for, and nothing more comes of it."""
     DONE = auto()
+    UNFINISHED = auto()
+    """It is done, but its change has further steps, which nobody takes once the command has ended."""
     UNDER_WAY = auto()
     """It was accepted, and its end was not seen."""
     UNKNOWN = auto()
@@ -39,6 +41,8 @@ class Change(NamedTuple):
     """Whole sentences on how to follow or withdraw it while it is open. They must be safe whether it happens or not."""
     premises: Premises | None = None
     """What an agent checks before it acts."""
+    has_steps: bool = False
+    """The command itself carries it out, step by step. So it stays unfinished until the command has settled it."""
 
 
 @dataclass

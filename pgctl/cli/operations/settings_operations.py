@@ -50,14 +50,19 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
     StoreUnreachable if it was not made, and OutcomeUnknown if it may have been.
     """
     context.outbox.begin(Change(title, advice="`pgctl show-config` shows whether it was stored."))
+    remark = store(context, cluster, patch)
+    context.outbox.settle(Outcome.DONE)
+    return remark
+
+
+def store(context: CommandContext, cluster: Cluster, patch: Mapping[str, object]) -> str:
+    """Merges `patch` into the settings, for a change that the caller begins and settles. Returns and raises as `change`."""
     try:
-        remark = _send_patch(context, cluster, patch)
+        return _send_patch(context, cluster, patch)
     except OutcomeUnknown:
         if not is_stored_after_all(context, cluster, patch):
             raise
-        remark = ""
-    context.outbox.settle(Outcome.DONE)
-    return remark
+        return ""
 
 
 def is_stored_after_all(context: CommandContext, before: Cluster, patch: Mapping[str, object]) -> bool:

@@ -41,15 +41,23 @@ def assumes_yes() -> bool:
     return click_context is not None and YES in click_context.meta
 
 
-def confirm(question: str, hint: str = "Use --force or --yes to go ahead without confirmation.") -> None:
+def confirm(question: str, hint: str = "") -> None:
     """Returns on yes. Raises Declined on no and on anything else, and UsageError when there is no answer to read."""
     if assumes_yes():
         return
+    hint = hint or _how_to_skip_the_question()
     answer = ask(f"{question} [y/N]: ", hint).strip()
     if answer.lower() in ("", "n", "no"):
         raise Declined("cancelled: nothing was changed")
     if answer.lower() not in ("y", "yes"):
         raise Declined(f'nothing was changed: "{answer}" is neither yes nor no', hint=hint)
+
+
+def _how_to_skip_the_question() -> str:
+    click_context = click.get_current_context(silent=True)
+    if click_context is not None and "force" not in click_context.params:
+        return "Use --yes to skip the question."
+    return "Use --force or --yes to go ahead without confirmation."
 
 
 def is_interactive() -> bool:
