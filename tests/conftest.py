@@ -19,7 +19,7 @@ from pathlib import Path
 import hypothesis
 import pytest
 
-from tests import programs
+from tests import isolation, programs
 from tests.contract import services, services_kubernetes
 from tests.fake_dns import Dns
 from tests.versions import beside_others, later_version, side_by_side
@@ -43,6 +43,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(tryfirst=True)  # before pytest chooses a temporary directory
 def pytest_configure(config: pytest.Config) -> None:
+    isolation.isolate(downloads=any("hosts" in Path(argument).parts for argument in config.args))
     # A shell has what it runs in the background ignore Ctrl-C; tests send it, and their processes inherit what we have.
     # To be told to end is as Ctrl-C: whatever the tests started is ended first.
     for each in (signal.SIGINT, signal.SIGTERM):

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from tests import isolation
 from tests.chaos import busy, hosts, play
 
 
@@ -32,4 +33,5 @@ def main(minutes: float, seed: int, first: int, rounds: int, dcs: str, sync: boo
 
 
 if __name__ == "__main__":
+    isolation.isolate()
     main()

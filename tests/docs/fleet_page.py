@@ -10,6 +10,7 @@ import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 
+from tests import isolation
 from tests.docs.pages import DOCS
 from tests.docs.quick_start import COMMAND, Shell
 from tests.e2e import fleet as fleets
@@ -40,5 +41,6 @@ def played(directory: Path) -> str:
 
 
 if __name__ == "__main__":
+    isolation.isolate()
     with tempfile.TemporaryDirectory() as place:
         sys.stdout.write(played(Path(place)))

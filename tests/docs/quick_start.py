@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from tests import isolation
 from tests.docs.pages import DOCS
 
 PAGE = DOCS / "guide/quick-start.md"
@@ -79,5 +80,6 @@ def played(shell: Shell) -> str:
 
 
 if __name__ == "__main__":
+    isolation.isolate()
     with tempfile.TemporaryDirectory() as directory, demo(Path(directory)) as opened:
         sys.stdout.write(played(opened))

@@ -21,7 +21,7 @@ from psycopg2.extensions import connection as Connection
 
 from pgctl.model.settings.settings_table import NEW_CLUSTER
 from pgctl.setup.configuration import ETCD_SETTINGS, ETCD_TIMERS
-from tests import process
+from tests import isolation, process
 from tests.contract import services
 from tests.e2e.cluster import Cluster
 
@@ -201,4 +201,5 @@ def main(minutes: float, dcs: str, timeout: int, fast_failover: bool) -> None:
 
 
 if __name__ == "__main__":
+    isolation.isolate()
     main()
