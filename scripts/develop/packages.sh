@@ -28,7 +28,7 @@ from_debian() {
         install_packages() { echo "$@"; }
         need_etcd; need_zookeeper; need_balancers; need_backups
         browser >/dev/null || need_browser
-        for each in patchelf apprise curl git strace; do command -v $each >/dev/null || echo $each; done
+        for each in patchelf apprise curl git strace zsh; do command -v $each >/dev/null || echo $each; done
         command -v etcdctl >/dev/null || echo etcd-client
         command -v ip >/dev/null || echo iproute2
         command -v systemd-analyze >/dev/null || echo systemd

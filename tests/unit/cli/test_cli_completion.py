@@ -74,6 +74,17 @@ def test_bash_asks_the_program(prod: FakeCluster, tmp_path: Path, line: str, las
     assert told.stdout.splitlines() == found
 
 
+@pytest.mark.needs("zsh")
+def test_zsh_completes_at_each_tab_if_it_autoloads_the_script(tmp_path: Path) -> None:
+    program = tmp_path / "pgctl"
+    program.write_text("#!/bin/sh\nprintf 'plain\\nswitchover\\n_\\n'\n", encoding="utf-8")
+    program.chmod(0o755)
+    in_completion = "typeset -A compstate; words=(pgctl sw); CURRENT=2; compadd() { print $completions }; compdef() { : }"
+    script = f"path=({tmp_path} $path); fpath=({SCRIPTS}); autoload -U _pgctl; {in_completion}; _pgctl; _pgctl"
+    told = subprocess.run(["zsh", "-fc", script], capture_output=True, text=True, check=True)
+    assert told.stdout.split() == ["switchover"] * 2
+
+
 def test_what_can_be_flushed(prod: FakeCluster) -> None:
     assert offered(prod, "flush", "prod", "") == {"a", "b", "c", "reinit", "restart", "switchover"}
     assert offered(prod, "flush", "") == {"prod", "a", "b", "c", "reinit", "restart", "switchover"}
