@@ -4,9 +4,11 @@
 - The number of values is limited, because each takes several hundred bytes of memory.
 - Aliases are limited, because a few lines of nested aliases can expand to more than fits into memory.
 - A repeated key is reported. PyYAML would silently drop the first value.
+- JSON is YAML too, except that it escapes an emoji as two halves, which libyaml refuses. Those are joined.
 - YAML 1.1 reads 01234 as 668, 2:30 as 150, and 1.10 as 1.1. Such values can be found, or be loaded with their text.
 """
 
+import json
 import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple
@@ -24,6 +26,14 @@ _BEING_COUNTED = -1
 """The size of a node while its children are counted. If a child leads back to such a node, an alias contains itself."""
 _OCTAL_OR_BASE_60 = r"[-+]?0[\d_]|.*:"
 """The beginning of a number such as `0644` or `2:30`."""
+_MISFITS = {
+    "timestamp": "there is no such date or time: correct it, or put quotes around a text",
+    "int": "this is no valid number: correct it, or put quotes around a text",
+}
+"""The explanations for a value that YAML cannot convert, by its type."""
+_OTHER_MISFIT = "a value is not of the type that its tag names"
+_SURROGATE_PAIR_OR_ESCAPE = r"(\\u[dD][89abAB]\w\w\\u[dD][c-fC-F]\w\w)|\\."
+"""Any other escape is matched too, so that an escaped backslash does not seem to begin a pair."""
 
 
 class Repeated(NamedTuple):
@@ -71,8 +81,19 @@ def _construct_with_text(loader: Any, node: Any) -> Converted:
     return Converted(node.value, yaml.SafeLoader.yaml_constructors[node.tag](loader, node))
 
 
-# This loader is for `keep_text`. It is a subclass, so that its constructors do not change those of PyYAML's own loader.
-_TEXT_LOADER: Any = type("TextLoader", (_LOADER,), {})
+def _construct_with_position(loader: Any, node: Any, deep: bool = False) -> Any:
+    """Makes a node's value. PyYAML's own error for a value that does not fit its type has no position, and quotes it."""
+    try:
+        return yaml.SafeLoader.construct_object(loader, node, deep)
+    except _Refused:
+        raise
+    except (ValueError, AttributeError, IndexError, KeyError, OverflowError) as error:
+        raise _Refused(_MISFITS.get(node.tag.rpartition(":")[2], _OTHER_MISFIT), node.start_mark) from error
+
+
+# These loaders are subclasses, so that their constructors do not change those of PyYAML's own loader.
+_VALUE_LOADER: Any = type("ValueLoader", (_LOADER,), {"construct_object": _construct_with_position})
+_TEXT_LOADER: Any = type("TextLoader", (_VALUE_LOADER,), {})  # for `keep_text`
 for _tag in ("bool", "int", "float", "null"):
     _TEXT_LOADER.add_constructor(f"tag:yaml.org,2002:{_tag}", _construct_with_text)
 for _tag in ("timestamp", "value", "merge"):  # a date, `=` and `<<`, which no setting has other than as text
@@ -94,7 +115,8 @@ def load(text: str, repeated: list[Repeated] | None = None, *, keep_text: bool =
     Of a repeated key the last value wins, as in Patroni. Each repetition is added to `repeated`. With `keep_text`, each key
     and value that YAML does not read as text is a `Converted`, so that the caller can decide what was meant.
     """
-    loader = _TEXT_LOADER if keep_text else _LOADER
+    loader = _TEXT_LOADER if keep_text else _VALUE_LOADER
+    text = _with_joined_surrogates(text)
     try:
         _check_limits(text)
         node = yaml.compose(text, _LOADER)
@@ -111,15 +133,32 @@ def load(text: str, repeated: list[Repeated] | None = None, *, keep_text: bool =
         raise ValueError(text_files.explain_yaml(error, text)) from error
     except RecursionError as error:
         raise ValueError("it is nested too deeply") from error
-    except (AttributeError, IndexError, KeyError) as error:  # PyYAML's, for a text such as `!!bool x`
-        raise ValueError("a value is not of the type that its tag names") from error
+
+
+def _with_joined_surrogates(text: str) -> str:
+    """Returns a text of JSON with one escape of YAML for each surrogate pair. Any other text is returned as it is.
+
+    Only in JSON is every backslash an escape. YAML has texts in which it stands for itself.
+    """
+
+    def join(escape: re.Match[str]) -> str:
+        character = json.loads(f'"{escape[1]}"') if escape[1] else ""
+        return f"\\U{ord(character):08x}" if character else escape[0]
+
+    if "\\ud" not in text.lower():
+        return text
+    try:
+        json.loads(text)
+    except (ValueError, RecursionError):
+        return text
+    return re.sub(_SURROGATE_PAIR_OR_ESCAPE, join, text)
 
 
 def retyped(text: str) -> list[Retyped]:
     """Returns the values that YAML changes in a text that `load` has accepted."""
     changed_values = []
     seen = set()
-    queue: list[tuple[str, Any]] = [("", yaml.compose(text, _LOADER))]
+    queue: list[tuple[str, Any]] = [("", yaml.compose(_with_joined_surrogates(text), _LOADER))]
     for key_path, node in queue:  # the queue grows during the loop
         if node is None or node in seen:  # an alias leads to a node a second time
             continue
