@@ -13,12 +13,7 @@ def refuse_duplicate(name: str, cluster: Cluster, client: MemberClient, budget: 
 
     A member key of this name proves nothing, because it may be the previous agent's. So its REST API is called.
     """
-    if other_name := sync.name_collision(name, [member.name for member in cluster.members]):
-        raise ConfigError(
-            f'PostgreSQL cannot tell the member "{name}" from "{other_name}"',
-            detail=f"It keeps {sync.LONGEST_NAME} bytes of a name.",
-            hint="Give this member another name.",
-        )
+    refuse_collision(name, cluster)
     namesake = cluster.member(name)
     if namesake is None or not namesake.api_url:
         return
@@ -31,3 +26,13 @@ def refuse_duplicate(name: str, cluster: Cluster, client: MemberClient, budget: 
         detail=f"it answers at {namesake.api_url}",
         hint="Give this member another name, or stop the other agent.",
     )
+
+
+def refuse_collision(name: str, cluster: Cluster) -> None:
+    """Raises ConfigError if PostgreSQL would take the name for another member's."""
+    if other_name := sync.name_collision(name, [member.name for member in cluster.members]):
+        raise ConfigError(
+            f'PostgreSQL cannot tell the member "{name}" from "{other_name}"',
+            detail=f"It keeps {sync.LONGEST_NAME} bytes of a name.",
+            hint="Give this member another name.",
+        )

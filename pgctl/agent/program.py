@@ -8,28 +8,22 @@ import os
 import secrets
 import signal
 import sys
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
 from pgctl import __version__
-from pgctl.agent import refusal
+from pgctl.agent import refusal, start_trial
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, late_modules, logs, memory
 from pgctl.agent.wiring import Agent
-from pgctl.config import check, load, local, machine, privileges, sample, secret_files, table, units
+from pgctl.config import check, load, local, machine, privileges, sample, secret_files, units
 from pgctl.config.reader import Problem
-from pgctl.config.sections import Configuration, StoreSection
-from pgctl.dcs import factory
+from pgctl.config.sections import Configuration
+from pgctl.config.units import Unit
 from pgctl.ha import decide
-from pgctl.postgresql.server import Server
 from pgctl.primitives import linux, offload
-from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, StoreUnreachable, explained
-from pgctl.primitives.units import Seconds
-
-_DCS_TRIAL_WITHIN = Seconds(5.0)
+from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, explained
 
 log = logging.getLogger("pgctl.agent")
 
@@ -102,6 +96,7 @@ def _run_command(arguments: Arguments, environment: Mapping[str, str]) -> int:
         decide.show(RULES, print)
         return ExitCode.DONE
     path = arguments.file
+    patroni_unit = None
     if arguments.instead_of:
         patroni_unit = units.read(arguments.instead_of)
         if arguments.validate_config:  # a person runs this, so it has neither the unit's user nor its variables
@@ -109,7 +104,7 @@ def _run_command(arguments: Arguments, environment: Mapping[str, str]) -> int:
             environment = {**units.variables(patroni_unit), **environment}
         path = units.patroni_config_file(patroni_unit, environment)
     if arguments.validate_config:
-        return validate(path, environment, listen_ports=not arguments.ignore_listen_port)
+        return validate(path, environment, listen_ports=not arguments.ignore_listen_port, unit=patroni_unit)
     if init.is_process_one():  # in a container, process 1 must reap orphans, so the agent runs as its child
         return init.run(lambda: run(path, environment))
     return run(path, environment)
@@ -147,19 +142,31 @@ def print_error(error: PgctlError) -> None:
             print(f"{label}: {text}", file=sys.stderr)
 
 
-def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: bool) -> int:
-    """Prints every error in the configuration to standard error. Warnings alone do not fail. Raises ConfigError."""
-    document, _, load_problems = load.document(path, environment)
-    trial_problems: list[Problem] = []
+def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: bool, unit: Unit | None = None) -> int:
+    """Prints all that would keep the agent from starting, and other problems of the configuration, to standard error.
+
+    Warnings alone do not fail. `unit` is Patroni's, if the agent is to replace it. Raises ConfigError.
+    """
+    document, source, load_problems = load.document(path, environment)
+    trial_problems = list(start_trial.of_unit(unit)) if unit else []
+    refusal_to_read = None
     try:  # this comes first, because root may become the agent's user here
-        trial_problems.extend(_try_configuration(_read_configuration(path, environment), environment))
+        configuration = _read_configuration(path, environment)
     except PgctlError as error:
-        print(f"warning: the server's parameters are not checked: {error.message}", file=sys.stderr)
+        refusal_to_read = error
+    else:
+        trial_problems.extend(start_trial.problems(configuration, environment, is_host_ready=unit is not None))
     document, secret_problems = secret_files.read(document)
     static_problems = check.problems(
         document, (*load_problems, *secret_problems), machine=machine.ThisMachine(), listen_ports=listen_ports
     )
-    problems = [*static_problems, *trial_problems]
+    # A trial that fails at a key with a known error would only repeat that.
+    wrong_keys = {problem.key_path for problem in static_problems if problem.error}
+    problems = [*static_problems, *(problem for problem in trial_problems if problem.key_path not in wrong_keys)]
+    if refusal_to_read is not None and wrong_keys:
+        problems.append(Problem(source, "is not tried on this host until its errors are corrected", error=False))
+    elif refusal_to_read is not None:
+        problems.append(Problem(source, str(refusal_to_read), privileges.hint(refusal_to_read)))
     for problem in problems:
         severity = "error" if problem.error else "warning"
         hint = f". {problem.hint}" if problem.hint else ""
@@ -179,47 +186,6 @@ def _read_configuration(path: str | None, environment: Mapping[str, str]) -> Con
     if privileges.are_dropped():
         linux.allow_own_user()  # PostgreSQL's binaries read files from this process's memory
     return configuration
-
-
-def _try_configuration(configuration: Configuration, environment: Mapping[str, str]) -> Iterator[Problem]:
-    """Yields the problems that show only when the log, the DCS and the server try the configuration.
-
-    Only a wrong setting is an error. The rest are warnings, because what the file names may be created later. Raises
-    PgctlError if the server cannot be asked.
-    """
-    try:
-        logs.check(configuration.log)
-    except ConfigError as error:
-        yield Problem("log", f"{error.message}: {error.detail}" if error.detail else error.message)
-    yield from _try_dcs(configuration.store)
-    yield from _try_parameters(configuration, environment)
-
-
-def _try_dcs(section: StoreSection) -> Iterator[Problem]:
-    """Reads the DCS once, and yields the problem if that fails."""
-    unreadable_files = [
-        path for path in table.named_files(section.options) if not os.access(os.path.expanduser(path), os.R_OK)
-    ]
-    try:
-        if unreadable_files and section.kind != "sqlite":  # the first agent creates SQLite's file
-            yield Problem(section.kind, f"was not tried, because {unreadable_files[0]} cannot be read yet", error=False)
-        elif not unreadable_files:
-            with closing(factory.open_store(section, SystemClock())) as store:
-                store.snapshot(budget=_DCS_TRIAL_WITHIN)
-    except StoreUnreachable as error:
-        yield Problem(section.kind, f"cannot be read now: {error}", error=False)
-    except ConfigError as error:
-        yield Problem(section.kind, f"cannot be used: {error}")
-
-
-def _try_parameters(configuration: Configuration, environment: Mapping[str, str]) -> Iterator[Problem]:
-    """Yields a warning for each parameter that PostgreSQL rejects, in the local section or in that for a new cluster."""
-    bootstrap_section = configuration.bootstrap.dcs.get("postgresql") if configuration.bootstrap else None
-    if not isinstance(bootstrap_section, Mapping):
-        bootstrap_section = {}
-    server = Server(configuration.postgres, "", SystemClock(), name="", environment=environment)
-    for parameter in server.rejected_parameters(bootstrap_section, with_own=True):
-        yield Problem("postgresql.parameters", f"PostgreSQL cannot take {parameter}", error=False)
 
 
 def run(path: str | None, environment: Mapping[str, str]) -> int:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from pgctl.config import access_file, table
-from pgctl.config.reader import Reader
+from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import (
     AgentSection,
     BootstrapSection,
@@ -86,13 +86,18 @@ def configuration(reader: Reader, *, source: str, run_dir: Callable[[str, str], 
         watchdog=_build_watchdog(reader),
         log=_build_log(reader),
         source=source,
-        warnings=tuple(f"{problem.key_path} {problem.message}" for problem in reader.problems if not problem.error),
+        warnings=tuple(dict.fromkeys(_as_sentence(problem) for problem in reader.problems if not problem.error)),
         secrets={
             key.key_path: reader.text(key.key_path)
             for key in table.TABLE
             if key.shape == "secret" and not key.key_path.startswith("postgresql.")
         },
     )
+
+
+def _as_sentence(problem: Problem) -> str:
+    sentence = f"{problem.key_path} {problem.message}"
+    return f"{sentence}. {problem.hint.removesuffix('.')}" if problem.hint else sentence
 
 
 def ctl_configuration(reader: Reader, *, source: str) -> CtlConfiguration:

@@ -7,17 +7,13 @@ An error keeps the agent from working as configured. A warning is about a key wi
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from pgctl.config import build, sample, table
+from pgctl.config import build, sample, table, unused_values
 from pgctl.config.machine import ThisMachine
 from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import Configuration, Credentials, PostgresSection, StoreSection
-from pgctl.model.settings import postgresql_section, settings_document, settings_table
 from pgctl.model.stored import sync
 from pgctl.model.values import addresses
-from pgctl.primitives import spelling
 
-_MAX_SECTIONS_IN_HINT = 3
-"""The most sections that a hint names for a misplaced key."""
 _ANY_PORT = 1
 """The default port for an address of which only the syntax is checked."""
 _LOCAL_HOSTS = frozenset({"127.0.0.1", "0.0.0.0", "*", "::1", "localhost", ""})
@@ -42,19 +38,6 @@ _SSLPASSWORD_WARNING = (
 
 A standby cannot read that password from a file, and PostgreSQL logs every setting that a reload changes.
 """
-_SYNONYMS = (
-    ("cafile", "cacert", "sslrootcert"),
-    ("certfile", "cert", "sslcert"),
-    ("keyfile", "key", "sslkey"),
-)
-"""The names that different sections have for the same TLS file.
-
-They are tried before the nearest spelling, which could be the name of another file: `cacert` resembles `cert`.
-"""
-_FREE_FORM_KEYS = frozenset({"tags", "bootstrap", "raft", "postgresql"}) | {
-    key.key_path for key in table.TABLE if key.shape in ("mapping", "any", "options", "list")
-}
-"""The key paths below which any name is allowed, or whose keys are checked elsewhere."""
 
 
 def problems(
@@ -75,8 +58,7 @@ def problems(
     _check_required_keys(reader, configuration)
     _check_dcs_addresses(reader, configuration.store)
     _check_types(reader)
-    _check_unknown_keys(reader, reader.document, prefix="")
-    _check_settings(reader)
+    reader.problems.extend(unused_values.problems(document))
     reader.problems.extend(access_problems(configuration))
     if machine is not None:
         _check_on_machine(reader, configuration, machine, listen_ports)
@@ -178,62 +160,6 @@ def _check_types(reader: Reader) -> None:
     for key in table.TABLE:
         if key.key_path.rpartition(".")[0] != "postgresql":
             reader.by_shape(key.key_path, key.shape)
-
-
-def _check_unknown_keys(reader: Reader, section: Mapping[str, Any], prefix: str) -> None:
-    """Warns of unknown keys in a section and below it. `prefix` is its key path with a dot, or empty at the top."""
-    known_keys = {key.key_path[len(prefix) :].split(".")[0] for key in table.TABLE if key.key_path.startswith(prefix)}
-    dynamic_settings = _dynamic_setting_names()
-    for key, value in section.items():
-        key_path = f"{prefix}{key}"
-        # `build` has messages of its own for a cluster-wide setting and for `raft` at the top of the file.
-        is_checked_by_build = prefix == "" and (key in dynamic_settings or key == "raft")
-        if key not in known_keys and not is_checked_by_build:
-            reader.report(key_path, f"is no known key{_unknown_key_hint(str(key), prefix, known_keys)}", error=False)
-        elif isinstance(value, Mapping) and key_path not in _FREE_FORM_KEYS:
-            _check_unknown_keys(reader, value, f"{key_path}.")
-
-
-def _dynamic_setting_names() -> set[str]:
-    """Returns the names of the cluster-wide settings, including their older names."""
-    return {name for row in settings_table.TABLE for name in (row.name, *row.older)}
-
-
-def _unknown_key_hint(key: str, prefix: str, known_keys: set[str]) -> str:
-    """Suggests a synonym of the key, or else the section that it belongs to, or else the nearest spelling."""
-    names_of_same_file = next((names for names in _SYNONYMS if key in names), ())
-    synonyms = [name for name in names_of_same_file if name in known_keys]
-    if synonyms:
-        return spelling.hint_in_brackets(synonyms[0], known_keys)
-    if proper_section := _find_right_section(key, prefix):
-        return f": it belongs to {proper_section}"
-    return spelling.hint_in_brackets(key, known_keys)
-
-
-def _find_right_section(key: str, prefix: str) -> str | None:
-    """Returns the section to which a misplaced key belongs, or None if no section below `prefix` has such a key.
-
-    For a key at the top of the document it names several candidates, as in `restapi or postgresql`. The section of a DCS is
-    never suggested.
-    """
-    parents = [known.key_path.rpartition(".")[0] for known in table.TABLE if known.key_path.endswith(f".{key}")]
-    sections = [name for name in parents if name.startswith(prefix) and name.split(".")[0] not in table.DCS_SECTIONS]
-    if not sections:
-        return None
-    return sections[0] if prefix else " or ".join(sections[:_MAX_SECTIONS_IN_HINT])
-
-
-def _check_settings(reader: Reader) -> None:
-    """Checks the section `postgresql` and the settings in `bootstrap.dcs`, and warns of settings directly in `bootstrap`."""
-    dynamic_settings = _dynamic_setting_names()
-    for name in reader.section("bootstrap"):
-        if name in dynamic_settings:
-            reader.report(f"bootstrap.{name}", "has no effect here: it belongs to bootstrap.dcs", error=False)
-    section = reader.section("postgresql")
-    for name, reason in postgresql_section.errors(section, local=True, settings=dynamic_settings):
-        reader.report(f"postgresql.{name}", reason, error=postgresql_section.has_wrong_shape(name, section[name]))
-    for sentence in settings_document.errors(settings_document.plain_numbers(reader.section("bootstrap.dcs"))):
-        reader.report("bootstrap.dcs", sentence, error=False)
 
 
 def _check_on_machine(reader: Reader, configuration: Configuration, machine: ThisMachine, listen_ports: bool) -> None:

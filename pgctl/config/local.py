@@ -7,7 +7,7 @@ import hashlib
 import os
 from collections.abc import Mapping
 
-from pgctl.config import build, load, secret_files, units
+from pgctl.config import build, load, secret_files, units, unused_values
 from pgctl.config.reader import Reader
 from pgctl.config.sections import Configuration
 from pgctl.primitives.errors import ConfigError
@@ -24,10 +24,12 @@ def read(path: str | None, environment: Mapping[str, str], *, only_for_dcs: bool
         raise ConfigError(
             "there is no configuration", hint="Name a file, or set PGCTL_SCOPE, PGCTL_NAME and the other variables."
         )
+    # The agent ignores such values, so even one that `check` calls an error does not keep it from starting.
+    unused = [problem._replace(error=False) for problem in unused_values.problems(document)]
     document = load.with_platform_settings(document, environment, agent=True)
     load.act_for_files(document, agent=True)
     with_secrets, secret_problems = secret_files.read(document)
-    reader = Reader(with_secrets, [*problems, *secret_problems])
+    reader = Reader(with_secrets, [*problems, *secret_problems, *unused])
     home = os.path.expanduser("~")
     configuration = build.configuration(
         reader, source=source, run_dir=lambda configured, data_dir: run_dir(configured, data_dir, environment), home=home

@@ -4,6 +4,7 @@ Only the agent's main program imports this module; other modules use `logging.ge
 line is written when it is logged. Each call of `set_up` replaces the previous one, so a reload may change everything.
 """
 
+import errno
 import json
 import logging
 import os
@@ -19,6 +20,7 @@ from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.escapes import escape, escape_lines
 
 FILE: Final = "pgctl.log"
+_DIRECTORY_HINT: Final = "Check log.dir: it must exist, and be writable for the agent's user."
 _DEFAULT_FORMAT: Final = "%(asctime)s %(levelname)s: %(message)s"
 _FORMAT_FIELD: Final = re.compile(r"%\((\w+)\)")
 """This matches a field in a format, such as `%(message)`."""
@@ -104,6 +106,13 @@ def check(section: LogSection) -> None:
     _make_formatter(section)
 
 
+def check_file(section: LogSection) -> None:
+    """Raises ConfigError if this user could not write the log file. It creates nothing."""
+    path = os.path.join(section.dir, FILE)
+    if section.dir and not os.access(path if os.path.exists(path) else section.dir, os.W_OK):
+        raise ConfigError(f"cannot write {path}", detail=os.strerror(errno.EACCES), hint=_DIRECTORY_HINT)
+
+
 def set_up(section: LogSection) -> None:
     """Makes the root logger write as `section` says, to standard error or to `dir`/pgctl.log. Raises ConfigError."""
     with set_up_after(section):
@@ -158,8 +167,7 @@ def _make_handler(section: LogSection) -> logging.Handler:
         return RotatingFile(path, section.mode, section.file_size, section.file_num)
     except OSError as error:
         detail = f"{path}: {error.strerror or error}"
-        hint = "Check log.dir: it must exist, and be writable for the agent's user."
-        raise ConfigError("cannot open the log file", detail=detail, hint=hint) from error
+        raise ConfigError("cannot open the log file", detail=detail, hint=_DIRECTORY_HINT) from error
 
 
 def _make_formatter(section: LogSection) -> logging.Formatter:

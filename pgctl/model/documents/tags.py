@@ -12,6 +12,8 @@ from pgctl.primitives.units import parse_bool, parse_int
 
 _FLAGS = ("clonefrom", "nofailover", "noloadbalance", "nosync", "nostream", "preferred_leader")
 _PRIORITY_TAGS = {"nofailover": "failover_priority", "nosync": "sync_priority"}
+NAMES = frozenset({*_FLAGS, *_PRIORITY_TAGS.values(), "replicatefrom"})
+"""The tags that have a meaning. Any other is only published."""
 
 
 def read(written: Mapping[str, object]) -> Tags:

@@ -278,7 +278,7 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
     for name, value in written.items():
         if name in KEYS:
             problems += [(name, error) for error in _value_errors(KEYS[name], value, local=local)]
-        elif (proper_place := _where_it_belongs(str(name), settings, local=local)) is not None:
+        elif (proper_place := proper_section(str(name), settings)) is not None:
             problems.append((name, f"has no effect here: it belongs to {proper_place}"))
         else:
             defines_clone_method = name in clone_methods or (isinstance(value, Mapping) and "command" in value)
@@ -287,17 +287,6 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
     if local:
         return tuple(problems)  # `config.build` warns of its unreadable values
     return (*problems, *unreadable_values(written), *_ignored_parameters(written))
-
-
-def _where_it_belongs(name: str, settings: Collection[str], *, local: bool) -> str | None:
-    """Returns where a misplaced key should be written, in the `local` file or else in the DCS; None if it is unknown."""
-    section = proper_section(name, settings)
-    # The local file has the cluster's settings under `bootstrap.dcs`. Only a parameter that the agent does not manage can be
-    # set for one member, in the file's own postgresql.parameters.
-    is_cluster_wide = section != "postgresql.parameters" or name.lower() in managed_parameters.NAMES
-    if section is not None and local and is_cluster_wide:
-        return "bootstrap.dcs" if section == "the top level" else f"bootstrap.dcs.{section}"
-    return section
 
 
 def _value_errors(key: PostgresqlKey, value: object, *, local: bool) -> Iterator[str]:

@@ -100,6 +100,12 @@ def read_if_possible(instance: Instance) -> ControlData | None:
     return None
 
 
+def identifier_in_file(instance: Instance) -> str:
+    """Does what `identifier` does, but runs no program: the identifier is the first field of pg_control."""
+    field = content(instance)[:8]
+    return str(int.from_bytes(field, sys.byteorder)) if field else ""
+
+
 def identifier(instance: Instance) -> str:
     """Returns the system identifier of the data; empty if unknown."""
     control = read_if_possible(instance)

@@ -16,6 +16,7 @@ from pgctl.config.machine import ThisMachine
 from pgctl.model.settings import postgresql_section, settings_table
 from pgctl.model.settings.setting_types import Kind
 
+CLUSTER_WIDE = "the cluster's settings (`pgctl edit-config`, or bootstrap.dcs for a new cluster)"
 SAMPLE = sample.sample(new_password=lambda: "secret").replace(sample.STORE_ADDRESS, "10.0.0.10:2379")
 GOOD: dict[str, Any] = yaml.safe_load(SAMPLE)
 
@@ -210,10 +211,10 @@ def test_other_accounts_need_the_one_by_which_members_know_each_other() -> None:
         ),
         ({"bootstrap.slots": {}}, "bootstrap.slots: has no effect here: it belongs to bootstrap.dcs"),
         ({"bootstrap.postgresql": {}}, "bootstrap.postgresql: has no effect here: it belongs to bootstrap.dcs"),
-        ({"postgresql.slots": {}}, "postgresql.slots: has no effect here: it belongs to bootstrap.dcs"),
+        ({"postgresql.slots": {}}, f"postgresql.slots: has no effect here: it belongs to {CLUSTER_WIDE}"),
         (
             {"postgresql.max_connections": 200},
-            "postgresql.max_connections: has no effect here: it belongs to bootstrap.dcs.postgresql.parameters",
+            f"postgresql.max_connections: has no effect here: it belongs to postgresql.parameters of {CLUSTER_WIDE}",
         ),
         ({"postgresql.pg_hba": ["local all all trust", None]}, "postgresql.pg_hba: item 2 is empty and is left out"),
         (
@@ -226,6 +227,43 @@ def test_other_accounts_need_the_one_by_which_members_know_each_other() -> None:
 )
 def test_a_warning(change: dict[str, Any], problem: str) -> None:
     assert (told(change), told(change, errors=False)) == ([], [problem])
+
+
+@pytest.mark.parametrize(
+    ("key_path", "value", "advice"),
+    [
+        ("postgresql.parameters.max_connections", 150, "`pgctl edit-config -p max_connections=VALUE`"),
+        ("postgresql.parameters.WAL_LEVEL", "logical", "`pgctl edit-config -p wal_level=VALUE`"),
+        ("postgresql.parameters.port", 5433, "it follows from postgresql.listen"),
+        ("postgresql.recovery_conf.primary_conninfo", "host=a password=hush", "the agent chooses what a standby follows"),
+        ("postgresql.parameters.use_pg_rewind", True, "it belongs to postgresql"),
+        ("postgresql.parameters.synchronous_mode", True, CLUSTER_WIDE),
+        ("postgresql.tags", {"nofailover": True}, "it belongs to the top level"),
+        ("postgresql.nofailover", True, "it belongs to tags"),
+        ("postgresql.on_start", "true", "it belongs to postgresql.callbacks"),
+        ("postgresql.callbacks.on_rolechange", "true", 'did you mean "on_role_change"'),
+        ("postgresql.callbacks.pre_promote", "true", "it belongs to postgresql"),
+        ("postgresql.authentication.parameters", {"work_mem": "8MB"}, "it belongs to postgresql"),
+        ("postgresql.authentication.superuser.rewind", {"username": "r"}, "it belongs to postgresql.authentication"),
+        ("postgresql.mine", {"command": "true", "no_master": True}, "its name is no_leader"),
+        ("bootstrap.watchdog", {"mode": "required"}, "it belongs to the top level"),
+        ("tags.watchdog", {"mode": "required"}, "it belongs to the top level"),
+        ("watchdog.nofailover", True, "it belongs to tags"),
+        ("restapi.work_mem", "8MB", "it belongs to postgresql.parameters"),
+    ],
+)
+def test_a_value_that_will_not_take_effect_is_named_with_its_place(key_path: str, value: object, advice: str) -> None:
+    (problem,) = told({key_path: value}, errors=False)
+    assert problem.startswith(key_path) and advice in problem and "hush" not in problem
+
+
+def test_names_of_the_operators_own_are_not_taken_for_misplaced_keys() -> None:
+    own = {
+        "tags": {"site": "a", "name": "b", "team": {"c": 1}},
+        "postgresql.parameters": {"work_mem": "8MB", "app.name": "a", "restore_command": "true", "max_connections": None},
+        "bootstrap.mine": {"command": "true", "recovery_conf": {"recovery_target_action": "promote"}},
+    }
+    assert told(own, errors=False) == []
 
 
 def test_the_password_of_a_key_that_every_monitor_may_read_is_a_warning() -> None:

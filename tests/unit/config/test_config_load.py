@@ -26,7 +26,7 @@ BASE: dict[str, Any] = {
         "connect_address": "10.0.0.1:5432",
         "data_dir": "/data",
         "authentication": {
-            "replication": {"username": "r", "password": "p", "sslmode": "require", "odd": "x"},
+            "replication": {"username": "r", "password": "p", "sslmode": "require"},
             "superuser": {"username": "s"},
         },
     },
@@ -57,6 +57,16 @@ def test_a_whole_file(tmp_path: Path) -> None:
     assert found.postgres.replication == Credentials("r", "p", {"sslmode": "require"})
     assert found.postgres.local == BASE["postgresql"]
     assert found.bootstrap is None and found.warnings == ()
+
+
+def test_the_agent_starts_with_a_value_that_has_no_effect_and_names_it(tmp_path: Path) -> None:
+    roles = {"replication": {"username": "r", "odd": "x"}}
+    section = {**BASE["postgresql"], "authentication": roles, "parameters": {"max_connections": 150}, "pg_hba": 1}
+    found = loaded(tmp_path, {"postgresql": section})
+    assert found.postgres.replication == Credentials("r")
+    assert {warning.split()[0].removeprefix("postgresql.") for warning in found.warnings} == {
+        "authentication.replication.odd", "parameters.max_connections", "pg_hba"
+    }  # fmt: skip
 
 
 def test_the_environment_wins_over_the_file_and_pgctl_over_patroni(tmp_path: Path) -> None:
@@ -346,7 +356,7 @@ def test_what_is_not_taken_as_written_is_for_the_log(tmp_path: Path) -> None:
     assert found.watchdog.safety_margin == 7
     assert found.postgres.connect_address == "10.0.0.7:5433"
     assert found.warnings == (
-        "postgresql.connect_address names 2 hosts: 10.0.0.7 is used",
+        "postgresql.connect_address names 2 hosts: 10.0.0.7 is used. Name the one where others reach it",
         'watchdog.mode must be automatic, off or required, not "sometimes": off is used',
     )
 

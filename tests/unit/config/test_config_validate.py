@@ -1,8 +1,17 @@
-"""`pgctl-agent --validate-config` on a host that is still being prepared."""
+"""`pgctl-agent --validate-config` finds what would end the agent's start, also on a host that is still being prepared."""
+
+import sys
+from contextlib import closing
 
 import pytest
+import yaml
 
 from pgctl.agent import program
+from pgctl.config import table
+from pgctl.config.sections import StoreSection
+from pgctl.config.units import Unit
+from pgctl.dcs import factory
+from pgctl.primitives.clock import SystemClock
 
 AGENT = """\
 scope: prod
@@ -44,3 +53,81 @@ def test_a_file_of_the_dcs_that_is_no_certificate_is_an_error(validate, tmp_path
     (tmp_path / "named").write_text("nonsense\n")
     code, said = validate("etcd3")
     assert code == 1 and "error: etcd3: cannot be used" in said
+
+
+@pytest.fixture
+def errors(tmp_path, newest_bindir, capsys):
+    """Returns the errors of a valid file after a change. Its DCS knows a cluster."""
+    path = tmp_path / "store.db"
+    with closing(factory.open_store(StoreSection("sqlite", {"path": str(path)}, scope="prod"), SystemClock())) as store:
+        store.put("initialize", "7000000000000000001", budget=5)
+        store.put(f"members/{'a' * 63}1", "{}", budget=5)
+
+    def run(change, unit=None):
+        document = yaml.safe_load(AGENT.format(place=tmp_path, bin_dir=newest_bindir)) | {"sqlite": {"path": str(path)}}
+        file = tmp_path / "pgctl.yaml"
+        file.write_text(yaml.safe_dump(table.merge_documents(document, change)).replace("PLACE", str(tmp_path)))
+        code = program.validate(str(file), {}, listen_ports=False, unit=unit)
+        lines = [line for line in capsys.readouterr().err.splitlines() if line.startswith("error: ")]
+        assert code == bool(lines)
+        return "\n".join(lines)
+
+    return run
+
+
+def make_data(place, major, identifier=7000000000000000001):
+    for directory in ("pg_wal", "global"):
+        (place / "data" / directory).mkdir(parents=True)
+    (place / "data/PG_VERSION").write_text(f"{major}\n")
+    (place / "data/global/pg_control").write_bytes(identifier.to_bytes(8, sys.byteorder))
+
+
+@pytest.mark.parametrize(
+    ("major", "said"),
+    [
+        ("12", 'PostgreSQL version "12" is not supported'),
+        ("9.6", '"9.6" is not supported'),
+        ("99", "data are of version 99"),
+    ],
+)
+def test_data_that_the_agent_cannot_run_are_an_error(errors, tmp_path, major, said):
+    make_data(tmp_path, major)
+    assert said in errors({})
+
+
+@pytest.mark.parametrize(("identifier", "is_foreign"), [(7000000000000000001, False), (7000000000000000002, True)])
+def test_data_of_another_cluster_are_an_error(errors, tmp_path, identifier, is_foreign):
+    make_data(tmp_path, "15", identifier)
+    assert ("belongs to another cluster" in errors({})) is is_foreign
+
+
+@pytest.mark.parametrize(
+    ("change", "said"),
+    [
+        ({"restapi": {"certfile": "PLACE/nonsense"}}, "cannot set up TLS for the REST API"),
+        ({"restapi": {"listen": "192.0.2.77:8008"}}, 'cannot listen on "192.0.2.77"'),
+        ({"ctl": {"cacert": "PLACE/nonsense"}}, "error: ctl: "),
+        ({"pgctl": {"run_dir": "PLACE/nonsense/run"}}, "could not make the run directory"),
+        ({"pgctl": {"run_dir": "PLACE/open"}}, "can be replaced by other users"),
+        ({"postgresql": {"data_dir": "PLACE/nonsense"}}, "error: postgresql.data_dir: "),
+        ({"name": f"{'a' * 63}2"}, "PostgreSQL cannot tell the member"),
+    ],
+)
+def test_what_would_end_the_agents_start_is_an_error(errors, tmp_path, change, said):
+    (tmp_path / "nonsense").write_text("nonsense\n")
+    (tmp_path / "open").mkdir()
+    (tmp_path / "open").chmod(0o777)
+    assert said in errors(change)
+
+
+def test_a_valid_file_has_no_error_and_its_check_creates_nothing(errors, tmp_path):
+    (tmp_path / "log").mkdir()
+    assert not errors({"log": {"dir": "PLACE/log"}, "pgctl": {"run_dir": "PLACE/run"}})
+    assert not (tmp_path / "run").exists() and not (tmp_path / "data").exists() and not any((tmp_path / "log").iterdir())
+
+
+def test_before_a_move_a_missing_file_and_a_later_command_are_errors(errors, tmp_path):
+    (tmp_path / "z.conf").write_text("[Service]\nExecStart=\nExecStart=patroni /etc/p.yml\n")
+    unit = Unit("patroni", files=("patroni.service", str(tmp_path / "z.conf")))
+    said = errors({"etcd3": {"host": "127.0.0.1:9", "protocol": "https", "cacert": "PLACE/absent"}}, unit)
+    assert "would not run the agent" in said and "absent cannot be read" in said
