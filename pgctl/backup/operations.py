@@ -40,6 +40,8 @@ class Target(NamedTuple):
     """In a handover, the member that has recovered to the target and is to become the leader."""
     check: Annotated[str, Form(str)] = ""
     """In a dry run, the name that the client chose for it, and by which it polls."""
+    only: bool = False
+    """In a recovery, the cluster must keep its data. So the leader refuses it, even if it is the only member."""
 
 
 class ArchiveCheck(NamedTuple):

@@ -43,7 +43,7 @@ upgrade ordered|published|following|upgraded  first b  [by a]  [fault]  [copies 
         [timeline 2]                                the last one of the former version
         [keeper a  [follows|ended]  [returns]]      a is to keep the former version; it leads back there
         [unclaimed|claimed]  [fallback automatic|forced]     of this release's format; turned back to its leader
-order restart  |  order reinit  [force] [accept-data-loss]  |  order recover
+order restart  |  order reinit  [force] [accept-data-loss]  |  order recover [as-leader]
 replaced 1 0/50  [forked 0/40]                 data that a clone has replaced, with their WAL's end; where the clone left it
 slot b  [at 0/50]  [active] [xmin] [lost] [failover] [synced] [temporary]  [logical app pgoutput]  [catalog 7]  here
 leader-slots feed 7  b 7  [broken feed] [copyable x] [marked x] [plain x]
@@ -661,7 +661,8 @@ def order(draft: Draft, words: Words) -> None:
     kind = words.first()
     force = words.flag("force")
     reinit = ReinitRequest(1, force, loss_accepted=words.flag("accept-data-loss"))
-    draft.order = {"restart": RestartRequest(1), "reinit": reinit, "recover": RecoverRequest(1, MOMENT)}[kind]
+    recover = RecoverRequest(1, MOMENT, as_leader=words.flag("as-leader"))
+    draft.order = {"restart": RestartRequest(1), "reinit": reinit, "recover": recover}[kind]
 
 
 def replaced(draft: Draft, words: Words) -> None:

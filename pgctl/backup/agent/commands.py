@@ -34,11 +34,17 @@ def check_target(change: ChangeRequest[Target]) -> None:
 
 
 def check_recovery(change: ChangeRequest[Target]) -> None:
-    """Refuses what `check_target` does, and a recovery on the leader unless that is the only member."""
+    """Refuses what `check_target` does, and a recovery on the leader unless that is for a cluster of one member."""
     _require_past(change.body.to, now=change.wall)
-    cluster = cluster_of(change)
-    if cluster.leader_name == change.snapshot.view.me and len(cluster.members) > 1:
+    _is_for_whole_cluster(cluster_of(change), change.snapshot.view.me, change.body)
+
+
+def _is_for_whole_cluster(cluster: Cluster, me: str, target: Target) -> bool:
+    """Returns whether this member is to recover as the leader. Raises Refused if it is the leader, and must not."""
+    is_leader = cluster.leader_name == me
+    if is_leader and (target.only or len(cluster.members) > 1):
         raise Refused(503, "I am the leader: point-in-time recovery runs on another member")
+    return is_leader
 
 
 def check_handover(change: ChangeRequest[FailoverRequest]) -> TimeLimit:
@@ -51,7 +57,8 @@ def recover(executor: CommandExecutor, command: Command[Target], view: View) -> 
     """Starts this member's recovery to the target. The job looks for a suitable backup before it changes anything."""
     if (busy_reason := executor.requests.busy_reason(view)) is not None:
         return Reply(503, busy_reason)
-    request = RecoverRequest(executor.requests.next_id, command.body.to, by=command.requested_by)
+    as_leader = _is_for_whole_cluster(executor.read_cluster(), executor.name, command.body)
+    request = RecoverRequest(executor.requests.next_id, command.body.to, as_leader, by=command.requested_by)
     return executor.await_job(command, request, _reply_for_job)
 
 

@@ -16,6 +16,7 @@ from pgctl.backup.postgresql import base_backup, catch_up, recover, recover_besi
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.postgresql.archives.source import Source
 from pgctl.backup.postgresql.base_backup import Restore
+from pgctl.backup.rules import served
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
 from pgctl.backup.rules.served import Goal
 from pgctl.ha.types.jobs import Owns, ReplayRepositories
@@ -28,10 +29,14 @@ from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.server import Server
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
 
 _SHUTDOWN_WITHIN = 60.0
+_LEADER_WITHIN = 30.0
+"""Seconds that a finished restore waits for a leader, so that a switchover does not waste it."""
+_ASK_INTERVAL = Seconds(1.0)
 
 restored_from: list[str] = []
 """The name of the archive of this agent's last restore, as the only item. The list is empty before the first restore.
@@ -147,6 +152,8 @@ def _result_with_source(used_source: Source | None, result: str) -> str:
 def _restore_in_place(steps: Steps, job: Recover, restore: Restore) -> None:
     """Stops the server, and replaces its data with the backup. The WAL is not replayed yet. Raises ServerError."""
     server = steps.server
+    # Both the check of the archive and the restore take long, and the leader may be lost during either.
+    _require_other_copy(steps, job, within=0.0)
     steps.tell_state(State.CREATING_REPLICA)
     steps.stop_at_once()
     if steps.cancelled():
@@ -155,8 +162,23 @@ def _restore_in_place(steps: Steps, job: Recover, restore: Restore) -> None:
     server.end_orphans()
     host_files.save(server.configured())
     reason = f"{job.rule}: point-in-time recovery to {job.to.isoformat()}"
-    recover.restore(server.configured(), restore, reason, job.permission)
+    before_removal = partial(_require_other_copy, steps, job, _LEADER_WITHIN)
+    recover.restore(server.configured(), restore, reason, job.permission, before_removal)
     server.forget_problem()
+
+
+def _require_other_copy(steps: Steps, job: Recover, within: float) -> None:
+    """Raises NotBegun unless another member serves as the leader, at the latest after `within` seconds.
+
+    Without one, the data here may be the last copy of the latest commits.
+    """
+    if job.other_members is None:
+        return
+    deadline = steps.after(within)
+    while not any(served.serves_as_leader(steps.ask_member(name)) for name in job.other_members):
+        if steps.cancelled() or steps.clock.now() >= deadline:
+            raise NotBegun("no leader answers, so this member keeps its data", detail="they may be the last copy")
+        steps.clock.sleep(_ASK_INTERVAL)
 
 
 def _swap_data(server: Server, reason: str) -> str:

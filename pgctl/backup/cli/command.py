@@ -116,7 +116,7 @@ def _recover_standby(
     if not is_resumed:
         cancel = f"`pgctl reinit {cluster.scope} {member.name}` cancels it"
         context.sent_requests.append(f"recovery of {member.name}. {resume_command} continues it; {cancel}")
-        follow.request_recovery(context, member, to)
+        follow.request_recovery(context, member, to, only=only)
     # The time of the previous recovery tells this request's result from an older one. Without a request there is nothing to
     # tell apart.
     text = follow.wait_for_recovery(context, cluster.scope, member, to, None if is_resumed else previous_recovery_time)

@@ -74,9 +74,9 @@ def _last_recovery_event(explanation: Explanation) -> Event | None:
     return next((event for event in reversed(explanation.recent_events) if event.what == EventKind.RECOVER), None)
 
 
-def request_recovery(context: CommandContext, member: Member, to: datetime) -> None:
+def request_recovery(context: CommandContext, member: Member, to: datetime, *, only: bool = False) -> None:
     """Requests the recovery, and returns once it has begun. Raises OutcomeUnknown, or PgctlError if nothing was changed."""
-    result = member_operations.call(context, member, operations.RECOVER, Target(to), _BEGUN_WITHIN)
+    result = member_operations.call(context, member, operations.RECOVER, Target(to, only=only), _BEGUN_WITHIN)
     if result.outcome is RequestOutcome.UNKNOWN:
         if any(has_recovery_target(status, to) for status in member_operations.ask_status(context, [member])):
             return  # the answer is late because the member is still checking the archive, but it has the request

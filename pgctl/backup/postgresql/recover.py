@@ -10,6 +10,7 @@ Source: PostgreSQL 15, 26.3.4 Recovering Using a Continuous Archive Backup; 27.4
 """
 
 import logging
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from datetime import datetime
@@ -39,11 +40,18 @@ _RECOVERY_COMMANDS = ("restore_command", "recovery_end_command")
 """Settings that a restore may leave in postgresql.auto.conf for its own use."""
 
 
-def restore(instance: Instance, plan: Restore, reason: str, permission: Permission | None) -> None:
+def restore(
+    instance: Instance,
+    plan: Restore,
+    reason: str,
+    permission: Permission | None,
+    before_removal: Callable[[], None] = lambda: None,
+) -> None:
     """Replaces the data with the backup. Raises ServerError; the data are then unchanged, or gone and can be cloned again.
 
     The old data are removed when the backup is complete. If both do not fit on the disk, they are removed as soon as its
-    first files arrive. Only a restore into an empty directory needs no `permission`.
+    first files arrive. Only a restore into an empty directory needs no `permission`. `before_removal` may raise to keep
+    the old data.
     """
     data_dir = instance.data_dir
     with files.writing(data_dir), ExitStack() as cleanup:
@@ -58,14 +66,14 @@ def restore(instance: Instance, plan: Restore, reason: str, permission: Permissi
         def free_space_and_poll() -> bool:
             """Is called while the restore runs, and returns whether to cancel it. It removes the old data if need be."""
             if not both_fit and any(staged.iterdir()):
-                _remove_replaced_data(staged, reason, permission)
+                _remove_replaced_data(staged, reason, permission, before_removal)
             return measuring_instance.cancelled()
 
         description = f"the restore of the backup {plan.backup.label}"
         for command in plan.source.commands_to_restore(plan.backup, staged):
             script.run_command(replace(instance, cancelled=free_space_and_poll), description, command, {}, plan.explain)
         _prepare_for_recovery(instance, plan, staged)
-        _remove_replaced_data(staged, reason, permission)
+        _remove_replaced_data(staged, reason, permission, before_removal)
         staging.finish(staged)
         files.remove_if_there(data_dir / "standby.signal")
 
@@ -86,10 +94,13 @@ def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
     return disk is not None and backup.size > 0 and disk.free - clone_plan.reserved_bytes(disk.total) > 1.1 * backup.size
 
 
-def _remove_replaced_data(staged: Path, reason: str, permission: Permission | None) -> None:
+def _remove_replaced_data(
+    staged: Path, reason: str, permission: Permission | None, before_removal: Callable[[], None]
+) -> None:
     """Removes the data that the backup replaces, if it is still there. Raises ServerError."""
     entries = {path.name for path in staged.parent.iterdir()}
     if entries - {staged.name, data_removal.WAL_LINK, *data_removal.NEVER_REMOVED}:
+        before_removal()
         tablespaces.remove(staged.parent, permission)
         data_removal.remove(staged.parent, reason, permission, keep=staged.name)
 

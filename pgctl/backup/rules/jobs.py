@@ -24,6 +24,8 @@ class Recover(Job, name="recover", owns=Owns.DATA, event=EventKind.RECOVER):
     leader: Upstream | None = None
     """The server that is asked to archive its newest WAL first."""
     conf: ServerConfig = ServerConfig()
+    other_members: tuple[str, ...] | None = None
+    """One of these must serve as the leader when the present data are given up. It is None if they hold no commits."""
 
     @property
     def may_delete_first(self) -> bool:
@@ -46,5 +48,7 @@ class RecoverRequest(MemberRequest):
     """A request to recover this member's data to the time `to`."""
 
     to: datetime
+    as_leader: bool = False
+    """The member has accepted it as the leader and only member, so it is for the whole cluster."""
     fulfilled_by = (Recover,)
     detaches = True

@@ -14,6 +14,8 @@ from pgctl.backup.rules.catalog import Backup
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.view import ReadView
 from pgctl.model.event_history.events import LEADER_CHANGES
+from pgctl.model.members.member import Role
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
@@ -61,6 +63,11 @@ def leader_upstream(view: ReadView) -> Upstream | None:
     """Returns the server that has the newest WAL, and so has to archive it: the leader's, which may be this member's."""
     leader = view.cluster.leader_member
     return upstreams.member_as_upstream(view, leader, slot=False) if leader is not None else None
+
+
+def serves_as_leader(status: PeerStatus) -> bool:
+    """Returns whether the member answers as a running primary, or as the leader of a standby cluster."""
+    return status.primary or (status.reachable and status.role == Role.STANDBY_LEADER)
 
 
 def history_at_target(

@@ -18,14 +18,20 @@ from pgctl.ha.failover import candidates
 from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import restored
 from pgctl.ha.rules.tables import Extension
-from pgctl.ha.types.effects import StartJob
+from pgctl.ha.types.effects import RefuseRequest, StartJob
 from pgctl.ha.types.rule import Plan, fact, local_rule, rule
 from pgctl.ha.types.view import ReadView, View
+from pgctl.model.server.server_state import Phase
 
 
 @fact("point-in-time recovery is requested", "no point-in-time recovery is requested")
 def recovery_requested(view: View) -> bool:
     return isinstance(view.member_request, RecoverRequest)
+
+
+@fact("the recovery was requested of the leader", "the recovery was requested of a standby")
+def requested_as_leader(view: View) -> bool:
+    return isinstance(view.member_request, RecoverRequest) and view.member_request.as_leader
 
 
 @fact("the cluster is to continue from the data here", "the cluster is not to continue from the data here")
@@ -59,8 +65,27 @@ def recover(view: ReadView) -> Plan:
         timeline=timeline,
         leader=served.leader_upstream(view),
         conf=restored.conf(view),
+        other_members=_other_members(view) if _has_commits(view) else (),
     )
     return replace(_claim_timeline_and_start(view, job), reason=f"to {request.to.isoformat()}")
+
+
+def _has_commits(view: View) -> bool:
+    """Returns whether the data here may have commits that are in no archive. Data at a recovery target have none."""
+    return view.server.phase is not Phase.EMPTY and not view.server.restored_to
+
+
+def _other_members(view: ReadView) -> tuple[str, ...]:
+    """Returns the names of the other members, with the leader's first."""
+    names = (member.name for member in view.cluster.members if member.name != view.me)
+    return tuple(sorted(names, key=lambda name: name != view.cluster.leader_name))
+
+
+def refuse_recovery(view: ReadView) -> Plan:
+    """Refuses the request, because a recovery in the member's new role would replace other data than were announced."""
+    why = f"{view.me} {'has become' if view.leads else 'is no longer'} the leader since the recovery was requested"
+    routine = reconcile.leader_routine(view) if view.leads else waiting.wait_soon(view)
+    return reconcile.extend_plan(routine, RefuseRequest(why), reason=why)
 
 
 def recover_beside(view: ReadView) -> Plan:
@@ -96,6 +121,12 @@ def _claim_timeline_and_start(view: ReadView, job: Recover) -> Plan:
 
 RULES = (
     rule(
+        "restored.25",
+        "point-in-time recovery was requested while this member was the leader: refuse it",
+        [requested_as_leader],
+        refuse_recovery,
+    ),
+    rule(
         "restored.30",
         "point-in-time recovery is requested: restore the data from the archive",
         [recovery_requested],
@@ -119,6 +150,12 @@ RULES = (
         "the recovery must claim a timeline, and the DCS cannot be read: wait",
         [recovery_pending],
         waiting.wait_soon,
+    ),
+    rule(
+        "lead.81",
+        "point-in-time recovery was requested while this member was a standby: refuse it",
+        [recovery_requested, ~requested_as_leader],
+        refuse_recovery,
     ),
     # In restored.30 a standby stops its server to recover. The only member of a cluster has nobody to serve in its place,
     # so it stays the primary until the data is restored in a second directory.

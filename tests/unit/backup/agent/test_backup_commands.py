@@ -1,12 +1,16 @@
 """Requests to recover, and to hand over to the member that has recovered."""
 
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
+from unittest.mock import Mock
 
 import pytest
 
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.backup.agent import commands
+from pgctl.agent.workers.job_kinds.steps import Steps
+from pgctl.backup.agent import commands, jobs
+from pgctl.backup.postgresql import recover
 from pgctl.backup.rules.jobs import Recover, RecoverRequest
 from pgctl.ha.types.jobs import Clone
 from pgctl.ha.types.view import JobState
@@ -15,7 +19,10 @@ from pgctl.model.members.member import State
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.settings_table import Settings, StandbyCluster
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.postgresql.operations import host_files
+from pgctl.primitives.errors import NotBegun
 from tests.unit.agent.command_client import ME, STARTED, CommandClient, done, view
+from tests.unit.agent.fakes import FakeClock
 
 
 @pytest.fixture
@@ -73,3 +80,36 @@ def test_what_keeps_a_cluster_from_going_back() -> None:
 def test_no_recovery_begins_during_a_job(client: CommandClient) -> None:
     busy = view(job=done(Clone(), ended=False))
     assert client.order("POST", "/recover", {"to": STARTED}, seen=busy) == Reply(503, "clone already in progress")
+
+
+@pytest.mark.parametrize("only", [True, False])
+def test_a_member_that_has_become_the_only_one_turns_the_cluster_back_only_if_asked(client: CommandClient, only) -> None:
+    client.write("leader", "a")  # the last view does not show that yet
+    reply = client.order("POST", "/recover", {"to": STARTED, "only": only})
+    if only:
+        assert reply.status == 503 and "I am the leader" in reply.body and client.executor.requests.current is None
+    else:
+        assert reply is None and client.executor.requests.current.as_leader
+
+
+@pytest.mark.parametrize(
+    ("leader_is_lost", "expected"), [("before the stop", []), ("before the removal", ["stop"]), ("", ["stop", "removal"])]
+)
+def test_a_standby_keeps_its_data_if_no_leader_answers_at_a_point_of_no_return(monkeypatch, leader_is_lost, expected):
+    happened = []
+
+    def ask_member(name: str) -> PeerStatus:
+        is_lost = leader_is_lost == ("before the removal" if happened else "before the stop")
+        return PeerStatus(name, True, primary=name == "c" and not is_lost)
+
+    def restore(_instance, _plan, _reason, _permission, before_removal) -> None:
+        before_removal()
+        happened.append("removal")
+
+    monkeypatch.setattr(recover, "restore", restore)
+    monkeypatch.setattr(host_files, "save", lambda _: None)
+    server = Mock(stop=lambda *_, **__: happened.append("stop"))
+    steps = Steps(server, Mock(), None, FakeClock(), bool, bool, ask_member=ask_member)
+    with pytest.raises(NotBegun, match="keeps its data") if leader_is_lost else nullcontext():
+        jobs._restore_in_place(steps, Recover(to=datetime.now(UTC), other_members=("b", "c")), Mock())
+    assert happened == expected
