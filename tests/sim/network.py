@@ -4,11 +4,12 @@ Both ends of a request are the agent's own code, `MemberClient` and `RequestHand
 """
 
 import errno
-from collections.abc import Mapping
+import math
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from email.utils import formatdate
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from greenlet import getcurrent
@@ -45,11 +46,12 @@ class RestServer:
     def stop(self) -> None:
         self.listens = False
 
-    def serve(self, method: str, target: str, body: bytes | None, sender: str) -> Response:
-        steps = self._answer(method, target, body, Requester(sender, is_local=True))  # as if it had logged in
-        return respond(steps, self.handler.clock)
+    def serve(self, method: str, target: str, body: bytes | None, sender: str, headers: Mapping[str, str]) -> Response:
+        lowercase_headers = {name.lower(): value for name, value in headers.items()}
+        return respond(self._answer(method, target, body, sender, lowercase_headers), self.handler.clock)
 
-    def _answer(self, method: str, target: str, body: bytes | None, requester: Requester) -> Steps[Reply]:
+    def _answer(self, method: str, target: str, body: bytes | None, sender: str, headers: Mapping[str, str]) -> Steps[Reply]:
+        requester = Requester(sender, claimed_name=headers.get("from", ""), is_local=True)  # as if it had logged in
         request = self.handler.parse(method, target)
         refusal = yield from self.handler.refusal(request, requester)
         return refusal or (yield from self.handler.answer(replace(request, body=body) if body else request, requester))
@@ -71,12 +73,23 @@ def respond(steps: Steps[Reply], clock: Any) -> Response:
     return Response(reply.status, {"date": formatdate(clock.wall(), usegmt=True), **headers}, reply.body.encode())
 
 
+class Fate(NamedTuple):
+    """What befalls a request on its way, besides the faults of the hosts."""
+
+    late_by: float = 0.0
+    """Infinity if it is lost."""
+    loses_answer: bool = False
+    tell_answer: Callable[[float, Response], None] = lambda arrived_at, response: None
+    """Hears of the answer, whether or not that reaches the sender."""
+
+
 class Http:
     """Takes the place of `net.Http` on the host `sender`. What was sent arrives, whether or not its sender still waits."""
 
-    def __init__(self, world: Any, sender: str) -> None:
+    def __init__(self, world: Any, sender: str, fate: Fate = Fate()) -> None:
         self._world = world
         self._sender = sender
+        self._fate = fate
 
     def request(
         self, method: str, url: str, *, timeout: float, body: bytes | None, headers: Mapping[str, str], limit: int
@@ -97,14 +110,18 @@ class Http:
             scheduler.sleep(way)
             if not world.reaches(self._sender, other.name):
                 return
-            response = answer(method, f"{parts.path}?{parts.query}", body, self._sender)
+            arrived_at = world.now
+            response = answer(method, f"{parts.path}?{parts.query}", body, self._sender, headers)
+            self._fate.tell_answer(arrived_at, response)
             lost = own is not None and own.lose_replies and method != "GET" and world.random.random() < own.lose_replies
-            if not lost and world.reaches(other.name, self._sender):
+            if not (lost or self._fate.loses_answer) and world.reaches(other.name, self._sender):
                 responses.append(response)
                 world.in_thread(world.random.uniform(*ONE_WAY), answered.set)
 
         way = world.random.uniform(*ONE_WAY) + (own.lateness() if own is not None and method != "GET" else 0.0)
-        agent.process.spawn("rest", serve)
+        way += self._fate.late_by
+        if way < math.inf:
+            agent.process.spawn("rest", serve)
         if not answered.wait(timeout):
             raise NoReply("no answer in time")
         return responses[0]

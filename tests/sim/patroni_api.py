@@ -4,6 +4,7 @@ Patroni has none of our guards, so a request that it accepts is passed on with e
 """
 
 import json
+from collections.abc import Mapping
 from email.utils import formatdate
 from typing import Any
 from urllib.parse import urlsplit
@@ -23,15 +24,16 @@ _HEALTH_WORDS = ("leader", "master", "primary", "replica", "read-", "health", "s
 _UNSUPPORTED = 501, "<p>Error code explanation: 501 - Server does not support this operation.</p>"
 
 
-def serve(patroni: Any, method: str, target: str, body: bytes | None, sender: str) -> Response:
-    status, text = _Request(patroni, method, target, json.loads(body or "{}"), sender).answer()
+def serve(patroni: Any, method: str, target: str, body: bytes | None, sender: str, headers: Mapping[str, str]) -> Response:
+    """Of the headers only the sender's name is passed on, for the record. So no premise is checked."""
+    status, text = _Request(patroni, method, target, json.loads(body or "{}"), sender, headers.get("from", "")).answer()
     return Response(status, {"date": formatdate(patroni.node.clock.wall(), usegmt=True)}, text.encode())
 
 
 class _Request:
     """It runs in a thread of the member's agent."""
 
-    def __init__(self, patroni: Any, method: str, target: str, body: dict[str, Any], sender: str) -> None:
+    def __init__(self, patroni: Any, method: str, target: str, body: dict[str, Any], sender: str, user: str) -> None:
         self._patroni = patroni
         self._agent = patroni.node.agent
         self._shared_store = patroni.node.world.shared_store
@@ -40,6 +42,7 @@ class _Request:
         self._path = "/" + urlsplit(target).path.strip("/").partition("/")[0]
         self._body = body
         self._sender = sender
+        self._user = user
 
     def answer(self) -> Answer:
         if self._method == "GET":
@@ -60,7 +63,7 @@ class _Request:
     def _pass_on(self, body: dict[str, Any] | None = None) -> Answer:
         target = self._target if self._method == "GET" else self._path
         sent = None if body is None else json.dumps(body).encode()
-        response = self._agent.rest.serve(self._method, target, sent, self._sender)
+        response = self._agent.rest.serve(self._method, target, sent, self._sender, {"from": self._user})
         return response.status, response.text
 
     def _get(self) -> Answer:
