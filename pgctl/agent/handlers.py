@@ -13,6 +13,7 @@ from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.handlers import Handler, Handlers
 from pgctl.agent.workers import drain_clients, prewarm, reconnect, reinit_check, stop_server
+from pgctl.ha import premises
 from pgctl.rest import operations
 from pgctl.rest.operations import Notified
 
@@ -25,9 +26,11 @@ def core_handlers(send_test_alert: Callable[[], Notified]) -> Handlers:
         Handler(operations.PAUSE, in_loop=CommandExecutor.pause),
         Handler(operations.RESUME, in_loop=CommandExecutor.pause),
         Handler(operations.RELOAD, in_loop=CommandExecutor.reload),
-        Handler(operations.RESTART, in_loop=CommandExecutor.restart, check=checks.restart),
+        Handler(
+            operations.RESTART, in_loop=CommandExecutor.restart, check=checks.restart, contradiction=premises.against_restart
+        ),
         Handler(operations.CANCEL_RESTART, in_loop=withdrawal.withdraw_restart),
-        Handler(operations.STOP, beside_loop=stop_server.stop, check=checks.stop),
+        Handler(operations.STOP, beside_loop=stop_server.stop, check=checks.stop, contradiction=premises.against_stop),
         Handler(operations.REINITIALIZE, in_loop=CommandExecutor.reinitialize, check=checks.reinitialize),
         Handler(operations.CANCEL_REINITIALIZE, in_loop=withdrawal.withdraw_reinitialization),
         Handler(operations.PLAN_CLONE, beside_loop=reinit_check.check),

@@ -25,6 +25,7 @@ from pgctl.agent.loop import Loop
 from pgctl.agent.notifier import Notifier
 from pgctl.agent.reload import Reloaded
 from pgctl.agent.services import Platform, Services
+from pgctl.agent.shared import premise_check
 from pgctl.agent.shared.command_queue import CommandQueue
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.agent.shared.handlers import Handlers
@@ -49,6 +50,7 @@ from pgctl.config import local, machine
 from pgctl.config.sections import Configuration, LogSection, StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.ha import premises
 from pgctl.ha.types.view import MemberConfig
 from pgctl.model.members.member import MemberName
 from pgctl.model.overview import agent_advice
@@ -141,6 +143,13 @@ class Agent:
             return PeerStatus(name, reachable=False, problem="it has no key in the DCS")
         return self.services.client.status([member], budget=Seconds(2.0), path=schema.DETAILED)[0]
 
+    def _contradiction_to_job(self) -> str | None:
+        """Returns what contradicts the premises of the running job's request now, or None."""
+        request = self._executor.requests.of_running_job()
+        if request is None or request.premises is None:
+            return None
+        return premises.against_request(request, premise_check.present_view(self.services))
+
     def _extend_stop_timeout(self) -> None:
         """Keeps systemd from killing an agent whose last job makes progress."""
         if self.loop.is_stopping:
@@ -174,6 +183,7 @@ class Agent:
             publish_promotion=published_state.note_promotion,
             warm_candidates=lambda *arguments: prewarm.warm_candidates(self.services, *arguments),
             ask_member=self._ask_member,
+            contradiction=self._contradiction_to_job,
             call_standbys=lambda: reconnect.call_standbys(self.services),
         )
         return Services(

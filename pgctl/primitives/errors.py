@@ -130,6 +130,10 @@ class NotBegun(ServerError):
     """A clone or a rewind could not begin, for example because its source did not answer. The data are unchanged."""
 
 
+class PremisesChanged(NotBegun):
+    """A job was not begun, because the cluster has changed since it was requested."""
+
+
 class Postponed(ServerError):
     """Work was stopped so as not to block the server's other sessions, and must be tried again later. It has not failed."""
 

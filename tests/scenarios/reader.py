@@ -636,6 +636,8 @@ def request(draft: Draft, words: Words) -> None:
     back = MOMENT.isoformat() if words.flag("back") else ""
     wanted = FailoverRequest(words.value("leader") or None, words.value("candidate") or None, when, fault, restored_to=back)
     wanted = wanted._replace(allow_slot_loss=words.flag("allow-slot-loss"), by=BY_AGENT_EXIT if words.flag("exit") else "")
+    if expected := words.value("expects"):
+        wanted = wanted._replace(expected_leader="" if expected == "none" else expected)
     draft.cluster = draft.cluster._replace(
         failover_request=wanted, revisions={**draft.cluster.revisions, "failover": Revision(9)}
     )

@@ -21,6 +21,7 @@ from pgctl.agent.api import access, heads, held_checks
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.handler import RequestHandler
 from pgctl.agent.api.routes import HttpRequest
+from pgctl.agent.api.validation import request as validation
 from pgctl.agent.api.waits import Steps, Turns, Wait
 from pgctl.agent.api.wire import Wire
 from pgctl.agent.shared.command_queue import Refused, Reply
@@ -160,7 +161,7 @@ class Connection:
         refusal = yield from self._handler.refusal(request, requester)
         if refusal is None and request.is_command:
             body = yield from self._read_body(_LARGE_BODY_BYTES if request.is_anonymous else schema.BODY_LIMIT)
-            request = replace(request, body=body)
+            request = replace(request, body=body, premises=validation.read_premises(self._head.headers.get(schema.PREMISES)))
             self.awaits_command = not request.is_anonymous  # or anybody could use up all connections with such requests
         self._is_closing |= self._has_unread_body
         balancer_state = self._head.headers.get(held_checks.HEADER, "")

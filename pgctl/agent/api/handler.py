@@ -332,6 +332,7 @@ class RequestHandler:
                 requested_by=requester.description,
                 may_name_programs=may_name_programs,
                 query=request.query,
+                premises=request.premises,
             )
             if not self._services.command_queue.put(command):
                 reply(Reply(503, "too many requests wait: the member is busy or stuck"))

@@ -35,7 +35,8 @@ def forward(services: SharedServices, request: HttpRequest, requester: Requester
     body = json_values.mapping(json_values.load(body_text or "{}"))
     if body is None:
         return Reply(400, "the body is not a JSON object")
-    call = replace(ApiCall.for_path(member, request.method, request.endpoint, body), requester=requester.description)
+    call = ApiCall.for_path(member, request.method, request.endpoint, body)
+    call = replace(call, requester=requester.description, premises=request.premises)
     try:
         answer = services.client.call(call, budget=FORWARD_TIMEOUT)
     except PgctlError as error:

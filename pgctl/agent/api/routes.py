@@ -33,6 +33,7 @@ from pgctl.model.settings import secret_settings
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.failsafe import Ping
+from pgctl.model.stored.premises import Premises
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, Wall, parse_bool
 from pgctl.rest import schema
@@ -62,6 +63,7 @@ class HttpRequest:
     """Whether the published WAL positions were renewed for it."""
     has_access_file: bool = False
     """The client has sent a token that the cluster has granted, in place of an account's password."""
+    premises: Premises | None = None
     all_handlers: Handlers = field(default=(), repr=False, compare=False)
     """The handlers of all operations: those of the core, and of the agent's features."""
 

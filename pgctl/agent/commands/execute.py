@@ -17,6 +17,7 @@ from pgctl.agent.commands.ended_requests import EndedRequests
 from pgctl.agent.commands.member_requests import MemberRequests, WithdrawableJobs
 from pgctl.agent.commands.restart_schedule import RestartSchedule
 from pgctl.agent.reload import Reloaded
+from pgctl.agent.shared import premise_check
 from pgctl.agent.shared.command_queue import Command, Refused, Reply
 from pgctl.agent.shared.handlers import Handler, Handlers
 from pgctl.agent.shared.services import SharedServices
@@ -30,6 +31,7 @@ from pgctl.model.members.member import RejectedParameter, ScheduledRestart
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.premises import Premises
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import operations, schema
@@ -92,6 +94,8 @@ class CommandExecutor:
         self._begin_long_command = begin_long
         self.check_set_aside = check_set_aside
         self._command_deadline = Instant(0)
+        self._require_premises: Callable[[Cluster | None], None] = lambda _: None
+        """Raises Refused if a reading contradicts the premises of the command that is being carried out."""
         self._switchover_close_reason = ""
         """Why the switchover or failover that a client waits for was closed, if that is known."""
         self._pending_replies: list[PendingReply] = []
@@ -146,6 +150,14 @@ class CommandExecutor:
         """
         self._command_deadline = Instant(self.clock.now() + view.settings.ttl / 3)
         handler = self._handlers[command.operation]
+        self._require_premises = lambda cluster: premise_check.require(
+            command, replace(view, cluster=cluster), handler.contradiction
+        )
+        if command.premises is not None:
+            try:
+                self.read_cluster()
+            except StoreUnreachable:
+                self._require_premises(None)
         reply = handler.in_loop(self, command, view) if handler.in_loop else None
         if reply is None and handler.beside_loop:
             return self._begin_long_command(handler, command)
@@ -179,7 +191,10 @@ class CommandExecutor:
         self.answer_later(command, lambda view: results.reload_reply(view, reloaded, reloaded_at))
 
     def read_cluster(self) -> Cluster:
-        return self.store.read(budget=self.budget())
+        """Reads the DCS for the present command. Raises Refused if the reading contradicts the command's premises."""
+        cluster = self.store.read(budget=self.budget())
+        self._require_premises(cluster)
+        return cluster
 
     def budget(self, limit: float = 10.0) -> Seconds:
         """Returns the seconds for the command's next call. Together its calls may delay the cycles by a third of a TTL."""
@@ -192,6 +207,8 @@ class CommandExecutor:
         """Checks a switchover or failover, and stores its request in the DCS, where the cycles find it."""
         cluster = self.read_cluster()
         request = command.body._replace(by=command.requested_by)
+        if command.premises is not None and not request.switchover:  # a switchover names its leader anyway
+            request = request._replace(expected_leader=command.premises.leader)
         is_scheduled = request.scheduled_at is not None
         now = datetime.fromtimestamp(self.clock.wall(), UTC)
         is_failover = command.operation is operations.FAILOVER
@@ -267,7 +284,7 @@ class CommandExecutor:
         if restart.schedule:
             if self.scheduled_restart is not None:
                 return Reply(409, "Another restart is already scheduled")
-            self.schedule.put(restart)
+            self.schedule.put(scheduled_restart.with_premises(restart, command.premises, view))
             return Reply(202, "Restart scheduled")
         if (conflict := self.requests.busy_reason(view) or self._switchover_conflict(view)) is not None:
             return Reply(503, conflict)
@@ -312,7 +329,7 @@ class CommandExecutor:
         self, command: Command[Any], request: MemberRequest, reply_for_job: Callable[[JobState], Reply | None]
     ) -> Reply | None:
         """Passes the request to the next cycle. The later reply comes from `reply_for_job`, or says why no job started."""
-        self.requests.submit(request, command.deadline)
+        self.requests.submit(replace(request, premises=command.premises), command.deadline)
         self.answer_later(command, lambda view: self.requests.find_reply(view, request.id, reply_for_job))
         return None
 
@@ -330,7 +347,8 @@ class CommandExecutor:
         """Passes a scheduled restart that is due to the next cycle, as a request."""
         # The request expires when it is too late, but a synchronous standby also gets the time to be released first.
         timeout = scheduled_restart.MAX_LOOPS_LATE * view.settings.loop_wait + sync_release.release_timeout(view.settings)
-        request = RestartRequest(self.requests.next_id, restart.timeout, by=restart.by)
+        premises = None if view.cluster is None else Premises.of(view.cluster)
+        request = RestartRequest(self.requests.next_id, restart.timeout, by=restart.by, premises=premises)
         self._scheduled_request_id = request.id
         self.requests.submit(request, Instant(self.clock.now() + timeout))
 
@@ -356,7 +374,7 @@ class CommandExecutor:
         self.ended.clear()
         close_reasons = (effect.reason for effect in decision.effects if isinstance(effect, CloseFailoverRequest))
         self._switchover_close_reason = next(close_reasons, self._switchover_close_reason)
-        self.requests.note_cycle(decision, job)
+        self.requests.note_cycle(view, decision, job)
         self._send_known_replies(view)
         self.requests.retire_current(view)
         self._advance_rolling_restart(view, job)

@@ -1,7 +1,7 @@
 """Tracks a request to restart, reinitialize or recover this member, from its arrival until a job carries it out.
 
 The agent has at most one *current* request, which every cycle gets in its view. It stops being current when a cycle starts
-its job or refuses it, when its deadline passes, or when it is withdrawn or replaced.
+its job, refuses it or contradicts its premises, when its deadline passes, or when it is withdrawn or replaced.
 
 A reinitialization is *deferred* if the check before irreversible actions (`ha.irreversible`) holds it back. Its client is
 answered at once, and the request stays current without a deadline.
@@ -12,11 +12,12 @@ from dataclasses import replace
 from typing import Protocol
 
 from pgctl.agent.commands.ended_requests import EndedRequests
+from pgctl.agent.shared import premise_check
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.ha import irreversible
+from pgctl.ha import irreversible, premises
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.types.effects import RefuseRequest
-from pgctl.ha.types.view import Decision, JobState, MemberRequest, ReinitRequest, View
+from pgctl.ha.types.view import Decision, JobState, MemberRequest, ReinitRequest, View, was_read
 from pgctl.model.event_history.events import EventKind
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.primitives.clock import Clock
@@ -40,7 +41,7 @@ class WithdrawableJobs(Protocol):
 
 
 class MemberRequests:
-    """Holds the current request, and finds the reply to it. Only the loop's thread uses this.
+    """Holds the current request, and finds the reply to it. Only the loop's thread changes it.
 
     After each cycle that thread calls `note_cycle`, then `find_reply`, then `retire_current`.
     """
@@ -60,6 +61,8 @@ class MemberRequests:
         """The id of the last request that was withdrawn, or 0. Ids begin at 1."""
         self._refusal: str | None = None
         """Why the last cycle has refused the current request, if it has."""
+        self._contradiction: str | None = None
+        """What the last cycle has seen that contradicts the premises of the current request, if anything."""
         self._job_after_cycle: JobState | None = None
 
     @property
@@ -95,6 +98,14 @@ class MemberRequests:
             return None
         return request if running_job.job.request_id == request.id else None
 
+    def of_running_job(self) -> MemberRequest | None:
+        """Returns the request that the running job fulfils, if any. The job's thread may ask."""
+        running_job = self._jobs.running
+        request_id = running_job.job.request_id if running_job is not None else 0
+        # `current` is read first, because `retire_current` clears it last.
+        requests = (self.current, self._last_started_request)
+        return next((request for request in requests if request is not None and request.id == request_id), None)
+
     def withdraw(self, request: MemberRequest, by: str) -> bool:
         """Ends an open request. Returns False if its job is past the point of no return."""
         job = self._jobs.latest()
@@ -110,10 +121,12 @@ class MemberRequests:
 
     # --- after a cycle ------------------------------------------------------------------------------------------------
 
-    def note_cycle(self, decision: Decision, job: JobState | None) -> None:
+    def note_cycle(self, view: View, decision: Decision, job: JobState | None) -> None:
         """Remembers the job's state after a cycle, and whether that cycle has refused the current request."""
         self._job_after_cycle = job
         self._refusal = next((effect.reason for effect in decision.effects if isinstance(effect, RefuseRequest)), None)
+        # A request may wait for the DCS to come back.
+        self._contradiction = premises.against_request(self.current, view) if self.current and was_read(view) else None
 
     def find_reply(self, view: View, request_id: int, reply_for_job: Callable[[JobState], Reply | None]) -> Reply | None:
         """Returns the reply to a request, or None while it is not known. Once there is a job, `reply_for_job` decides.
@@ -123,9 +136,11 @@ class MemberRequests:
         if self._withdrawn_id == request_id:
             return Reply(503, ApiAnswer.WITHDRAWN)
         if view.job is not None and view.job.job.request_id == request_id:
-            return reply_for_job(view.job)
-        if not self.is_current(request_id):
+            return premise_check.refusal(view.job.message) if view.job.premises_changed else reply_for_job(view.job)
+        if not self.is_current(request_id) or self._has_job(request_id):
             return None  # its job is not in a view yet, or the request has ended and its command will time out
+        if self._contradiction is not None:
+            return premise_check.refusal(self._contradiction)
         if isinstance(self.current, ReinitRequest) and irreversible.long_wait_message(view) is not None:
             return self._defer(self.current, view)
         if self._refusal is not None:
@@ -137,16 +152,19 @@ class MemberRequests:
         request = self.current
         if request is None:
             return
-        job = self._job_after_cycle
         # A deferred reinitialization has no deadline. It expires when this member becomes the leader.
         is_deferred = request is self._deferred
         has_expired = view.leads if is_deferred else self._is_past_deadline()
-        if job is not None and job.job.request_id == request.id:
+        why_refused = self._contradiction or self._refusal
+        if self._has_job(request.id):
             self._last_started_request = request
             self.current = None
-        elif self._refusal is not None or has_expired:
-            self._ended.add(EventKind.DROPPED, request, why=self._refusal or "the member was in no state for it")
+        elif why_refused is not None or has_expired:
+            self._ended.add(EventKind.DROPPED, request, why=why_refused or "the member was in no state for it")
             self.current = None
+
+    def _has_job(self, request_id: int) -> bool:
+        return self._job_after_cycle is not None and self._job_after_cycle.job.request_id == request_id
 
     def _defer(self, request: ReinitRequest, view: View) -> Reply:
         """Defers a reinitialization, and returns the reply that says why. The request no longer interrupts other jobs."""

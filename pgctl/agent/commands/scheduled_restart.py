@@ -11,6 +11,7 @@ from pgctl.ha.types.view import View
 from pgctl.model.members.member import ScheduledRestart, Stage
 from pgctl.model.overview import restarts
 from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.stored.premises import Premises
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Wall, version_number
 from pgctl.rest.operations import Restart
@@ -52,6 +53,12 @@ def from_request(request: Restart, view: View, by: str) -> ScheduledRestart:
         by=by,
         stage=Stage.WAITING if request.in_turn else None,
     )
+
+
+def with_premises(restart: ScheduledRestart, premises: Premises | None, view: View) -> ScheduledRestart:
+    """Returns a single restart that was announced for a standby with the condition that this is still one when it is due."""
+    is_for_standby = premises is not None and premises.leader not in ("", view.me) and restart.stage is None
+    return restart._replace(role="replica") if is_for_standby and not restart.role else restart
 
 
 def unmet_condition(restart: ScheduledRestart, view: View) -> str | None:

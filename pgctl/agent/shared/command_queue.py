@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, Generic
 
 from pgctl.agent.shared.wakeup import Wakeup
+from pgctl.model.stored.premises import Premises
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant
@@ -64,6 +65,8 @@ class Command(Generic[Q]):
     """The request may name programs to run, because the client is on this host or has logged in."""
     query: Mapping[str, str] = field(default_factory=dict)
     """This has the first value of each parameter of the URL."""
+    premises: Premises | None = None
+    """What the client has read, and has based the command on."""
 
 
 class CommandQueue:

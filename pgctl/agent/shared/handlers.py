@@ -10,6 +10,7 @@ from typing import Any, Generic, NamedTuple
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.agent.shared.services import SharedServices
+from pgctl.ha import premises
 from pgctl.ha.types.view import View
 from pgctl.model.stored.failsafe import Ping
 from pgctl.primitives.units import Instant, Wall
@@ -53,6 +54,8 @@ class Handler(Generic[Q, A]):
     """
     turn: str = ""
     """The `beside_loop` calls for one URL path run one at a time. If this names another path, they share its lock."""
+    contradiction: premises.Check = premises.against_any_request
+    """Says which changes of the cluster contradict the premises of a command."""
 
 
 Handlers = Sequence[Handler[Any, Any]]

@@ -25,7 +25,7 @@ from pgctl.ha.types.view import JobState
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_config import ServerConfig, StopMode
-from pgctl.primitives.errors import NotBegun, PgctlError, ServerError, StillStarting
+from pgctl.primitives.errors import NotBegun, PgctlError, PremisesChanged, ServerError, StillStarting
 from pgctl.primitives.threads import Call, Pool
 from pgctl.primitives.units import Instant, Seconds, show_duration
 
@@ -209,6 +209,7 @@ class Jobs:
                 ok=failure is None,
                 message=message,
                 not_begun=isinstance(failure, NotBegun),
+                premises_changed=isinstance(failure, PremisesChanged),
                 still_starting=isinstance(failure, StillStarting),
             )
         )

@@ -5,6 +5,7 @@ import threading
 from collections import defaultdict
 from functools import partial
 
+from pgctl.agent.shared import premise_check
 from pgctl.agent.shared.command_queue import JSON, Command, Refused, Reply
 from pgctl.agent.shared.handlers import Handler
 from pgctl.agent.shared.services import SharedServices
@@ -48,6 +49,7 @@ class LongCommands:
             if services.tasks.stopped() or services.clock.now() >= command.deadline:  # the client has been answered
                 return
             try:
+                premise_check.require_now(services, command, handler.contradiction)  # it may have waited long for its turn
                 answer = handler.operation.write_answer(handler.beside_loop(services, command))
                 reply = Reply(200, answer) if isinstance(answer, str) else Reply(200, json_values.dump(answer), JSON)
             except Refused as refused:

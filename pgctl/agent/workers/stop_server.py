@@ -1,7 +1,9 @@
 """`POST /stop`: shuts the server down in maintenance mode, as an operator would by pg_ctl. No rule starts it again then."""
 
-from pgctl.agent.shared.command_queue import Command
+from pgctl.agent.shared import premise_check
+from pgctl.agent.shared.command_queue import Command, Refused
 from pgctl.agent.shared.services import SharedServices
+from pgctl.ha import premises
 from pgctl.model.server.server_config import StopMode
 from pgctl.primitives.units import Instant
 from pgctl.rest.operation import DryRun
@@ -11,9 +13,12 @@ _CHECKPOINT_WITHIN = 120.0
 
 
 def stop(services: SharedServices, command: Command[DryRun]) -> str:
-    """Makes a checkpoint and a fast shutdown, if the server runs. Raises ServerError."""
+    """Makes a checkpoint and a fast shutdown, if the server runs. Raises ServerError or Refused."""
     server = services.server
     if server.is_running():
         server.checkpoint(deadline=Instant(services.clock.now() + _CHECKPOINT_WITHIN))  # so that the shutdown's own is short
+        premise_check.require_now(services, command, premises.against_stop)
+        if not services.published_state.last_view.settings.pause:
+            raise Refused(409, "the server was not stopped, because maintenance mode has ended meanwhile")
         server.stop(StopMode.FAST, deadline=Instant(services.clock.now() + _CHECKPOINT_WITHIN), patient=True)
     return "stopped"

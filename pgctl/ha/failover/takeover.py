@@ -147,6 +147,9 @@ def _why_request_is_invalid(view: ReadView, request: FailoverRequest) -> str | N
         return f"it names {request.leader} as leader, and the leader is {view.me}"
     if request.candidate == view.me:
         return f"{view.me} is the leader already"
+    if request.expected_leader not in (None, view.me):
+        expected = f"{request.expected_leader} was the leader" if request.expected_leader else "there was no leader"
+        return f"it was requested while {expected}, and {view.me} has become the leader since"
     if (reason := _why_stop_was_refused(view, request)) is not None:
         return reason
     if is_too_late(view, request):

@@ -24,6 +24,7 @@ from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failsafe import Promise
+from pgctl.model.stored.premises import Premises
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.primitives.units import Instant, Wall
 
@@ -77,6 +78,8 @@ class JobState:
     """Each text describes a client that the job has disconnected, because the client delayed it."""
     not_begun: bool = False
     """The job failed before it touched the data, because the source of the clone or rewind was unreachable or refused."""
+    premises_changed: bool = False
+    """The job was not begun, because the premises of its request no longer held at its point of no return."""
     withdrawn: bool = False
     """An operator has withdrawn the request in time, so the end of the job is not a failure."""
     still_starting: bool = False
@@ -106,6 +109,7 @@ class MemberRequest:
 
     id: int
     by: str = field(default="", kw_only=True)
+    premises: Premises | None = field(default=None, kw_only=True)
     fulfilled_by: ClassVar[tuple[type[Job], ...]]
     detaches: ClassVar[bool] = False
     """To fulfil this kind of request, the member stops following the leader, as for a point-in-time recovery."""

@@ -185,6 +185,7 @@ def read_failover_request(text: str) -> FailoverRequest | None:
     if leader is None and candidate is None:
         return None
     scheduled_at, error = json_values.timestamp(document.get("scheduled_at"))
+    expected_leader = document.get("expected_leader")
     return FailoverRequest(
         leader=leader,
         candidate=candidate,
@@ -195,6 +196,7 @@ def read_failover_request(text: str) -> FailoverRequest | None:
         allow_slot_loss=json_values.flag(document.get("allow_slot_loss")),
         allow_hazard=json_values.flag(document.get("allow_hazard")),
         site=None if candidate else json_values.name(document.get("site")),
+        expected_leader=expected_leader if isinstance(expected_leader, str) else None,
     )
 
 
@@ -215,7 +217,10 @@ def write_failover_request(request: FailoverRequest | None) -> str:
         "allow_slot_loss": request.allow_slot_loss,
         "allow_hazard": request.allow_hazard,
     }
-    return json_values.dump({key: value for key, value in (*patroni_fields.items(), *pgctl_fields.items()) if value})
+    document = {key: value for key, value in (*patroni_fields.items(), *pgctl_fields.items()) if value}
+    if request.expected_leader is not None:  # an empty one says that there was no leader
+        document["expected_leader"] = request.expected_leader
+    return json_values.dump(document)
 
 
 _UPGRADE_KEYS = {"method": "way", "new_primary": "first", "rollback_member": "back", "rollback_step": "back_step"}

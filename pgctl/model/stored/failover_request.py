@@ -28,6 +28,8 @@ class FailoverRequest(NamedTuple):
     """A switchover without a candidate goes to this site. The leader names a candidate there when the request is due."""
     schedule_lacks_zone: bool = False
     """The `schedule_error` of a new request is that its time names no time zone."""
+    expected_leader: str | None = None
+    """The leader that the sender of a failover has seen, or "" if there was none. No other leader stops for the request."""
 
     @property
     def switchover(self) -> bool:

@@ -21,6 +21,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase, Postmaster, ServerState
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.premises import Premises
 from pgctl.primitives.errors import ConfigError, ServerError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest.client import MemberClient
@@ -100,13 +101,21 @@ class CommandClient:
         limit: float = 20.0,
         query: Mapping[str, str] | None = None,
         may_name_programs: bool = True,
+        premises: Premises | None = None,
     ) -> Reply | None:
         """The answer given at once; None when it is to come."""
         before = len(self.replies)
         now = self.clock.now()
         handler, request = all_handlers.read(method, path, body)
         order = Command(
-            handler.operation, request, self.replies.append, Instant(now + limit), "", may_name_programs, query or {}
+            handler.operation,
+            request,
+            self.replies.append,
+            Instant(now + limit),
+            "",
+            may_name_programs,
+            query or {},
+            premises,
         )
         self.executor.execute(order, seen or view())
         return self.replies[-1] if len(self.replies) > before else None

@@ -24,11 +24,20 @@ class JobRunner:
     clock: FakeClock = field(default_factory=FakeClock)
     wakeup: Wakeup = field(default_factory=Wakeup)
     may_write: Callable[[], bool] = lambda: True
+    contradiction: str | None = None
 
     def jobs(self) -> Jobs:
         poolers = PoolerWorker(self.server)
         return Jobs(
-            Steps(self.server, poolers, BootstrapSection(), self.clock, lambda: self.may_write(), self.wakeup.set),
+            Steps(
+                self.server,
+                poolers,
+                BootstrapSection(),
+                self.clock,
+                lambda: self.may_write(),
+                self.wakeup.set,
+                contradiction=lambda: self.contradiction,
+            ),
             FUNCTIONS,
             pool=Pool(spare=0),
         )

@@ -7,10 +7,11 @@ from pgctl.agent.shared.command_queue import Refused, Reply
 from pgctl.agent.shared.handlers import ChangeRequest, Handler, Handlers, TimeLimit
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failsafe import Ping
+from pgctl.model.stored.premises import Premises
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import RequestRefused
 from pgctl.primitives.units import show_duration
-from pgctl.rest import bodies
+from pgctl.rest import bodies, schema
 from pgctl.rest.operation import NO_BODY, Operation
 
 
@@ -64,6 +65,17 @@ def read(handlers: Handlers, content: bytes | None) -> tuple[Handler[Any, Any], 
         raise ValueError(f"{verb_field} should be one of {choices}")
     except ValueError as error:
         raise Refused(400, str(error)) from error
+
+
+def read_premises(header: str | None) -> Premises | None:
+    """Parses the header with a request's premises, if it has one. Raises Refused."""
+    if header is None:
+        return None
+    try:
+        premises: Premises = bodies.read(Premises, json_values.fields(json_values.load(header)))
+    except ValueError as error:
+        raise Refused(400, f"the header {schema.PREMISES} is no JSON object with premises: {error}") from error
+    return premises
 
 
 def cluster_of(change: ChangeRequest[Any]) -> Cluster:

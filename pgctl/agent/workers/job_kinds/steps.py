@@ -21,7 +21,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_config import ServerConfig, StopMode, Upstream
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.errors import NotBegun, ServerError, StillEnding, StillStarting
+from pgctl.primitives.errors import NotBegun, PremisesChanged, ServerError, StillEnding, StillStarting
 from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
@@ -58,6 +58,8 @@ class Steps:
     """Returns the present status of the member with this name."""
     call_standbys: Callable[[], None] = lambda: None
     """Asks the synchronous standbys to reconnect now."""
+    contradiction: Callable[[], str | None] = lambda: None
+    """Reads the DCS, and returns what contradicts the premises of the job's request, if anything does."""
     cancelled: Callable[[], bool] = lambda: False
     change: Callable[[Callable[[JobState], JobState]], None] = lambda change: None
     """Applies a function to the job's state, which the loop reads."""
@@ -96,10 +98,12 @@ class Steps:
             raise NotBegun("the server was not stopped for it, because the agent had something more urgent to do")
 
     def pass_point_of_no_return(self) -> None:
-        """Makes the operator's request final. Raises NotBegun if the operator has withdrawn it.
+        """Makes the operator's request final. Raises NotBegun if it is withdrawn, or if its premises no longer hold.
 
         A job calls this before the pause of the poolers and the before_stop script, because clients may notice those.
         """
+        if (contradiction := self.contradiction()) is not None:
+            raise PremisesChanged(contradiction)
         if not self.end_withdrawal_period():
             raise NotBegun(ApiAnswer.WITHDRAWN)
 
