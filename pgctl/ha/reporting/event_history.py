@@ -80,7 +80,7 @@ def with_missing_events(view: View, cluster: Cluster, settings_digest: str) -> E
     # Sorted by time: a member that was partitioned reports its earlier promotion only when it is back.
     all_events = tuple(sorted(merged_events, key=lambda event: event.at))
     if all_events != stored_events:
-        all_events = _with_former_primary_reports(all_events)
+        all_events = _with_former_primary_reports(all_events, cluster.history.skipped)
     if all_events != stored_events:  # the reports may have made the events equal to the stored ones again
         all_events = events.trimmed(all_events)
     return EventHistory(all_events, _present_state(view, cluster, settings_digest), known=True)
@@ -314,14 +314,17 @@ def _with_final_standby_waits(view: View, stored_events: tuple[Event, ...]) -> I
         yield own_version if has_new_measurement else event
 
 
-def _with_former_primary_reports(all_events: tuple[Event, ...]) -> tuple[Event, ...]:
-    """Adds to each promotion or start what the former primary has reported: when it stopped, and which WAL was lost."""
+def _with_former_primary_reports(all_events: tuple[Event, ...], skipped_timelines: Container[int]) -> tuple[Event, ...]:
+    """Adds to each promotion or start what the former primary has reported: when it stopped, and which WAL was lost.
+
+    A member counts what the present leader lacks. That says nothing about a promotion whose timeline was given up since.
+    """
     completed = []
     for index, event in enumerate(all_events):
         may_end_downtime = event.what in LEADER_CHANGES or event.refused is not None
         if may_end_downtime and not event.failed:
             refused = _narrowed_downtime(event, all_events[:index])
-            lost = _counted_lost_wal(event, all_events[index + 1 :])
+            lost = event.lost if event.timeline in skipped_timelines else _counted_lost_wal(event, all_events[index + 1 :])
             completed.append(event._replace(refused=refused, lost=lost))
         else:
             completed.append(event)

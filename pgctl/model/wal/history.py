@@ -57,6 +57,11 @@ class History(NamedTuple):
         return TimelineHistory(self.timeline, tuple(switches))
 
     @property
+    def skipped(self) -> frozenset[int]:
+        """The numbers that are no ancestors of the cluster's timeline: they were never opened, or were given up."""
+        return frozenset(line.timeline for line in self.lines if line.reason == SKIPPED_REASON)
+
+    @property
     def promotions(self) -> tuple[tuple[HistoryLine, int], ...]:
         """Each timeline that really ended, with the number of the one that followed. Skipped numbers are left out."""
         promotions: list[tuple[HistoryLine, int]] = []
