@@ -12,6 +12,7 @@ from pgctl.ha.types.jobs import Job
 from pgctl.ha.types.view import JobState
 from pgctl.model.server.server_config import ServerConfig, SlotPlan
 from pgctl.model.server.server_state import ServerState
+from pgctl.model.wal.timelines import TimelineHistory
 
 
 class Fate(Enum):
@@ -57,6 +58,9 @@ class Lab(Protocol):
     def slots(self, member: str, plan: SlotPlan) -> None: ...
 
     def look(self, member: str) -> ServerState: ...
+
+    def history(self, member: str) -> TimelineHistory:
+        """That of the timeline which a promoted server is on."""
 
     def rows(self, member: str) -> frozenset[int]:
         """What a session on that server sees; nothing where there can be none."""

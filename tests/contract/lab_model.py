@@ -9,6 +9,7 @@ from pgctl.ha.types.view import JobState
 from pgctl.model.members.member import Tags
 from pgctl.model.server.server_config import ServerConfig, SlotPlan, Upstream
 from pgctl.model.server.server_state import ServerState
+from pgctl.model.wal.timelines import TimelineHistory
 from tests.contract.lab import Commit, Fate
 from tests.sim import modes, substitutes
 from tests.sim.agent import Agent
@@ -86,6 +87,9 @@ class ModelLab:
     def look(self, member: str) -> ServerState:
         server = self.world.servers[member]
         return server.look(self.world.replication.senders(server))
+
+    def history(self, member: str) -> TimelineHistory:
+        return self.world.servers[member].history()
 
     def rows(self, member: str) -> frozenset[int]:
         server = self.world.servers[member]

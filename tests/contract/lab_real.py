@@ -20,6 +20,7 @@ from pgctl.ha.types.jobs import Bootstrap, Job
 from pgctl.ha.types.view import JobState
 from pgctl.model.server.server_config import ServerConfig, SlotPlan
 from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql.process import os_processes
 from pgctl.primitives.units import Seconds
 from tests.contract.lab import Commit, Fate
@@ -111,6 +112,9 @@ class RealLab:
 
     def look(self, member: str) -> ServerState:
         return self._members[member].server.probe(Seconds(0.5 if member in self._stopped else PATIENCE))
+
+    def history(self, member: str) -> TimelineHistory:
+        return self._members[member].server.timeline_history(self.look(member).timeline)
 
     def rows(self, member: str) -> frozenset[int]:
         with suppress(psycopg2.OperationalError), closing(self.session(member)) as found, found.cursor() as cursor:

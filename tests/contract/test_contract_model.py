@@ -5,13 +5,14 @@ Where the two differ, the real one is right, and the model is to be mended.
 
 import os
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from pgctl.ha.types.jobs import Bootstrap, Clone, Job, Promote, Rebuild, Restart, Rewind, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.view import JobState
-from pgctl.model.server.server_config import SlotPlan, StopMode, WantedSlot
+from pgctl.model.server.server_config import KnownTimelines, SlotPlan, StopMode, WantedSlot
 from pgctl.model.server.server_state import Phase, Slot
 from tests.contract.lab import Commit, Fate, Lab
 from tests.contract.lab_model import ModelLab
@@ -300,6 +301,23 @@ def test_who_went_another_way_does_not_stream_until_it_is_rewound(lab: Lab) -> N
     streams(lab, "a")
     has(lab, "a", common, won)
     assert lab.look("a").timeline == 2 and lost not in lab.rows("a")
+
+
+def test_a_standby_that_never_reached_the_clusters_timeline_does_not_claim_it(lab: Lab) -> None:
+    made(lab)
+    joins(lab, "b")
+    joins(lab, "c")
+    stops(lab, "c")
+    has(lab, "b", written(lab, "a"))
+    stops(lab, "a")
+    do(lab, "b", Promote())
+    known = KnownTimelines(lab.history("b"), 2)
+    lab.crash("b")
+    alone = replace(lab.conf("c", follows="b"), upstream=None, timelines=known)
+    do(lab, "c", StartStandby(conf=alone))
+    do(lab, "c", Promote(timeline=3, lsn=lab.look("c").lsn, restart_conf=alone))
+    history = lab.history("c")
+    assert (history.timeline, [switch.timeline for switch in history.switches]) == (3, [1])
 
 
 def test_a_rewind_wants_a_source_that_leads_and_leaves_a_standby(lab: Lab) -> None:

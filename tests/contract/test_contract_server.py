@@ -26,7 +26,7 @@ from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import os_processes, postmasters
 from pgctl.postgresql.sql import queries
 from pgctl.postgresql.version import DECODING_ON_DEMAND
-from pgctl.postgresql.wal import archive_backlog, reserved_timelines
+from pgctl.postgresql.wal import archive_backlog, timeline_history
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, PASSWORDS, Member, archiving_to, member, soon, stop_fast
@@ -338,7 +338,7 @@ def test_a_timeline_that_is_passed_over_is_archived_where_it_is_missing(
     while not (tmp_path / "00000003.history").exists() and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.1))
     assert (tmp_path / "00000003.history").exists()
-    assert (tmp_path / "00000002.history").read_text() == ("# real\n" if there else reserved_timelines.PLACEHOLDER_TEXT)
+    assert (tmp_path / "00000002.history").read_text() == ("# real\n" if there else timeline_history.PLACEHOLDER_TEXT)
 
 
 def test_the_first_checkpoint_removes_no_inherited_wal_however_late_the_agent_is(pair, monkeypatch):
@@ -367,14 +367,14 @@ def test_a_timeline_that_turns_out_to_be_real_is_followed(pair: tuple[Member, Me
     assert beta.caught_up(alpha)
     stop_fast(beta)
     left = Path(beta.section.data_dir) / "pg_wal" / "00000002.history"
-    left.write_text(reserved_timelines.PLACEHOLDER_TEXT)
+    left.write_text(timeline_history.PLACEHOLDER_TEXT)
     alpha.server.stop(StopMode.FAST, deadline=soon())
     alpha.server.start(alpha.standby_conf(beta), deadline=soon())
     assert alpha.server.promote(timeline=2, deadline=soon(), point_of_no_return=lambda: True) == 2
     beta.server.start(beta.standby_conf(alpha), deadline=soon())
     assert beta.caught_up(alpha)
     assert beta.look_until(Phase.STANDBY).timeline == 2
-    assert left.read_text() != reserved_timelines.PLACEHOLDER_TEXT
+    assert left.read_text() != timeline_history.PLACEHOLDER_TEXT
 
 
 def test_the_first_checkpoint_after_promotion_hurries_on_request(pair: tuple[Member, Member]) -> None:

@@ -3,13 +3,15 @@
 import shutil
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from pgctl.model.server.server_config import KnownTimelines, StopMode
 from pgctl.model.server.server_state import Phase
-from pgctl.model.wal import lsns
+from pgctl.model.wal import lsns, timelines
 from pgctl.model.wal.timelines import Parting, TimelineHistory
+from pgctl.postgresql.wal import cluster_timelines
 from pgctl.primitives.units import Seconds
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, archiving_to, member, soon, stop_fast
 
@@ -227,9 +229,7 @@ def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, 
         switch = gamma.server.timeline_history(2).switches[-1].lsn
         assert down.control.minimum_recovery_lsn <= switch < down.wal_end.lsn
         if how.startswith("started again"):
-            theirs, own = (Path(one.section.data_dir) / "pg_wal" / "00000002.history" for one in (gamma, beta))
-            own.write_text(theirs.read_text())  # as an archive gives it before the start
-            beta.server.start(beta.standby_conf(gamma), deadline=soon())
+            start_with_history(beta, beta.standby_conf(gamma), gamma.server.timeline_history(2))
             until = soon()
             while not (found := history(beta, gamma)).parted and CLOCK.now() < until:
                 CLOCK.sleep(Seconds(0.1))
@@ -239,6 +239,78 @@ def test_a_standby_that_had_more_than_the_new_leader_is_rewound(pair, tmp_path, 
         assert beta.caught_up(gamma)
         assert history(beta, gamma).parted is None
         assert beta.sql("SELECT count(*) FROM public.t") == [(101,)]
+
+
+def fail_over(alpha, beta, *, segments_ahead):
+    """Loses alpha with WAL that beta lacks, and promotes beta. Returns what the DCS then knows of the timelines."""
+    alpha.sql("CREATE TABLE public.t AS SELECT 1 AS i")
+    assert beta.caught_up(alpha)
+    beta.server.restart(replace(beta.standby_conf(alpha), upstream=None), deadline=soon())
+    for _ in range(segments_ahead):
+        alpha.sql("SELECT pg_switch_wal()")
+        alpha.sql("INSERT INTO public.t VALUES (2)")
+    alpha.sql("INSERT INTO public.t SELECT generate_series(1, 2000)")
+    alpha.server.kill()
+    assert promoted(beta) == 2
+    beta.sql("INSERT INTO public.t VALUES (3)")
+    return KnownTimelines(beta.server.timeline_history(2), 2)
+
+
+def start_with_history(one, conf, history):
+    """Starts it as another program would, with a history file from the archive whatever its own WAL is."""
+    (Path(one.section.data_dir) / "pg_wal" / f"{history.timeline:08X}.history").write_text(timelines.show(history))
+    with mock.patch.object(cluster_timelines, "write_history_files"):
+        one.server.start(conf, deadline=soon())
+
+
+def parents(one):
+    return [switch.timeline for switch in one.server.timeline_history(one.look().timeline).switches]
+
+
+def test_a_crashed_primary_does_not_head_for_the_timeline_of_its_lost_successor(pair):
+    """Its last checkpoint lies before the switch point, and its WAL ends after it."""
+    alpha, beta = pair
+    known = fail_over(alpha, beta, segments_ahead=0)
+    beta.server.kill()
+    alpha.server.start(replace(alpha.standby_conf(beta), upstream=None, timelines=known), deadline=soon())
+    assert alpha.server.history_to_restart_with(alpha.look().lsn) is None
+    assert (promoted(alpha, timeline=3), parents(alpha)) == (3, [1])
+    beta.server.rewind(alpha.upstream(), beta.standby_conf(alpha))
+    beta.server.start(beta.standby_conf(alpha), deadline=soon())
+    assert beta.caught_up(alpha)
+    assert beta.sql("SELECT count(*) FROM public.t") == [(2001,)]
+
+
+@pytest.mark.parametrize("segments_ahead", [0, 2])
+def test_a_false_history_of_another_program_is_seen_through(pair, segments_ahead):
+    """The leader has no segment of the timeline that its history claims to have gone through."""
+    alpha, beta = pair
+    known = fail_over(alpha, beta, segments_ahead=segments_ahead)
+    beta.server.kill()
+    start_with_history(alpha, replace(alpha.standby_conf(beta), upstream=None), known.history)
+    assert alpha.server.history_to_restart_with(alpha.look().lsn) == TimelineHistory(1)
+    assert (promoted(alpha), parents(alpha)) == (3, [1, 2])
+    assert beta.server.upstream_history(alpha.upstream(), Seconds(60)).parted is Parting.UNSEEN
+
+
+def test_wal_that_differs_only_after_the_last_checkpoint_is_told_apart(pair, tmp_path):
+    """The primary was put back to an earlier copy, and has overtaken its stopped standby since."""
+    alpha, beta = pair
+    data = alpha.section.data_dir
+    stop_fast(alpha)
+    shutil.copytree(data, tmp_path / "copy")
+    alpha.server.start(alpha.primary_conf(), deadline=soon())
+    alpha.sql("CREATE TABLE public.lost ()")
+    assert beta.caught_up(alpha)
+    beta.server.kill()
+    assert beta.server.upstream_history(alpha.upstream(), Seconds(60)).parted is None
+    stop_fast(alpha)
+    shutil.rmtree(data)
+    shutil.move(tmp_path / "copy", data)
+    alpha.server.start(alpha.primary_conf(), deadline=soon())
+    alpha.sql("CREATE TABLE public.t AS SELECT generate_series(1, 5000)")
+    assert alpha.look().lsn > beta.look_until(Phase.DOWN).wal_end.lsn
+    assert beta.server.upstream_history(alpha.upstream(), Seconds(60)).parted is Parting.UNSEEN
 
 
 def write_up_to(one, end):

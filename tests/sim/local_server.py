@@ -31,6 +31,7 @@ from pgctl.model.server.server_config import (
 from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
 from pgctl.model.server.serving import Cause
 from pgctl.model.stored.drains import Closing, Sessions
+from pgctl.model.wal import history_files
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.process import serving
@@ -375,6 +376,7 @@ class LocalServer:
         server.configure(conf)
         server.apart = self._observer.follows_other_version() or server.apart
         if conf.standby:
+            server.history_files = history_files.for_start(*server.files_and_end(), conf.timelines)
             self.world.replication.reserve(server, conf.upstream)
         elif not server.apart:
             self._observer.passed_point_of_no_return(promotes=False)
@@ -414,6 +416,9 @@ class LocalServer:
             sleep(LOOK)
         if server.phase not in UP:
             raise ServerError("the server did not come up")
+
+    def history_to_restart_with(self, lsn: object) -> TimelineHistory | None:
+        return history_files.for_promotion(*self.model.files_and_end(), is_archived=lambda history: False)
 
     def promote(
         self,

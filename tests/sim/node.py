@@ -222,8 +222,9 @@ class Node:
     def _opened(self, server: Server, how: str) -> None:
         self.world.tell(f"{server.name}: accepts writes ({how}) on timeline {server.timeline}")
         sync = stored.sync(self.world.shared_store)
+        parent = server.switches[-1][0] if server.switches else 0
         self.world.note(WritesBegan(self.world.now, server.name, how, tuple(server.wal), server.timeline, sync,
-                                     server.identifier or ""))  # fmt: skip
+                                     server.identifier or "", parent, server.promoted_from))  # fmt: skip
         if how == "started" and self.agent is not None and self.agent.settings.pause and not self.fence.record.armed:
             self.world.note(GuardsReleased(self.world.now, server.name, True))  # as it was before an ordered restart
 

@@ -7,6 +7,9 @@ server (tests/contract): a clean stop accepts no writes from its beginning and s
 its end, a crash sends nothing, promotion opens the next timeline and ends its own at the last record. What a postmaster
 was told to do, it does without the agent that told it.
 
+A standby takes the newest history file for its target timeline. A promotion names that target as the parent of the new
+timeline, also if the log never got there: the history is then false, as the real server's would be.
+
 A record is written, then flushed, then (by a standby) confirmed. Only what is flushed is sent on, and survives the loss of
 the host; a crash of the processes alone loses nothing that was written. A client whose commit waits for standbys when the
 server ends hears nothing: its commit is written, and was never acknowledged.
@@ -77,6 +80,12 @@ class Server:
     timeline: int = 1
     switches: list[tuple[int, int]] = field(default_factory=list)
     """(timeline, records) at which it was left."""
+    history_files: Mapping[int, TimelineHistory] = field(default_factory=dict)
+    """Those of later timelines: its agent wrote them, or its WAL receiver fetched them."""
+    target: TimelineHistory | None = None
+    """The timeline that its recovery heads for, if that was a later one."""
+    promoted_from: int = 0
+    """The timeline that its log was on when it was last promoted."""
     phase: Phase = Phase.EMPTY
     control: str = "shut down"
     upstream: str | None = None
@@ -252,6 +261,16 @@ class Server:
     def history(self) -> TimelineHistory:
         return TimelineHistory(self.timeline, tuple(Switch(line, position(at)) for line, at in self.switches))
 
+    def files_and_end(self) -> tuple[dict[int, TimelineHistory], WalEnd]:
+        """All its history files that matter, and where its log ends."""
+        later = {number: history for number, history in self.history_files.items() if number > self.timeline}
+        return {self.timeline: self.history(), **later}, WalEnd(self.timeline, position(len(self.wal)))
+
+    def fetch_history(self, source: "Server") -> None:
+        """A WAL receiver keeps the history of a later timeline, also of one that its server cannot follow."""
+        if source.identifier == self.identifier and source.timeline > self.timeline:
+            self.history_files = {**self.history_files, source.timeline: source.history()}
+
     def change_slots(self, plan: SlotPlan) -> None:
         """Physical ones, from the present end of the log on; none is moved past what I have, or back."""
         for name in plan.drop:
@@ -356,6 +375,7 @@ class Server:
         """A postmaster that is not up yet; `come_up` follows."""
         self.phase = Phase.STARTING
         self.control = "in archive recovery" if standby else "in production"
+        self.target = self.history_files[max(self.history_files)] if standby and self.history_files else None
         self.streams = self.hung = self.postmaster_hangs = self.restored = False
         self.torn_at, self.busy = None, False
         self.starts += 1
@@ -448,8 +468,9 @@ class Server:
 
     def promote(self, timeline: int = 0) -> None:
         self.flushed, self.replay_stands_at, self.torn_at, self.cut_at = len(self.wal), None, None, None
-        self.switches = [*self.switches, (self.timeline, len(self.wal))]
-        self.timeline = max(self.timeline + 1, timeline)
+        parent = self.target if self.target is not None and self.target.timeline > self.timeline else self.history()
+        self.switches = [*((line, records(at)) for line, at, _ in parent.switches), (parent.timeline, len(self.wal))]
+        self.promoted_from, self.timeline = self.timeline, max(parent.timeline + 1, timeline)
         self.phase, self.control, self.streams = Phase.PRIMARY, "in production", False
         self.opened(self, "promoted")
 
@@ -492,7 +513,7 @@ class Server:
         """A base backup."""
         self.identifier, self.wal, self.flushed = other.identifier, other.wal[: other.flushed], other.flushed
         self.version, self.last_promotion = other.version, other.last_promotion
-        self.timeline, self.switches = other.timeline, list(other.switches)
+        self.timeline, self.switches, self.history_files = other.timeline, list(other.switches), other.history_files
         self.control_timeline, self.checkpoint_at = other.control_timeline, other.flushed
         self.published = self.apart = self.unopened = self.restored = False
         self.redo, self.recycled, self.dirty = None, 0, 0.0
@@ -538,6 +559,7 @@ class Server:
         self.restored, self.last_promotion, self.kept_settings, self.kept_names = False, History(), None, KeptNames()
         self.identifier, self.wal, self.timeline, self.switches, self.phase = None, [], 1, [], Phase.EMPTY
         self.flushed, self.written_names, self.slots, self.logical, self.prepared = 0, "", {}, {}, ""
+        self.history_files, self.target = {}, None
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
 
     def configure(self, conf: ServerConfig) -> None:

@@ -28,6 +28,10 @@ class WritesBegan:
     timeline: int = 1
     sync: SyncState = SyncState()
     identifier: str = ""
+    parent: int = 0
+    """The timeline that its history names as the parent of its own."""
+    promoted_from: int = 0
+    """The timeline that its log was on when it was last promoted."""
 
 
 @dataclass(frozen=True, slots=True)

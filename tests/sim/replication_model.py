@@ -189,8 +189,11 @@ class Replication:
                 self._restore(server, at)
         elif server.streams and self.is_silent(server, upstream):
             server.streams = at < server.heard + SILENCE
-        elif self.is_silent(server, upstream) or not upstream.serves or not may_follow(server, upstream):
+        elif self.is_silent(server, upstream) or not upstream.serves:
             server.streams = False
+        elif not may_follow(server, upstream):
+            server.streams = False
+            server.fetch_history(upstream)
         elif receive(server, upstream):
             server.session, server.heard = upstream.starts, at
         elif len(server.wal) <= upstream.flushed:

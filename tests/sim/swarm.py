@@ -23,6 +23,7 @@ FIRST_WITH_RESTARTS = 2000
 FIRST_WITH_DRAINS = 2000
 FIRST_WITH_LEADER_ALONE = 2_000_000
 FIRST_WITH_RETRIES = 2_000_000
+FIRST_WITH_LOST_SUCCESSOR = 2_000_000
 FIRST_WITH_OPERATOR = 5000
 """From here on one history in seven is of the mode `procedures`, and two have real commands beside their faults."""
 QUESTIONS = 4
@@ -83,7 +84,7 @@ def plan(seed: int, mode: Mode, more: tuple[str, ...] = ()) -> Plan:
     if mode is Mode.PROCEDURES or (has_operator and seed % 7 == 1):
         return procedure_plans.draw(seed, _any(random.Random(f"settings {seed}")) if seed % 3 else AS_SET_UP)
     if mode is Mode.SWARM:
-        drawn = with_leader_alone(seed, draw(seed, more))
+        drawn = with_lost_successor(seed, with_leader_alone(seed, draw(seed, more)))
         drawn = with_scheduled_restart(seed, busy(seed, cross_site.with_mode(seed, in_sites(seed, drawn))))
         drawn = with_drains(seed, drawn)
         if has_operator and seed % 7 in (3, 5):
@@ -105,6 +106,24 @@ def with_leader_alone(seed: int, plan: Plan) -> Plan:
     others = (act if act.at > asked_at else replace(act, at=asked_at + rng.uniform(0, 5)) for act in plan.acts)
     acts = tuple(sorted((cut, *request, *others), key=lambda act: act.at))
     return replace(plan, ttl=ttl, acts=acts, beside=tuple(sorted({*plan.beside, Mode.FAILSAFE})), register_service=not kind)
+
+
+def with_lost_successor(seed: int, plan: Plan) -> Plan:
+    """In one history of sixteen the hosts are lost before and after a failover. One that has missed it returns alone, and
+    an operator promotes it. Acts that are drawn one by one hardly ever come to that.
+    """
+    if seed < FIRST_WITH_LOST_SUCCESSOR or seed % 16 != 2:
+        return plan
+    rng = random.Random(f"successor {seed}")
+    returns = rng.choice("ac")
+    all_lost_at = 10 + 3 * plan.ttl + rng.uniform(0, 5)
+    back_at = all_lost_at + rng.uniform(1, 2 * plan.ttl)
+    ordered_at = back_at + 2 * plan.ttl + 15
+    lost_at = {"a": 10.0, "b": all_lost_at, "c": rng.uniform(5, 10) if returns == "c" else all_lost_at}
+    up_at = dict.fromkeys(NAMES, ordered_at + 20) | {returns: back_at}
+    losses = (Act(at, "lose host", name, up_at[name] - at) for name, at in lost_at.items())
+    acts = tuple(sorted((*losses, Act(ordered_at, "failover", returns)), key=lambda act: act.at))
+    return replace(plan, acts=acts, first="a", members=NAMES, voters=())
 
 
 def with_scheduled_restart(seed: int, plan: Plan) -> Plan:

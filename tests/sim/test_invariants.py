@@ -107,6 +107,7 @@ OTHERS = {
     "no data removed in vain": record(*FAILOVER, DataRemoved(7, "a", "down.60", False, ordered=False, diverged=False)),
     "what nobody else has is kept": record(*FAILOVER, DataRemoved(7, "a", "down.60", False, lost=1)),
     "no timeline opened twice": record(*FAILOVER, WritesBegan(8, "a", "promoted", (1, 2), 2)),
+    "timeline histories are true": record(*FAILOVER, WritesBegan(8, "a", "promoted", (1,), 3, parent=2, promoted_from=1)),
     "WAL kept for every member": ended(slots=()),
     "unused slots dropped": also(ended(slots=((STRAY, 2),)), SlotChanged(8, "a", STRAY, True)),
     "request carried out once": record(*FAILOVER, *(HandedOver(at, "a", request_revision=7) for at in (5.2, 5.3))),

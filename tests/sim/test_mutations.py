@@ -21,12 +21,14 @@ from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, HoldLease, Re
 from pgctl.ha.types.jobs import Rebuild, StartStandby, Stop
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.failsafe import Ping, Promise
+from pgctl.model.wal import history_files
 from tests.sim import generators, modes
 from tests.sim.generators import LEADER, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import Mode
 from tests.sim.node import SOUND, Mutation
 from tests.sim.plans import RARE, STRANDED
+from tests.sim.postgres_model import Server, position
 
 
 def frozen_leader(seed: int) -> Plan:
@@ -125,6 +127,28 @@ def diverged_primary(seed: int) -> Plan:
     """It writes without its standbys, loses its power, and comes back."""
     links = (Act(10.0, "cut link", LEADER, 20.0, name) for name in generators.NAMES)
     return Plan(5.0, "", (*links, Act(12.0, "lose host", LEADER, 20.0)))
+
+
+def first_primary_returns(seed: int) -> Plan:
+    """It is lost with WAL that only it has, and so is its successor. It returns alone, and an operator promotes it."""
+    acts = (
+        Act(10.0, "cut link", "a", 5.0, "b"),
+        Act(10.5, "lose host", "a", 25.0),
+        Act(28.0, "lose host", "b", 40.0),
+        Act(48.0, "failover", "a"),
+    )
+    return Plan(5.0, "", acts, members=("a", "b"), first="a")
+
+
+def standby_returns(seed: int) -> Plan:
+    """It misses a failover, and both primaries are lost. It returns alone, and an operator promotes it."""
+    acts = (
+        Act(9.0, "lose host", "c", 26.0),
+        Act(10.0, "lose host", "a", 60.0),
+        Act(28.0, "lose host", "b", 40.0),
+        Act(48.0, "failover", "c"),
+    )
+    return Plan(5.0, "", acts, first="a")
 
 
 def with_fast_failover(*acts: Act) -> Plan:
@@ -262,7 +286,25 @@ def closes_watchdog_first(monkeypatch):
     performing(monkeypatch, change)
 
 
+def promotes_with_any_target(monkeypatch):
+    monkeypatch.setattr(history_files, "for_promotion", lambda files, end, is_archived: None)
+
+
+def takes_checkpoint_for_position(monkeypatch):
+    """The guard of the promotion would make up for it, so that is broken too."""
+    files_and_end = Server.files_and_end
+
+    def files_and_checkpoint(server):
+        files, end = files_and_end(server)
+        return files, end._replace(lsn=position(server.checkpoint_at))
+
+    monkeypatch.setattr(Server, "files_and_end", files_and_checkpoint)
+    promotes_with_any_target(monkeypatch)
+
+
 MUTATIONS = [
+    (takes_checkpoint_for_position, first_primary_returns, "timeline histories are true"),
+    (promotes_with_any_target, standby_returns, "timeline histories are true"),
     (ignores_lease, late_start, "promoted only within the lease"),
     (takes_any_answer_for_the_lock, leases_ended_early, "only the key's holder is promoted"),
     (never_releases, failing_leader, "key released when start fails"),

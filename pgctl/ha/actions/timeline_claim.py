@@ -15,7 +15,10 @@ ignore the key.
 Numbers that another cluster has used in the backup repository are skipped too, because the files would collide there.
 """
 
+from dataclasses import replace
+
 from pgctl.ha import vacancy
+from pgctl.ha.replication import upstreams
 from pgctl.ha.slots import slot_changes
 from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, SetSlots, StartJob, WriteUpgrade
 from pgctl.ha.types.jobs import Promote
@@ -26,7 +29,14 @@ from pgctl.model.wal.history import TimelineClaim
 def claim_and_promote(view: ReadView) -> tuple[Request[Answer], ...]:
     """Claims the next timeline, and promotes the server to it. Without a known timeline PostgreSQL chooses the number."""
     timeline = next_timeline(view)
-    job = Promote(timeline=timeline, lsn=view.server.lsn, former_lsn=vacancy.former_leader_lsn(view))
+    # A restart before the promotion must keep the synchronous_standby_names that were put into effect for it.
+    sync_names = view.server.sync_names if view.settings.synchronous else None
+    job = Promote(
+        timeline=timeline,
+        lsn=view.server.lsn,
+        former_lsn=vacancy.former_leader_lsn(view),
+        restart_conf=replace(upstreams.standby_conf(view), upstream=None, sync_names=sync_names),
+    )
     # An open upgrade is abandoned first. The DCS accepts either this write or the one that commits the upgrade, never both.
     abandoned_upgrade = view.cluster.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
     close_upgrade = () if abandoned_upgrade is None else (WriteUpgrade(abandoned_upgrade, view.cluster.revision("upgrade")),)

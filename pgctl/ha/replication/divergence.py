@@ -91,7 +91,11 @@ def is_undetectable_by_rewind(view: View) -> bool:
 
     pg_rewind finds the fork from the timeline histories alone, and here they look alike although the data differ.
     """
-    return view.upstream_history is not None and view.upstream_history.parted in (Parting.UNSEEN, Parting.HALF_REWOUND)
+    history = view.upstream_history
+    if history is None:
+        return False
+    is_misled = view.server.history is not None and timelines.misleads_rewind(view.server.history, history)
+    return is_misled or history.parted in (Parting.UNSEEN, Parting.HALF_REWOUND)
 
 
 def is_half_rewound(view: View) -> bool:

@@ -5,7 +5,7 @@ A job's `conf` is the configuration with which it starts the server. To *set dat
 After some jobs the server accepts writes (`makes_writable`). They are refused when the leader's lease is nearly over.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import ClassVar, dataclass_transform
 
@@ -253,3 +253,5 @@ class Promote(Job, name="promote", owns=Owns.SERVER, event=EventKind.PROMOTION):
     """The local WAL is known to reach this position."""
     former_lsn: Lsn | None = None
     """The former leader had written up to here. This is given if acknowledged commits may be missing on this member."""
+    restart_conf: ServerConfig = field(default=ServerConfig(), compare=False)
+    """The standby is started again with this first, if it waits for a timeline that it has no WAL of."""

@@ -84,7 +84,7 @@ def lineage(history: TimelineHistory) -> list[TimelineHistory]:
 
 def fork_point(history: TimelineHistory, timeline: int) -> Lsn | None:
     """Returns the LSN at which this history left `timeline`; None if that is not an ancestor."""
-    for switch in history.switches:
+    for switch in with_ordered_switches(history).switches:
         if switch.timeline == timeline:
             return switch.lsn
     return None
@@ -109,8 +109,8 @@ class WalRange(NamedTuple):
 
 def diverged_ranges(local: TimelineHistory, other: TimelineHistory) -> tuple[WalRange, ...]:
     """Returns the WAL of the local history that the other one lacks, whichever timeline is the newer one."""
-    local_ends = _timeline_ends(local)
-    other_ends = _timeline_ends(other)
+    local_ends = _timeline_ends(with_ordered_switches(local))
+    other_ends = _timeline_ends(with_ordered_switches(other))
     local_first_timeline, _ = local_ends[0]
     other_first_timeline, _ = other_ends[0]
     if local_first_timeline != other_first_timeline:
@@ -125,6 +125,13 @@ def diverged_ranges(local: TimelineHistory, other: TimelineHistory) -> tuple[Wal
             ranges.append(WalRange(timeline, range_begin, end))
             range_begin = end
     return tuple(ranges)
+
+
+def misleads_rewind(local: TimelineHistory, other: TimelineHistory) -> bool:
+    """Returns whether pg_rewind would go back too little, as it believes a switch point that `other` never reached."""
+    local_ends = _timeline_ends(local)
+    stated_fork = _end_of_shared_wal(local_ends, _timeline_ends(other))
+    return stated_fork != _end_of_shared_wal(local_ends, _timeline_ends(with_ordered_switches(other)))
 
 
 def _timeline_ends(history: TimelineHistory) -> list[tuple[int, Lsn | None]]:

@@ -18,13 +18,14 @@ from contextlib import suppress
 
 from pgctl.model.server.server_state import Postmaster
 from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.process.progress import STARTUP, ProgressDeadline
 from pgctl.postgresql.sql import connection
-from pgctl.postgresql.wal import archive_backlog, reserved_timelines, segments
+from pgctl.postgresql.wal import archive_backlog, cluster_timelines, reserved_timelines, segments
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds, parse_bool
 
@@ -33,6 +34,15 @@ _SLOW_REPLAY_INTERVAL = Seconds(0.2)
 """A slow promotion calls `on_slow_replay` at this interval. Most promotions are over before the first call."""
 _CONNECT_WITHIN = 3.0
 _SIGNAL_FILE = "promote"
+
+
+def history_to_restart_with(instance: Instance, lsn: Lsn | None) -> TimelineHistory | None:
+    """Returns the standby's true history if a promotion would now write a false one, or else None. Raises ServerError."""
+
+    def is_archived(segment: str) -> bool:
+        return reserved_timelines.is_archived(instance, config_files.restore_command(instance), segment)
+
+    return cluster_timelines.history_for_promotion(instance, lsn, is_archived)
 
 
 def promote(

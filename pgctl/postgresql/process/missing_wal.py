@@ -14,12 +14,13 @@ A segment's *suffix* is its file name without the timeline: the last 16 of the 2
 import re
 
 from pgctl.model.server.server_config import Upstream
+from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, os_processes, postmasters
 from pgctl.postgresql.sql import connection
-from pgctl.postgresql.wal import resets, segments
+from pgctl.postgresql.wal import resets, segments, timeline_history
 from pgctl.primitives.units import Instant
 
 _STARTUP_SLEEPS = (
@@ -72,7 +73,9 @@ def _ask_leader_for_segment(
         suffix = suffix_in_title or segments.suffix(lsn, int(segment_size))
         leader_files = {str(row[0]) for row in conn.rows(_FILES_WITH_SUFFIX, [suffix], deadline)}
         if leader_files:  # the leader has the segment, but perhaps not on every timeline that the standby must replay
-            is_missing = not suffix_in_title and _is_unstreamable(instance, current_file, suffix, leader_files)
+            is_missing = _lacks_last_timeline(instance, current_file, suffix, leader_files, int(segment_size)) or (
+                not suffix_in_title and _is_unstreamable(instance, current_file, suffix, leader_files)
+            )
         else:
             current_suffix = current_file[8:]
             is_missing = current_suffix > suffix  # otherwise the leader has yet to write the segment
@@ -85,6 +88,17 @@ def _is_still_waiting_for(instance: Instance, suffix: str) -> bool:
     return awaited_suffix == suffix and not is_trying_source
 
 
+def _lacks_last_timeline(instance: Instance, current_file: str, suffix: str, leader_files: set[str], size: int) -> bool:
+    """Returns whether the leader has written this segment, and has no file of the timeline on which the segment ends."""
+    history = timeline_history.local_if_readable(instance, int(current_file[:8], 16))
+    if history is None or suffix > current_file[8:]:
+        return False
+    switches = timelines.with_ordered_switches(history).switches
+    later_switches = (switch for switch in switches if segments.suffix(switch.lsn, size) > suffix)
+    timeline = next((switch.timeline for switch in later_switches), history.timeline)
+    return f"{timeline:08X}{suffix}" not in leader_files
+
+
 def _is_unstreamable(instance: Instance, current_file: str, suffix: str, leader_files: set[str]) -> bool:
     """Returns whether the leader has this WAL only in segments of later timelines, and no archive is configured.
 
@@ -92,8 +106,8 @@ def _is_unstreamable(instance: Instance, current_file: str, suffix: str, leader_
     renamed its segment to `.partial`, which cannot be streamed.
     """
     leader_timeline = int(current_file[:8], 16)
-    timelines = segments.short_timelines(instance, leader_timeline, suffix)
-    needed_files = {f"{timeline:08X}{suffix}" for timeline in timelines}
+    short_timelines = segments.short_timelines(instance, leader_timeline, suffix)
+    needed_files = {f"{timeline:08X}{suffix}" for timeline in short_timelines}
     return not needed_files <= leader_files and not config_files.restore_command(instance)
 
 

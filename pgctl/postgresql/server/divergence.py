@@ -21,13 +21,13 @@ def upstream_history(instance: Instance, upstream: Upstream, replayed: Lsn | Non
 
     `replayed` is the replay position of a local standby that receives nothing.
     """
-    history = timeline_histories.remote(instance, upstream, controldata.identifier(instance), deadline)
+    history, flushed = timeline_histories.remote_with_end(instance, upstream, controldata.identifier(instance), deadline)
     if rewinding.was_interrupted(instance.data_dir):
         return history._replace(parted=rewind_undo.parting(instance.data_dir, history))
     control = controldata.read(instance)
     by_reset = _parting_by_reset(instance, upstream, control, deadline)
     return history._replace(
-        parted=by_reset or same_log.find_divergence(instance, upstream, history, control, replayed, deadline)
+        parted=by_reset or same_log.find_divergence(instance, upstream, history, flushed, control, replayed, deadline)
     )
 
 

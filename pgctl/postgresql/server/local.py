@@ -246,8 +246,7 @@ class Server:
         changed = self._configuration.write(conf, reload=reload)
         # A streaming standby gets the history files from its upstream. One that is about to start, or that follows only an
         # archive, needs them from the DCS.
-        needs_history_from_dcs = conf.standby and (conf.archive_timeline or not reload)
-        if needs_history_from_dcs and conf.timelines is not None:
+        if conf.standby and (conf.archive_timeline or not reload):
             cluster_timelines.write_history_files(self._instance, controldata.read(self._instance), conf.timelines)
         if changed and reload:
             if conf.standby:
@@ -542,6 +541,13 @@ class Server:
     def watch_files(self, conf: ServerConfig, *, force: bool = False) -> bool:
         """Checks whether the server could restart, if a file has changed or with `force`. Returns True for a new result."""
         return self._configuration.watch_files(conf, force=force)
+
+    def history_to_restart_with(self, lsn: Lsn | None) -> TimelineHistory | None:
+        """Returns this standby's true history if a promotion would now write a false one. Raises ServerError.
+
+        `lsn` is how far its WAL is known to go.
+        """
+        return promotion.history_to_restart_with(self.configured(), lsn)
 
     def promote(
         self,

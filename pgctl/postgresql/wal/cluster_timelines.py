@@ -4,21 +4,28 @@ With `recovery_target_timeline = latest` PostgreSQL follows every history file i
 restored backup which archives to the same place by mistake. A fixed number instead of `latest` would need a restart at each
 failover. So restore_command returns no history file (`guarded`). A streaming standby gets history files from its upstream,
 before their WAL. For one that starts, or follows only through the archive, `write_history_files` writes those that the
-DCS knows into pg_wal.
+DCS knows into pg_wal. `model.wal.history_files` decides which files those are.
 
 Source: PostgreSQL 15, timeline.c; xlogrecovery.c (rescanLatestTimeLine); walreceiver.c (WalRcvFetchTimeLineHistoryFiles).
 """
 
+from collections.abc import Callable
+
 from pgctl.model.server.server_config import KnownTimelines
-from pgctl.model.server.server_state import ControlData
-from pgctl.model.wal import timelines
+from pgctl.model.server.server_state import UNKNOWN_END, ControlData, WalEnd
+from pgctl.model.wal import history_files, timelines
+from pgctl.model.wal.history_files import HistoryFiles
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
+from pgctl.postgresql.config import recovery_target
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.wal import timeline_history
+from pgctl.postgresql.process import controldata
+from pgctl.postgresql.wal import segments, timeline_history, waldump
+from pgctl.primitives.errors import ServerError
 
 _GUARD = "case %f in *.history) exit 1;; esac; "
+_FIND_END_WITHIN = 15.0
 
 
 def guarded(command: str) -> str:
@@ -31,47 +38,68 @@ def unguarded(command: str) -> str:
     return command.removeprefix(_GUARD)
 
 
-def write_history_files(instance: Instance, control: ControlData | None, known: KnownTimelines) -> None:
-    """Writes the history files from the local timeline up to the cluster's into pg_wal. Raises ServerError.
-
-    It removes the history files of timelines after the cluster's, as an upstream sends the real ones again. It keeps the
-    file of a timeline that a leader may have just begun. If the local data have diverged from the cluster's history, nothing
-    is changed: what happens to them depends on the leader.
-    """
-    cluster_history = known.history
+def write_history_files(instance: Instance, control: ControlData | None, known: KnownTimelines | None) -> None:
+    """Writes and removes history files, so that a standby follows the cluster's timeline if it can. Raises ServerError."""
     if control is None:
         return
-    own_timeline = control.last_timeline
-    own_lsn = Lsn(max(control.checkpoint_lsn, control.minimum_recovery_lsn or 0))
-    own_history = timeline_history.local(instance, own_timeline) or TimelineHistory(own_timeline)
-    if not timelines.agree(own_history, cluster_history) or not timelines.can_follow(cluster_history, own_timeline, own_lsn):
-        return
-    _remove_foreign_history_files(instance, known, own_timeline, own_lsn)
-    _write_missing_history_files(instance, own_history, cluster_history)
-
-
-def _remove_foreign_history_files(instance: Instance, known: KnownTimelines, own_timeline: int, own_lsn: Lsn) -> None:
-    """Removes the history files of timelines after the cluster's, except those that a leader may have just begun."""
-    cluster_history = known.history
-    for path in instance.wal_dir.glob("????????.history"):
-        file_history = timelines.parse(int(path.stem, 16), files.read_text(path) or "")
-        # `known.newest` is the highest timeline that a leader may have begun, according to the DCS.
-        may_be_real = (
-            file_history.timeline <= known.newest
-            and timelines.agree(file_history, cluster_history)
-            and timelines.can_follow(file_history, own_timeline, own_lsn)
-        )
-        if file_history.timeline > cluster_history.timeline and not may_be_real:
+    present = timeline_history.all_local(instance)
+    newest = max((*present, known.history.timeline if known else 0))
+    has_later_timeline = newest > control.last_timeline
+    end = _end_of_wal(instance, control, present) if has_later_timeline else _position_in_control_file(control)
+    wanted = history_files.for_start(present, end, known)
+    # The newest comes first, so that a running standby never takes a placeholder for its target.
+    for timeline in sorted({*present, *wanted}, reverse=True):
+        path = timeline_history.local_path(instance, timeline)
+        if timeline not in wanted:
             files.remove_if_there(path)
+        elif wanted[timeline] != present.get(timeline):
+            files.write(path, timelines.show(wanted[timeline]) or timeline_history.PLACEHOLDER_TEXT)
 
 
-def _write_missing_history_files(instance: Instance, own_history: TimelineHistory, cluster_history: TimelineHistory) -> None:
-    """Writes each history file up to the cluster's timeline that is missing, empty, or contradicts the cluster's history."""
-    switches = {switch.timeline: switch for switch in (*cluster_history.switches, *own_history.switches)}
-    for timeline in range(own_history.timeline, cluster_history.timeline + 1):
-        ancestors = [switches[ancestor] for ancestor in sorted(switches) if ancestor < timeline]
-        path = instance.wal_dir / f"{timeline:08X}.history"
-        file_history = timelines.parse(timeline, files.read_text(path) or "")
-        # Timeline 1 has no ancestors, and no history file.
-        if ancestors and not (file_history.switches and timelines.agree(file_history, cluster_history)):
-            files.write(path, timelines.show(TimelineHistory(timeline, tuple(ancestors))))
+def history_for_promotion(instance: Instance, lsn: Lsn | None, is_archived: Callable[[str], bool]) -> TimelineHistory | None:
+    """Returns the history with which this standby must start again before its promotion, or None. Raises ServerError.
+
+    `lsn` is how far its WAL is known to go, and `is_archived` says whether the archive has the segment of that name.
+    """
+    present = timeline_history.all_local(instance)
+    timeline_by_segments = segments.timeline_at(instance, lsn) if lsn else None
+    # This is the usual case. It is told without running a program, because clients wait for the promotion.
+    if max(present, default=1) <= (timeline_by_segments or 1):
+        return None
+    control = controldata.read(instance)
+    if control is None or recovery_target.target_time(instance.data_dir):
+        return None  # a point-in-time recovery has chosen its own timeline
+
+    def has_archived_beginning(history: TimelineHistory) -> bool:
+        return is_archived(segments.name_of(history.timeline, history.switches[-1].lsn, control.wal_segment_size))
+
+    return history_files.for_promotion(present, _end_of_wal(instance, control, present), has_archived_beginning)
+
+
+def _position_in_control_file(control: ControlData) -> WalEnd:
+    """Returns a position that the data have reached. Their WAL may go much further."""
+    return WalEnd(control.last_timeline, Lsn(max(control.checkpoint_lsn, control.minimum_recovery_lsn or 0)))
+
+
+def _end_of_wal(instance: Instance, control: ControlData, present: HistoryFiles) -> WalEnd:
+    """Returns how far the data get by replaying the WAL in pg_wal. Raises ServerError."""
+    reached = _position_in_control_file(control)
+    if recovery_target.target_time(instance.data_dir):
+        return reached  # the WAL beyond a recovery target is not replayed
+    # A segment alone does not show that the data get onto its timeline. pg_rewind may have left it, or its stream may have
+    # ended before the switch point.
+    later = [history for history in present.values() if history.timeline > reached.timeline]
+    beginnings = [
+        WalEnd(history.timeline, history.switches[-1].lsn) for history in later if timelines.can_follow(history, *reached)
+    ]
+    for beginning in sorted((reached, *beginnings), reverse=True):
+        end = waldump.read_end(instance, instance.after(_FIND_END_WITHIN), beginning.timeline)
+        if end == UNKNOWN_END:
+            raise ServerError(
+                "could not find the end of the WAL in time",
+                detail="so it is unknown which timeline these data can follow",
+                hint="Check the disk of pg_wal.",
+            )
+        if end is not None and end > beginning:
+            return end
+    return reached

@@ -22,10 +22,10 @@ from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import archive, cluster_timelines
+from pgctl.postgresql.wal.timeline_history import PLACEHOLDER_TEXT
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
-PLACEHOLDER_TEXT = "# claimed by another member's promotion; nothing of this timeline is known here\n"
 _ARCHIVE_TIMEOUT = 10.0
 """The archive gets this many seconds to say whether it has a file. The promotion has to wait for the archive anyway."""
 _PROBE_FILE = "pg_wal/pgctl_asked"
@@ -68,6 +68,11 @@ def missing_in_archive(instance: Instance, names: Sequence[str], deadline: Insta
     if archive_mode == "off" or not restore_command:
         return ()
     return tuple(name for name in names if not _may_be_in_archive(instance, restore_command, name, until))
+
+
+def is_archived(instance: Instance, restore_command: str, name: str) -> bool:
+    """Returns whether there is an archive that has this file, or that does not answer in time."""
+    return bool(restore_command) and _may_be_in_archive(instance, restore_command, name, instance.after(_ARCHIVE_TIMEOUT))
 
 
 def _may_be_in_archive(instance: Instance, restore_command: str, name: str, until: Instant) -> bool:

@@ -1,9 +1,11 @@
 """This module reads timeline histories: the local server's from its files, and another's over a replication connection."""
 
 from contextlib import suppress
+from pathlib import Path
 
 from pgctl.model.server.server_config import Upstream
-from pgctl.model.wal import timelines
+from pgctl.model.wal import lsns, timelines
+from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
@@ -12,17 +14,30 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
+PLACEHOLDER_TEXT = "# claimed by another member's promotion; nothing of this timeline is known here\n"
+"""The content of a history file that only reserves its number (`reserved_timelines`)."""
+
+
+def local_path(instance: Instance, timeline: int) -> Path:
+    return instance.wal_dir / f"{timeline:08X}.history"
+
+
+def all_local(instance: Instance) -> dict[int, TimelineHistory]:
+    """Reads all history files in pg_wal, and returns them by their timelines. Raises ServerError."""
+    numbers = (int(path.stem, 16) for path in instance.wal_dir.glob(f"{'[0-9A-F]' * 8}.history"))
+    return {number: history for number in numbers if (history := local(instance, number)) is not None}
+
 
 def local(instance: Instance, timeline: int) -> TimelineHistory | None:
     """Reads pg_wal/<timeline>.history. Returns None if there is no such file. Raises ServerError."""
-    text = files.read_text(instance.wal_dir / f"{timeline:08X}.history")
+    text = files.read_text(local_path(instance, timeline))
     return timelines.parse(timeline, text) if text is not None else None
 
 
 def written_at(instance: Instance, timeline: int) -> float | None:
     """Returns when the local history file was written, in seconds since 1970. On a primary, its promotion did that."""
     with suppress(OSError):
-        return (instance.wal_dir / f"{timeline:08X}.history").stat().st_mtime
+        return local_path(instance, timeline).stat().st_mtime
     return None
 
 
@@ -37,28 +52,37 @@ def remote(instance: Instance, upstream: Upstream, system_identifier: str, deadl
     """Returns the timeline that another server is on, with its ancestors. Raises ServerError.
 
     The server must have this `system_identifier`, unless that is empty.
+    """
+    history, _ = remote_with_end(instance, upstream, system_identifier, deadline)
+    return history
+
+
+def remote_with_end(
+    instance: Instance, upstream: Upstream, system_identifier: str, deadline: Instant
+) -> tuple[TimelineHistory, Lsn]:
+    """Returns what `remote` does, and how far that server has flushed the WAL of its timeline. Raises ServerError.
 
     Source: PostgreSQL 15, 55.4.
     """
     with connection.remote_replication(instance, upstream, deadline) as conn:
-        timeline = identify(conn, upstream, system_identifier, deadline)
+        timeline, flushed = identify(conn, upstream, system_identifier, deadline)
         if timeline == 1:
-            return TimelineHistory(1)
+            return TimelineHistory(1), flushed
         content = conn.row(f"TIMELINE_HISTORY {timeline}", None, deadline)[1]
     text = bytes(content).decode("utf-8", "replace") if not isinstance(content, str) else content
-    return timelines.parse(timeline, text)
+    return timelines.parse(timeline, text), flushed
 
 
-def identify(conn: Connection, upstream: Upstream, system_identifier: str, deadline: Instant) -> int:
-    """Returns another server's timeline. `system_identifier` is that of the local data, or empty if it is unknown.
+def identify(conn: Connection, upstream: Upstream, system_identifier: str, deadline: Instant) -> tuple[int, Lsn]:
+    """Returns another server's timeline and position. `system_identifier` is that of the local data, or empty if unknown.
 
     Raises ServerError, also if that server belongs to another cluster. Its timeline then says nothing about the local data,
     and a clone of it would destroy them.
     """
-    remote_identifier, timeline = conn.row("IDENTIFY_SYSTEM", None, deadline)[:2]
+    remote_identifier, timeline, flushed = conn.row("IDENTIFY_SYSTEM", None, deadline)[:3]
     if system_identifier not in ("", str(remote_identifier)):
         raise ServerError(
             f'"{upstream.name}" has the data of another cluster',
             detail=f"its system identifier is {remote_identifier}, and {system_identifier} here",
         )
-    return int(timeline)
+    return int(timeline), lsns.parse(str(flushed))

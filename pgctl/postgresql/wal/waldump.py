@@ -36,6 +36,7 @@ _ALIGNMENT = 8
 """Each record begins at a multiple of this many bytes."""
 _SEGMENT_HEADER = struct.Struct("=HHIQI4xQII")
 """A segment's first header: magic, flags, timeline, address, rest of a record, system identifier, segment and page size."""
+FIRST_HEADER_SIZE = _SEGMENT_HEADER.size
 _PAGE_HEADER = 24
 """The size in bytes of the header of every page but a segment's first."""
 _RECORD_HEADER = struct.Struct("=I4xQ")
@@ -110,6 +111,25 @@ def find_end(instance: Instance, timeline: int, since: Lsn, deadline: Instant) -
     return max(end, since)
 
 
+class Record(NamedTuple):
+    """A record of the WAL: where it begins, and its length in bytes without the page headers that interrupt it."""
+
+    lsn: Lsn
+    length: int
+
+
+def records(instance: Instance, wal_range: WalRange, deadline: Instant, *options: str) -> list[Record]:
+    """Returns the complete records of a short range. Raises ServerError, also if its first segment is missing."""
+    found = []
+
+    def note_record(line: str) -> None:
+        if match := _RECORD.match(line):
+            found.append(Record(lsns.parse(match[2]), int(match[1])))
+
+    dump(instance, wal_range.timeline, wal_range.begin, deadline, *options, until=wal_range.end, on_line=note_record)
+    return found
+
+
 def _round_up(value: int, unit: int) -> int:
     return (value + unit - 1) // unit * unit
 
@@ -167,22 +187,28 @@ def _plausible_record_length(header: bytes, wal_end: Lsn, segment_size: int) -> 
     return max(int(length), _SHORTEST_RECORD) if points_back_into_wal else _SHORTEST_RECORD
 
 
-class _FirstPage(NamedTuple):
+class FirstPage(NamedTuple):
     """The header of a segment's first page."""
 
+    timeline: int
+    """The timeline that the page was begun on. A promotion copies the segment, so its name may have a later one."""
     address: int
     segment_size: int
     page_size: int
 
 
-def _first_page(instance: Instance, name: str) -> _FirstPage | None:
+def _first_page(instance: Instance, name: str) -> FirstPage | None:
     """Reads the header of a segment's first page. Returns None if it is not valid. Raises OSError."""
     with open(instance.wal_dir / name, "rb", buffering=0) as file:
-        content = file.read(_SEGMENT_HEADER.size)
-    if len(content) < _SEGMENT_HEADER.size:
+        return parse_first_page(file.read(FIRST_HEADER_SIZE))
+
+
+def parse_first_page(content: bytes) -> FirstPage | None:
+    """Returns the header in the first FIRST_HEADER_SIZE bytes of a segment, or None if it is not valid."""
+    if len(content) != FIRST_HEADER_SIZE:
         return None
-    *_, address, _, _, segment_size, page_size = _SEGMENT_HEADER.unpack(content)
-    return _FirstPage(address, segment_size, page_size) if segment_size and page_size else None
+    _, _, timeline, address, _, _, segment_size, page_size = _SEGMENT_HEADER.unpack(content)
+    return FirstPage(timeline, address, segment_size, page_size) if segment_size and page_size else None
 
 
 _cached_end: list[tuple[bytes, WalEnd]] = []
@@ -216,7 +242,7 @@ def read_end(instance: Instance, deadline: Instant, timeline: int | None = None)
     return end
 
 
-def _read_last_page(instance: Instance, name: str, first_page: _FirstPage) -> tuple[int, bytes]:
+def _read_last_page(instance: Instance, name: str, first_page: FirstPage) -> tuple[int, bytes]:
     """Returns how many pages of a segment are in use, and the content of the last of them. Raises OSError."""
     page_size = first_page.page_size
     with open(instance.wal_dir / name, "rb", buffering=0) as file:
@@ -231,7 +257,7 @@ def _read_last_page(instance: Instance, name: str, first_page: _FirstPage) -> tu
         return pages_in_use, os.pread(file.fileno(), page_size, (pages_in_use - 1) * page_size)
 
 
-def _last_segment(instance: Instance, timeline: int | None) -> tuple[str, _FirstPage] | None:
+def _last_segment(instance: Instance, timeline: int | None) -> tuple[str, FirstPage] | None:
     """Returns the name and header of the last segment in use. A recycled one has an address that does not match its name."""
     names = segments.names(instance)
     if not names:

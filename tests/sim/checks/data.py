@@ -146,6 +146,14 @@ def timelines_unique(record: Record) -> Seen:
             opened[event.timeline] = event.member
 
 
+def histories_true(record: Record) -> Seen:
+    """A promotion writes a history in which the new timeline follows the one that the server's log was on."""
+    for event in record.events:
+        if isinstance(event, WritesBegan) and event.how == "promoted":
+            wrong = f"at {event.at:.3f} {event.member} leaves timeline {event.promoted_from}, and names {event.parent}"
+            yield HELD if event.parent == event.promoted_from else wrong
+
+
 def acknowledged_kept(record: Record) -> Seen:
     """What was acknowledged is lost only with a primary that was lost; never in a planned switchover, never when calm."""
     excuses = [event for event in record.events if isinstance(event, ActBegan) and _excuses(event)]
@@ -252,4 +260,5 @@ INVARIANTS = (
     Invariant("pg_rewind only when it is safe", rewound_in_order),
     Invariant("no diverged timeline followed", same_branch),
     Invariant("no timeline opened twice", timelines_unique),
+    Invariant("timeline histories are true", histories_true),
 )

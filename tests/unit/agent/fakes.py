@@ -388,6 +388,9 @@ class FakeServer(Server):
         self.phase = Phase.DOWN
         return self.control
 
+    def history_to_restart_with(self, lsn: int | None) -> None:
+        return None
+
     def promote(
         self,
         *,

@@ -3,10 +3,12 @@
 import pytest
 
 from pgctl.model.server.server_config import KnownTimelines
-from pgctl.model.server.server_state import ControlData
+from pgctl.model.server.server_state import UNKNOWN_END, ControlData, WalEnd
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Switch, TimelineHistory
-from pgctl.postgresql.wal import cluster_timelines
+from pgctl.postgresql.wal import cluster_timelines, waldump
+from pgctl.postgresql.wal.timeline_history import PLACEHOLDER_TEXT
+from pgctl.primitives.errors import ServerError
 
 LINE = TimelineHistory(4, (Switch(1, Lsn(0x100), "first"), Switch(3, Lsn(0x300), "third")))
 
@@ -27,9 +29,8 @@ def bring(instance, own, reached, line=LINE, newest=0):
 def test_every_number_up_to_the_clusters_has_its_history(instance, wal):
     """Timeline 2 was skipped. PostgreSQL looks for one number after the other, and reads the last that there is."""
     first, third = "1\t0/100\tfirst\n", "3\t0/300\tthird\n"
-    (wal / "00000002.history").write_text("# claimed\n")
     found = bring(instance, 1, 0x80)
-    assert found == {"00000002.history": first, "00000003.history": first, "00000004.history": first + third}
+    assert found == {"00000002.history": PLACEHOLDER_TEXT, "00000003.history": first, "00000004.history": first + third}
     assert bring(instance, 1, 0x80) == found
 
 
@@ -37,7 +38,7 @@ def test_a_history_that_the_store_does_not_know_goes(instance, wal):
     """That of a restored backup, left by an earlier start; but not the one that a leader may just have opened."""
     (wal / "00000002.history").write_text("1\t0/50\tno recovery target specified\n")
     (wal / "00000005.history").write_text("1\t0/100\tx\n3\t0/200\tno recovery target specified\n")
-    assert bring(instance, 1, 0x80)["00000002.history"] == "1\t0/100\tfirst\n"
+    assert bring(instance, 1, 0x80)["00000002.history"] == PLACEHOLDER_TEXT
     assert not (wal / "00000005.history").exists()
     opened = "1\t0/100\tfirst\n3\t0/300\tthird\n4\t0/400\tjust now\n"
     (wal / "00000005.history").write_text(opened)
@@ -48,6 +49,20 @@ def test_a_history_that_the_store_does_not_know_goes(instance, wal):
 @pytest.mark.parametrize(("own", "reached"), [(1, 0x200), (2, 0x80), (5, 0x80)])
 def test_data_that_has_left_the_clusters_line_is_left_alone(instance, wal, own, reached):
     assert bring(instance, own, reached) == {}
+
+
+def test_the_end_of_the_wal_decides_and_not_the_checkpoint(instance, wal, monkeypatch):
+    assert "00000004.history" in bring(instance, 1, 0x80)
+    monkeypatch.setattr(
+        waldump, "read_end", lambda instance, deadline, timeline: WalEnd(1, Lsn(0x108)) if timeline == 1 else None
+    )
+    assert bring(instance, 1, 0x80) == {}
+
+
+def test_an_end_that_was_not_found_is_no_agreement(instance, wal, monkeypatch):
+    monkeypatch.setattr(waldump, "read_end", lambda *_: UNKNOWN_END)
+    with pytest.raises(ServerError, match="could not find the end of the WAL"):
+        bring(instance, 1, 0x80)
 
 
 def test_what_the_store_has_forgotten_stands_beside_the_data(instance, wal):

@@ -9,6 +9,7 @@ from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import CopySlots, Promote, Restart, StartPrimary, StartStandby, Stop
 from pgctl.model.event_history.events import LostWal
 from pgctl.model.failover import holdups
+from pgctl.model.server.server_config import KnownTimelines, StopMode
 from pgctl.model.wal import lsns
 
 log = logging.getLogger(__name__)
@@ -135,6 +136,7 @@ def _shutdown_watcher(steps: Steps, job: Stop) -> Callable[[], None]:
 
 
 def promote(steps: Steps, job: Promote) -> str:
+    _give_up_unreached_timeline(steps, job)
     timeline = steps.server.promote(
         timeline=job.timeline,
         lsn=job.lsn,
@@ -145,6 +147,18 @@ def promote(steps: Steps, job: Promote) -> str:
     )
     _note_lost_wal(steps, job, timeline)
     return f"timeline={timeline}"
+
+
+def _give_up_unreached_timeline(steps: Steps, job: Promote) -> None:
+    """Restarts a standby that waits for a later timeline, which its promotion would name as the parent of the new one."""
+    history = steps.server.history_to_restart_with(job.lsn)
+    if history is None:
+        return
+    log.info("restarting the server before its promotion, as it waits for a later timeline  timeline=%d", history.timeline)
+    steps.tell_step("restarting the server, which waits for a timeline whose WAL is not here")
+    deadline = steps.after(PROMOTE_WITHIN)
+    steps.server.stop(StopMode.FAST, deadline=deadline)
+    steps.start(replace(job.restart_conf, timelines=KnownTimelines(history, history.timeline)), deadline)
 
 
 def _commit_to_promotion(steps: Steps) -> bool:
