@@ -15,12 +15,15 @@ from datetime import UTC, datetime
 from pgctl.model.event_history.events import EventKind
 from pgctl.model.members.member import Role
 from pgctl.model.reports.partner import Link, Report
+from pgctl.model.server import error_messages
+from pgctl.model.server.error_messages import Subject
 from pgctl.model.settings.pair_setting import Pair, Step
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.pair import readiness
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
+from pgctl.verdict import failures
 from pgctl.verdict.checks import Check, Extension, Impact, needing_dcs
 from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.reading import Reading
@@ -106,7 +109,8 @@ def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fi
     elif link.partner is not None and not link.partner.accepts_writes:
         problem = f"neither {reading.scope} nor {pair.partner} has a primary that answers"
         evidence = link.partner.obstacle or f"{link.partner.member} reports this"
-        remedy = f"`pgctl explain` at {reading.scope if pair.is_primary else pair.partner} says why"
+        at_partner = f"`pgctl status` at {pair.partner} says why, and what to do"
+        remedy = f"`{reading.explain_command()}` says why {reading.scope} is not promoted" if pair.is_primary else at_partner
     else:
         return
     yield Finding(problem, evidence, remedy, follows=(("pair-waits", ANY_MEMBER),))
@@ -202,11 +206,16 @@ def _leader_not_streaming(cluster: Cluster, reading: Reading) -> Iterator[Findin
         return
     is_to_stream = reading.picture.members[leader.name].expected.is_to_stream
     if membership.is_leading(leader) and is_to_stream and not membership.is_streaming(leader):
+        cause = error_messages.show(
+            error_messages.of_last_attempt(reading.failures(leader.name, Subject.SERVER)), reading.now
+        )
+        check_remote = f"check that the remote primary runs, and that it admits {leader.name} for replication"
         yield Finding(
             f"the standby cluster receives no WAL from {remote.host or 'localhost'}",
             f"its leader {leader.name} does not stream",
-            f"`{reading.command('explain', leader.name)}` says why",
+            failures.KEEPS_TRYING.format(member=leader.name) if cause else check_remote,
             leader.name,
+            cause=cause,
             follows=(("pair-waits", ANY_MEMBER), ("pair-link", ANY_MEMBER), ("primary-cluster", ANY_MEMBER)),
         )
 

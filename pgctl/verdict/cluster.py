@@ -9,9 +9,11 @@ from pgctl.model.overview import agent_advice, restarts
 from pgctl.model.settings import pair_setting, settings_document
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_bytes
-from pgctl.verdict import availability
+from pgctl.verdict import availability, blockers
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import MUCH_WAL, Reading
+
+_CONSUME_OR_DROP = "start its consumer, and let it catch up. If the slot is no longer needed, run `{}`"
 
 
 def alarms(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
@@ -33,7 +35,7 @@ def ineligible_standbys(cluster: Cluster, reading: Reading) -> Iterator[Finding]
             continue
         if reading.statuses[name].answered:
             evidence = f"{name} {blocker.text}."
-            yield Finding(f"{name} is not eligible for promotion", evidence, reading.explain_command(name), name)
+            yield Finding(f"{name} is not eligible for promotion", evidence, blockers.fix(reading, name, blocker), name)
 
 
 def maintenance_mode(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
@@ -65,7 +67,8 @@ def _slot_owner_and_remedy(cluster: Cluster, reading: Reading, name: str) -> tup
     member_by_slot = {slot_name(member.name): member.name for member in cluster.members}
     if name in member_by_slot:
         owner = f"the member {member_by_slot[name]}"
-        remedy = reading.explain_command(member_by_slot[name])
+        reinit = reading.command("reinit", member_by_slot[name])
+        remedy = f"let {member_by_slot[name]} stream and catch up, and its slot advances. If it cannot, run `{reinit}`"
     # The leader retains a member's slot for a while after the member's key has expired.
     elif name in cluster.status.retain_slots:
         owner = "a member that is unreachable"
@@ -73,7 +76,7 @@ def _slot_owner_and_remedy(cluster: Cluster, reading: Reading, name: str) -> tup
         remedy = f"start {program} on its host. If the host is permanently lost, run `{reading.command('forget', name)}`"
     elif name in cluster.settings.slots:
         owner = "the setting `slots`"
-        remedy = reading.command("edit-config", "-s", f"slots.{name}=null")
+        remedy = _CONSUME_OR_DROP.format(reading.command("edit-config", "-s", f"slots.{name}=null"))
     elif name == pair_setting.SLOT and cluster.settings.pair is not None:
         owner = f"the standby cluster {cluster.settings.pair.partner}"
         remedy = "let it catch up, or if it is permanently lost, run `pgctl unpair`. The WAL goes before the disk is full"
@@ -85,7 +88,8 @@ def _slot_owner_and_remedy(cluster: Cluster, reading: Reading, name: str) -> tup
         )
     else:
         owner = "another program"
-        remedy = reading.command("query", "-r", "leader", "-c", f"SELECT pg_drop_replication_slot($${name}$$)")
+        drop = reading.command("query", "-r", "leader", "-c", f"SELECT pg_drop_replication_slot($${name}$$)")
+        remedy = _CONSUME_OR_DROP.format(drop)
     return owner, remedy
 
 

@@ -62,6 +62,8 @@ def _reportable_failures(reading: Reading, answer: PeerStatus, subject: Subject)
 
 def _remedy(reading: Reading, member: str, error: ErrorMessage) -> str:
     """Returns the fix. The agent does not repeat some kinds of work, so for those it also says how the finding ends."""
+    if error.subject == Subject.FILES and not error.hint:
+        return f"correct what the message names before {member} next stops, and run `{reading.command('reload', member)}`"
     if error.subject not in error_messages.NOT_REPEATED:
         return error.hint or KEEPS_TRYING.format(member=member)
     fix = error.hint or "Fix the cause that the message names."

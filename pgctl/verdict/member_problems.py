@@ -23,7 +23,7 @@ from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_duration
-from pgctl.verdict import availability, drained, failures, reported
+from pgctl.verdict import availability, drained, failures, idle_jobs, reported
 from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.reading import Reading
 from pgctl.verdict.reported import Meaning
@@ -102,19 +102,20 @@ def _member_finding(cluster: Cluster, reading: Reading, name: str, problem: str)
     is_retry = has_failed and job.for_s < STALLED_AFTER_S
     if is_retry or _is_in_service(member):
         return finding._replace(cause=_cause(cluster, reading, name))
-    return _with_job_progress(cluster, reading, finding, job)
+    return _with_job_progress(reading, finding, job)
 
 
-def _with_job_progress(cluster: Cluster, reading: Reading, finding: Finding, job: JobProgress) -> Finding:
+def _with_job_progress(reading: Reading, finding: Finding, job: JobProgress) -> Finding:
     """Adds the progress of the job that is fixing the problem. The finding is only a warning, unless the job stalls."""
     cause = f"{job.name}, for {show_duration(job.for_s)}: {quoting.clean(job.progress)}"
     if job.idle_s >= _IDLE_SHOWN_FROM_S:
         cause += f"; no progress for {show_duration(job.idle_s)}"
+    idleness = idle_jobs.meaning(reading, finding.member, job)
+    if not idleness.has_stalled:
+        return finding._replace(cause=cause, severity=Severity.WARNING, remedy=idleness.fix)
     if job.idle_s < STALLED_AFTER_S:
         return finding._replace(cause=cause, severity=Severity.WARNING, remedy="wait for it to end")
-    log = agent_advice.describe_log(cluster, finding.member, reading.answers)
-    remedy = f"check the disks and the network of {finding.member} and of its source, and read {log}"
-    return finding._replace(problem=f"{finding.problem}, and has stalled", cause=cause, remedy=remedy)
+    return finding._replace(problem=f"{finding.problem}, and has stalled", cause=cause, remedy=idleness.fix)
 
 
 def _risk_of_absence(reading: Reading, name: str) -> str:
@@ -223,9 +224,7 @@ def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
             return f"fix what keeps {member.name} from creating the cluster"
     explain = reading.explain_command()
     if cluster.settings.pause:
-        start = reading.command("start")
-        resume = reading.command("resume")
-        return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
+        return _how_to_start_in_maintenance(reading)
     if primary := next((answer.name for answer in reading.answers if _is_running_primary(cluster, answer)), None):
         answer = reading.answer_by_name[primary]
         if answer.failsafe is True and answer.knows_failsafe_handover:
@@ -233,12 +232,19 @@ def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
                 f"restore the connection from {primary} to the DCS; until then it continues in failsafe mode. "
                 f"Or move the primary with `{reading.command('switchover')}`"
             )
-        return (
-            f"promote no other member, because {primary} is still a primary. `{explain}` says why it lacks the leader lock"
-        )
+        warning = f"promote no other member, because {primary} is still a primary"
+        if reading.cannot_read_dcs(answer):
+            return f"{warning}. Restore its connection to the DCS"
+        return f"{warning}. `{explain}` says why it lacks the leader lock"
     if candidates := reading.outcome.candidates:
         return f"wait for {' or '.join(candidates)} to take over. If that does not happen, `{explain}` says why"
     return f"{_lossless_recovery_advice(cluster, reading)}. {_manual_failover_advice(cluster, reading)}"
+
+
+def _how_to_start_in_maintenance(reading: Reading) -> str:
+    start = reading.command("start")
+    resume = reading.command("resume")
+    return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
 
 
 def _lossless_recovery_advice(cluster: Cluster, reading: Reading) -> str:
@@ -260,7 +266,8 @@ def _manual_failover_advice(cluster: Cluster, reading: Reading) -> str:
     manual_election = election.from_answers(cluster, reading.statuses, FailoverRequest(leader=None, candidate=None))
     eligible = election.eligible(manual_election, election.candidates(cluster, reading.statuses))
     if not eligible:
-        return f"No other member can be promoted, and `{reading.explain_command()}` says why"
+        reasons = "; ".join(election.explain(manual_election, election.candidates(cluster, reading.statuses)))
+        return f"No other member can be promoted: {reasons}" if reasons else "There is no other member to promote"
     best = eligible[0]
     command = reading.command("failover", "--candidate", best)
     loss = forecast.of_switchover(cluster, FailoverRequest(leader=None, candidate=best), reading.statuses, "failover").loss
@@ -314,6 +321,8 @@ def _remedy_from_state(cluster: Cluster, reading: Reading, member: Member) -> st
         return f"nothing is needed on {name}, which will follow the next leader by itself"
     if waits_for_stream and answer is not None and answer.report.new_binaries:
         return f"run `{reading.command('restart', name)}`, because an update has replaced the binaries of its server"
+    if cluster.settings.pause and member.state == State.STOPPED:
+        return f"in maintenance mode no agent starts a server by itself. {_how_to_start_in_maintenance(reading)}"
     if _cause(cluster, reading, name):
         return failures.KEEPS_TRYING.format(member=name)
     search_logs = (

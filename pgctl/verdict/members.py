@@ -13,8 +13,9 @@ from pgctl.model.server import error_messages
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.observations import WalPositions
 from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.primitives.units import show_bytes, show_duration, show_moment, show_version
+from pgctl.primitives.units import parse_bool, show_bytes, show_duration, show_moment, show_version
 from pgctl.verdict import trials
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import MUCH_WAL, Reading
@@ -176,6 +177,9 @@ def replay_lag(reading: Reading) -> Iterator[Finding]:
         if wal.paused:
             evidence = "replay is paused"
             remedy = reading.command("query", "-m", answer.name, "-c", "SELECT pg_wal_replay_resume()")
+        elif is_far_behind and answer.report.replay_delayed:
+            evidence = "it has a recovery_min_apply_delay"
+            remedy = f"remove the delay from {answer.name}. If it is intended, give that member the tag nofailover"
         elif is_far_behind:
             evidence = "replay is slow, or waits for a query there"
             list_oldest = reading.command("query", "-m", answer.name, "-c", _OLDEST_TRANSACTIONS)
@@ -247,10 +251,19 @@ def unusable_rewind(reading: Reading) -> Iterator[Finding]:
     if reading.cluster is not None and not reading.cluster.settings.postgresql.get("use_pg_rewind"):
         evidence = "the setting postgresql.use_pg_rewind is off"
         remedy = reading.command("edit-config", "-s", "postgresql.use_pg_rewind=true")
-    else:
-        evidence = "pg_rewind is not installed there, or the server has neither data checksums nor wal_log_hints"
+    elif reading.cluster is not None and _has_no_hints(reading.cluster):
+        evidence = "wal_log_hints is off, and without it pg_rewind needs data checksums"
         remedy = reading.command("edit-config", "-p", "wal_log_hints=on")
+    else:
+        evidence = "pg_rewind is not installed there, its own file turns it off, or its server runs without wal_log_hints"
+        restart = reading.command("restart", "--pending")
+        remedy = f"install pg_rewind there, remove `use_pg_rewind: false` from its own file, or run `{restart}`"
     yield Finding(f"pg_rewind cannot be used on {', '.join(names)}", evidence, remedy)
+
+
+def _has_no_hints(cluster: Cluster) -> bool:
+    parameters = json_values.fields(cluster.settings.postgresql.get("parameters"))
+    return parse_bool(parameters.get("wal_log_hints")) is False
 
 
 def server_versions(reading: Reading) -> Iterator[Finding]:

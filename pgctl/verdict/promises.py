@@ -21,7 +21,7 @@ from pgctl.model.reports.dcs_servers import Health
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.verdict import accepted, drained, failures, promotion, quorum
+from pgctl.verdict import accepted, blockers, drained, failures, promotion, quorum
 from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.observation import HOLDS, Observation, Seen, fails, not_checked, unknown
 from pgctl.verdict.reading import Reading
@@ -287,7 +287,7 @@ def no_candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         yield Finding(problem, "it is the only member", remedy, severity=Severity.WARNING, follows=follows)
         return
     evidence = " ".join(f"{name} {blocker.text}." for name, blocker in sorted(reading.outcome.blockers.items()) if blocker)
-    yield Finding(problem, evidence or "no other member reports to the DCS", reading.explain_command(), follows=follows)
+    yield Finding(problem, evidence or "no other member reports to the DCS", blockers.fix_for_any(reading), follows=follows)
 
 
 def no_quorum(cluster: Cluster, reading: Reading) -> Iterator[Finding]:

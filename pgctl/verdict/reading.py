@@ -121,6 +121,8 @@ class Reading:
     """Only `pgctl doctor` asks the DCS for it."""
     dcs: DcsServers = NOT_REPLICATED
     """The servers of the DCS, or why they are unknown, if there are no `etcd_members`."""
+    is_for_explain: bool = False
+    """`pgctl explain` shows the findings, so they must not advise that command."""
 
     @cached_property
     def picture(self) -> Picture:
@@ -282,7 +284,10 @@ class Reading:
 
     def explain_command(self, name: str = "") -> str:
         """Returns the command that says why that member does what it does, or without a name why all do."""
-        return agent_advice.patroni_log(self.known_cluster, name, self.answers) or self.command("explain", name or "-v")
+        runs_patroni = agent_advice.programs(self.known_cluster, name, self.answers) == (agent_advice.PATRONI,)
+        if runs_patroni or self.is_for_explain:
+            return agent_advice.log_command(self.known_cluster, name, self.answers)
+        return self.command("explain", name or "-v")
 
     @property
     def can_upgrade(self) -> bool:

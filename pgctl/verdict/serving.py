@@ -34,7 +34,7 @@ def probes(reading: Reading) -> Iterator[Finding]:
             yield Finding(
                 f"{answer.name} runs but does not serve clients",
                 f"for {show_duration(probe.for_s or 0)}: {probe.why}",
-                _FIX_BY_PROBE_FAILURE.get(answer.probe_failure, reading.command("explain", answer.name)),
+                _FIX_BY_PROBE_FAILURE.get(answer.probe_failure, reading.explain_command(answer.name)),
                 answer.name,
             )
         elif why_busy := probe.busy:

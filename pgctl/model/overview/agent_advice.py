@@ -113,13 +113,8 @@ def describe_log(cluster: Cluster, name: str, answers: Collection[PeerStatus] = 
     return f"Patroni's log ({command})" if is_patroni else f"the agent's log ({command})"
 
 
-def patroni_log(cluster: Cluster | None, name: str, answers: Collection[PeerStatus] = ()) -> str | None:
-    """Returns the command that shows Patroni's log on that member, or on all members if `name` is empty.
-
-    It is advised instead of `pgctl explain`. The result is None unless Patroni is the only program that may run there.
-    """
-    if programs(cluster, name, answers) != (PATRONI,):
-        return None
+def log_command(cluster: Cluster | None, name: str, answers: Collection[PeerStatus] = ()) -> str:
+    """Returns the command that shows the agent's log on that member, or on all members if `name` is empty."""
     if kubectl := _kubectl(cluster):
         return f"{kubectl} logs {name or 'POD'}"
     return f"{_journalctl(units(cluster, name, answers))} # on {name or 'each member'}"

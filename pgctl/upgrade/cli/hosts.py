@@ -33,7 +33,7 @@ def unreachable(reading: Reading) -> Iterator[Finding]:
     """Reports the members that gave no report on their hosts."""
     for name, host in reading.hosts.items():
         if isinstance(host, str):
-            yield Finding(f"the host of {name} could not be checked", host, reading.command("explain", name), name)
+            yield Finding(f"the host of {name} could not be checked", host, reading.command("status"), name)
 
 
 def earlier_agents(reading: Reading) -> Iterator[Finding]:
@@ -299,5 +299,5 @@ def incomplete_trial(reading: Reading) -> Iterator[Finding]:
     """Reports that `pg_upgrade --check`, or the trial restore of the schema, could not be run."""
     for name, host in reading.hosts_with_binaries.items():
         if failure := host.not_run:
-            fix = failure.hint or reading.command("explain", name)
+            fix = failure.hint or "fix the cause that the message names, and run this check again"
             yield Finding(f"the trial of pg_upgrade on {name} was incomplete", str(failure), fix, name)

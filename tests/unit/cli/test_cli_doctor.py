@@ -171,8 +171,8 @@ def test_slots_that_hold_wal(prod: FakeCluster) -> None:
     result = prod.run("doctor").stdout
     assert "the slot b " not in result
     assert "the slot c holds 2 GB of WAL\n  seen: it belongs to the member c" in result
-    assert "do:   pgctl edit-config prod -s slots.reports=null" in result
-    assert "do:   pgctl query prod -r leader -c 'SELECT pg_drop_replication_slot($$old$$)'" in result
+    assert "no longer needed, run `pgctl edit-config prod -s slots.reports=null`" in result
+    assert "no longer needed, run `pgctl query prod -r leader -c 'SELECT pg_drop_replication_slot($$old$$)'`" in result
 
 
 def test_what_waits_and_what_has_no_effect(prod: FakeCluster) -> None:
@@ -214,7 +214,10 @@ def test_disks_archive_and_rewind(prod: FakeCluster) -> None:
     assert rows["rewind"]["remedy"] == "pgctl edit-config prod -s postgresql.use_pg_rewind=true"
     prod.create({"postgresql": {"use_pg_rewind": True}})
     answers(prod, "b", pgctl={"can_rewind": False})
-    assert "wal_log_hints" in found(prod)["rewind"]["remedy"]
+    assert found(prod)["rewind"]["remedy"].startswith("install pg_rewind")
+    prod.create({"postgresql": {"use_pg_rewind": True, "parameters": {"wal_log_hints": "off"}}})
+    answers(prod, "b", pgctl={"can_rewind": False})
+    assert found(prod)["rewind"]["remedy"] == "pgctl edit-config prod -p wal_log_hints=on"
 
 
 def test_clocks_apart() -> None:

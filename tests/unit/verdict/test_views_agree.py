@@ -80,6 +80,9 @@ def test_all_views_agree(prod, seed):
     diagnosed = json.loads(prod.run("doctor", "--json").stdout)
     assert all({key: each[key] for key in each if key != "impact"} in diagnosed for each in verdict["findings"])
     explained = prod.run("explain").stdout
+    # Where the other views advise `explain`, that advises the agents' logs.
+    assert "pgctl explain" not in explained
+    explained = re.sub("journalctl[^`]* # on each member", "pgctl explain prod -v", explained)
     assert all(each["remedy"] in explained for each in urgent) and (f"prod: {level}." in explained) == bool(urgent)
 
     page = json.loads(json.dumps(overview.overview(snapshot, poll, view.now, view.wall, "read")["verdict"]))

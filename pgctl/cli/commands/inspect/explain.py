@@ -5,6 +5,7 @@ with the cluster, the findings of `pgctl status` are printed above the explanati
 """
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 import click
 
@@ -86,7 +87,7 @@ def _problem_lines(reading: Reading, named_members: Sequence[Member]) -> list[st
 
     A rule says only what an agent does, so these lines come from the verdict.
     """
-    verdict = judge.judge(reading)
+    verdict = judge.judge(replace(reading, is_for_explain=True))
     names = [member.name for member in named_members]
     whole_cluster = ""  # a finding about the whole cluster has this as its member
     # `needs_person` has the findings that somebody must act on: the problems and the risks.

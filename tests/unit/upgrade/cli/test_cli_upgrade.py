@@ -176,7 +176,7 @@ def test_nothing_is_in_the_way() -> None:
         ),
         ({"external_slots": ("backup",)}, "physical-slot", "warning", Method.BOTH, "begin again"),
         ({"wal_level": "replica"}, "wal-level", "error", Method.LIVE, "pgctl edit-config prod -p wal_level=logical"),
-        ({"hosts": {"a": HOST, "b": "no route"}}, "host", "error", Method.BOTH, "pgctl explain prod b"),
+        ({"hosts": {"a": HOST, "b": "no route"}}, "host", "error", Method.BOTH, "pgctl status prod"),
         (
             {"hosts": {"a": HOST, "b": HostReport(looked_in=("/x",), free=GB * 9)}},
             "programs",

@@ -1,0 +1,56 @@
+"""A finding's advice fits its cause."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.cli.doctor import checks as doctor_checks
+from pgctl.model.failover.election import Blocker, Reason
+from pgctl.model.settings.settings_table import Settings
+from pgctl.verdict import blockers, checks, judge
+from tests.docs import finding_examples
+from tests.unit.agent import site
+from tests.unit.verdict.causes import findings
+from tests.unit.verdict.readings import healthy, read
+
+
+@pytest.mark.parametrize(
+    ("step", "severity", "advice"),
+    [
+        ("waiting for checkpoint", "warning", "-c CHECKPOINT"),
+        ("pg_basebackup: initiating base backup, waiting for checkpoint to complete", "warning", "-c CHECKPOINT"),
+        ("waiting for the first checkpoint of a", "warning", "-c CHECKPOINT"),
+        ("checking that a can be read to its end", "warning", "wait while its source reads"),
+        ("waiting for the leader to archive its newest WAL", "error", "get the leader to archive"),
+        ("looking for a backup", "error", "reaches the backup repository"),
+        ("running the command of the method wal_g", "error", "what that command waits for"),
+        ("waiting for the server to start", "error", "the server's log on c"),
+        ("40/100 kB (40%)", "error", "check the disks"),
+    ],
+)
+def test_a_job_without_progress_is_judged_by_its_step(step, severity, advice):
+    job = {"name": "clone", "for_s": 700, "progress": step, "idle_s": 600}
+    (finding,) = findings(site.changed(healthy(), "c", state="creating replica"), c={"job": job})
+    assert (finding.severity, "stalled" in finding.problem) == (severity, severity == "error")
+    assert advice in finding.remedy
+
+
+@pytest.mark.parametrize("reason", Reason)
+def test_each_blocker_has_a_fix_that_names_the_member(reason):
+    fix = blockers.fix(read(healthy()), "c", Blocker(reason, "has {a} reason"))
+    assert "c" in fix.replace(":", " ").replace(",", " ").split() and "pgctl explain" not in fix
+
+
+def test_a_server_that_is_down_in_maintenance_mode_needs_a_command():
+    cluster = site.changed(healthy(), "c", state="stopped")._replace(settings=Settings(pause=True))
+    (remedy,) = [finding.remedy for finding in findings(cluster) if finding.member == "c"]
+    assert "`pgctl start prod`" in remedy
+
+
+def test_explain_is_advised_only_for_an_election_and_never_by_itself():
+    readings = [reading for examples in finding_examples.EXAMPLES.values() for reading in examples]
+    found = (finding for reading in readings for finding in checks.run(doctor_checks.all_checks(), reading))
+    assert {finding.problem for finding in found if "pgctl explain" in finding.remedy} == {"the cluster has no leader"}
+    for reading in readings:
+        verdict = judge.judge(replace(reading, is_for_explain=True))
+        assert not [finding for finding in verdict.needs_person if "pgctl explain" in finding.remedy]
