@@ -49,6 +49,8 @@ class Runner:
         reading = Reading(cluster.scope, self._wall_time(), cluster, answers=tuple(answers))
         self.seen = Observation(reading, context.clock.now(), time_limit)
         self._last_sources: Sources | None = None
+        self._began = self.seen.now
+        self._printed_phases: set[str] = set()
 
     def run(
         self, procedure: Procedure[R], report: Callable[[R], None] = lambda _: None, detail: Detail = Detail.STATUSES
@@ -84,8 +86,11 @@ class Runner:
         explained: Sequence[Member] = (),
         phases: Phases = lambda _: {},
     ) -> R:
-        """Reads the cluster until the condition gives a result, and returns that. Each of the `phases` is printed once."""
-        condition = self._with_phases(self._with_restart_tracking(condition), phases, self._context.clock.now())
+        """Reads the cluster until the condition gives a result, and returns that.
+
+        Each of the `phases` is printed once in all waits of this runner, with the seconds since the runner began.
+        """
+        condition = self._with_phases(self._with_restart_tracking(condition), phases, self._began, self._printed_phases)
         result = self._poll(condition, lambda: Sources(detail, explained))
         self.seen = replace(self.seen, waits={})
         return result
@@ -103,6 +108,10 @@ class Runner:
             return seen.keys if reason is None else seen.wait("keys", reason, patience)
 
         return self.wait(condition, Detail.KEYS, phases=phases)
+
+    def print_phase(self, sentence: str) -> None:
+        """Prints what the command itself has done between two waits, as one more of their phases."""
+        self._context.print_message(_phase_line(self._context.clock.now() - self._began, sentence))
 
     def take(self, step: Step[R]) -> R:
         """Carries out a single step, and returns its result. It skips the precondition, which the command has checked."""
@@ -135,7 +144,7 @@ class Runner:
             self._advise_withdrawal(step, request)
             return step.end(seen, request)
 
-        condition = self._with_phases(check_end, lambda seen: step.phases(seen, request), sent_at)
+        condition = self._with_phases(check_end, lambda seen: step.phases(seen, request), sent_at, set())
         result = self._poll(condition, collect_answer_and_choose_sources)
         outcome = Outcome.REFUSED if isinstance(result, Again) else step.outcome(result)
         if change is not None and outcome is not None:
@@ -143,16 +152,15 @@ class Runner:
         return result
 
     def _with_phases(
-        self, condition: Callable[[Observation], R], phases: Phases, began: float
+        self, condition: Callable[[Observation], R], phases: Phases, began: float, printed_phases: set[str]
     ) -> Callable[[Observation], R]:
         """Wraps a condition so that each new phase is printed first, with the seconds since `began`."""
-        printed_phases: set[str] = set()
 
         def print_and_check(seen: Observation) -> R:
             for key, sentence in phases(seen).items():
                 if key not in printed_phases:
                     printed_phases.add(key)
-                    self._context.print_message(f"{seen.now - began:6.1f}s  {sentence}")
+                    self._context.print_message(_phase_line(seen.now - began, sentence))
             return condition(seen)
 
         return print_and_check
@@ -243,6 +251,10 @@ class Runner:
             self._context.outbox.advise(f"Until the server begins to stop, `{flush}` withdraws it.")
         elif step.withdrawal(self.seen, None):  # it is too late by now
             self._context.outbox.advise(f"`{shlex.join(('pgctl', 'status', scope))}` shows how it proceeds.")
+
+
+def _phase_line(seconds: float, sentence: str) -> str:
+    return f"{seconds:6.1f}s  {sentence}"
 
 
 def call_with_progress(
