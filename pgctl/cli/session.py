@@ -3,23 +3,28 @@
 import os
 import select
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Self
 
 import psycopg2
 import psycopg2.extensions
 
+from pgctl.cli.changes.outbox import Outbox
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
 from pgctl.model.server import own_sessions
 from pgctl.primitives import resolver
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import PgctlError, ServerError
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, ServerError
+from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Instant
 
 _CONNECT_TIMEOUT = 5
+_CANCEL_TIMEOUT = 2.0
 _NO_ANSWER = "no answer in time"
 NEEDS_PASSWORD = "Set PGPASSFILE or PGPASSWORD, or use --password to be asked."
 """The hint for a server that asks for a password when none was given."""
@@ -94,6 +99,8 @@ class Session:
         """Connects, within five seconds for each login. Raises SqlError."""
         self._clock = SystemClock()
         self._host = host
+        self._outcome = Outcome.UNKNOWN
+        """How the last statement has ended."""
         try:  # the name is resolved here, because neither a deadline nor Ctrl-C can interrupt libpq's own lookup
             self._resolved_addresses = resolver.addresses_for_libpq(host, _CONNECT_TIMEOUT)
         except ServerError as error:
@@ -146,33 +153,73 @@ class Session:
         self._connection.close()
 
     def run(self, sql: str, timeout: float = 0.0) -> QueryResult:
-        """Runs one or more statements, for `timeout` seconds at most (0: no limit). Raises SqlError."""
-        with self._time_limit(timeout), self._connection.cursor() as cursor:
+        """Runs one or more statements, for `timeout` seconds at most (0: no limit). Raises SqlError.
+
+        After that time, or after Ctrl-C, the statement is cancelled. Closing the connection would not stop it.
+        """
+        self._outcome = Outcome.UNKNOWN
+        with self._time_limit(timeout, cancels=True), self._connection.cursor() as cursor:
             cursor.execute(sql)
+            self._outcome = Outcome.DONE
             columns = tuple(column.name for column in cursor.description or ())
             rows = tuple(cursor.fetchall()) if cursor.description else ()
             return QueryResult(columns, rows, cursor.statusmessage or "")
+
+    def run_change(self, outbox: Outbox, sql: str, timeout: float) -> QueryResult:
+        """Runs SQL that may change something, as a request of the outbox. Raises SqlError, OutcomeUnknown and TimeIsUp."""
+        with outbox.sending(self._host) as request:
+            try:
+                return self.run(sql, timeout)
+            except SqlError as error:
+                if self._outcome is Outcome.UNKNOWN:
+                    raise OutcomeUnknown("the server has not said how the statement ended", detail=error.message) from None
+                raise
+            finally:
+                request.outcome = self._outcome
 
     def password_hash(self, password: str) -> str:
         """Returns the SCRAM secret for ALTER ROLE, so that neither the server nor its log sees the password."""
         return str(psycopg2.extensions.encrypt_password(password, "", self._connection, "scram-sha-256"))
 
     @contextmanager
-    def _time_limit(self, timeout: float) -> Iterator[None]:
+    def _time_limit(self, timeout: float, *, cancels: bool = False) -> Iterator[None]:
         """Limits the block to `timeout` seconds (0: no limit), and turns psycopg2's errors into SqlError.
 
-        psycopg2 calls `_wait_for_server` whenever it would block. That callback is global, so only one session may run at a
+        psycopg2 calls the wait callback whenever it would block. That callback is global, so only one session may run at a
         time. Afterwards `_timed_out` says whether the limit was reached.
         """
         self._deadline: Instant | None = Instant(self._clock.now() + timeout) if timeout else None
         self._timed_out = False
-        psycopg2.extensions.set_wait_callback(self._wait_for_server)
+        self._interruption: KeyboardInterrupt | None = None
+        psycopg2.extensions.set_wait_callback(self._wait_or_cancel if cancels else self._wait_for_server)
         try:
             yield
         except psycopg2.Error as error:
+            # A server that ends the session may have committed first, as when it waits for a synchronous standby.
+            if error.pgcode and error.diag.severity_nonlocalized == "ERROR":
+                self._outcome = Outcome.REFUSED
+            if self._timed_out and cancels:
+                is_cancelled = self._outcome is Outcome.REFUSED
+                raise SqlError(f"{_NO_ANSWER}, so the statement was cancelled" if is_cancelled else _NO_ANSWER) from None
             raise _to_sql_error(error, self._host, self._resolved_addresses) from None
         finally:
             psycopg2.extensions.set_wait_callback(None)
+            if self._interruption is not None:
+                raise self._interruption
+
+    def _wait_or_cancel(self, connection: Any) -> None:
+        """Waits for a statement. One that is given up is cancelled, and gets a moment to end with an answer."""
+        try:
+            self._wait_for_server(connection)
+            return
+        except KeyboardInterrupt as interruption:
+            self._interruption = interruption
+        except psycopg2.OperationalError:
+            if not self._timed_out:
+                raise
+        Call(partial(_cancel, connection), "cancel")  # in a thread, because a frozen server would block it
+        self._deadline = Instant(self._clock.now() + _CANCEL_TIMEOUT)
+        self._wait_for_server(connection)
 
     def _wait_for_server(self, connection: Any) -> None:
         """Waits for the server until the deadline, because a frozen server does not enforce statement_timeout.
@@ -187,6 +234,11 @@ class Session:
             if not readable and not writable:
                 self._timed_out = True
                 raise psycopg2.OperationalError(_NO_ANSWER)
+
+
+def _cancel(connection: Any) -> None:
+    with suppress(psycopg2.Error):  # the statement's own answer says whether it was cancelled
+        connection.cancel()
 
 
 def _to_sql_error(error: psycopg2.Error, host: str, resolved_addresses: tuple[str, ...]) -> SqlError:

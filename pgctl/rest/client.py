@@ -393,7 +393,7 @@ class MemberClient:
         if is_for_member and not call.asks_for_status:
             now = self._clock.now()
             identify_deadline = Instant(now + min(_MAX_IDENTIFY_S, _SHARE_TO_IDENTIFY * (deadline - now)))
-            status_call = replace(call, method="GET", path=None, body=None, is_poll=True)
+            status_call = replace(call, method="GET", path=None, body=None, is_poll=True, may_change_something=False)
             status_result = self._call_intended_member(status_call, identify_deadline, Passage())
             if status_result.response is None or _why_access_denied(status_result.response):
                 return replace(status_result, call=call)

@@ -1,7 +1,7 @@
 """These checks read the members' answers: their reachability, roles, clocks, replay, disks and versions. They do no I/O."""
 
-from collections.abc import Callable, Iterator
-from datetime import UTC
+from collections.abc import Callable, Iterable, Iterator
+from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 
 from pgctl.model.features.upgrade import UpgradePlan
@@ -139,16 +139,22 @@ def leader_partitioned(reading: Reading) -> Iterator[Finding]:
         )
 
 
-def clock_skew(reading: Reading) -> Iterator[Finding]:
-    """Reports clocks that differ from the median of all members and this host."""
-    offset_by_host = {"this host": 0.0}
-    for answer in reading.answers:
+def clock_offsets(answers: Iterable[PeerStatus], now: datetime) -> dict[str, float]:
+    """Returns by how many seconds the clock of each member that has just answered is ahead of `now`."""
+    offsets = {}
+    for answer in answers:
         try:
             # This is the Date header of the HTTP answer.
             date = parsedate_to_datetime(answer.date)
         except ValueError:
             continue
-        offset_by_host[answer.name] = (date.replace(tzinfo=date.tzinfo or UTC) - reading.now).total_seconds()
+        offsets[answer.name] = (date.replace(tzinfo=date.tzinfo or UTC) - now).total_seconds()
+    return offsets
+
+
+def clock_skew(reading: Reading) -> Iterator[Finding]:
+    """Reports clocks that differ from the median of all members and this host."""
+    offset_by_host = {"this host": 0.0, **clock_offsets(reading.answers, reading.now)}
     offsets = sorted(offset_by_host.values())
     median = offsets[(len(offsets) - 1) // 2]  # of two middle values, the lower one
     agreeing_hosts = [name for name, offset in offset_by_host.items() if abs(offset - median) <= MAX_CLOCK_SKEW_S]

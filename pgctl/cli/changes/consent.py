@@ -65,7 +65,7 @@ def obtain(context: CommandContext, propose: Callable[[], Proposal[P]], *, force
                 detail=reasons,
                 hint="Run the command again.",
             )
-        context.warn(f"while the question waited, {reasons}")
+        context.warn(f"the cluster has changed while the question waited: {reasons}")
     context.warn(*proposal.announcement.warnings)
     return _proceed(context, proposal)
 

@@ -47,10 +47,13 @@ def decide(
     if not has_changed_something:
         return _ending_without_change(own_code, error, entries)
     not_begun = _not_begun(entries, announcement)
+    left_behind = _left_behind(announcement.cluster, latest)
+    # An error's own hint knows the cause, and a command that has returned its results has taken all its steps.
+    needs_advice = isinstance(error, _CUT_SHORT) or (not error.hint if error is not None else bool(left_behind))
     lines = (
         *_list_changes(entries, not_begun, has_printed_results=error is None),
-        *_left_behind(announcement.cluster, latest),
-        *_advice(entries, announcement),
+        *left_behind,
+        *_advice(entries, announcement.if_unfinished if needs_advice else ""),
     )
     return Ending(_exit_code(own_code, error, entries, not_begun), error, lines)
 
@@ -118,6 +121,6 @@ def _left_behind(before: Cluster | None, latest: Cluster | None) -> list[str]:
     return lines
 
 
-def _advice(entries: Sequence[Entry], announcement: Announcement) -> list[str]:
+def _advice(entries: Sequence[Entry], if_unfinished: str) -> list[str]:
     of_open_changes = [entry.change.advice for entry in entries if OPEN & entry.recipients_by_outcome().keys()]
-    return [f"hint: {advice}" for advice in dict.fromkeys((*of_open_changes, announcement.if_unfinished)) if advice]
+    return [f"hint: {advice}" for advice in dict.fromkeys((*of_open_changes, if_unfinished)) if advice]

@@ -71,6 +71,11 @@ class Outbox:
         finally:
             self._current = self._enclosing = outer
 
+    def forget(self) -> None:
+        """Drops the record of the requests so far, which have turned out to be no change."""
+        self.entries.clear()
+        self._current = None
+
     @property
     def has_sent(self) -> bool:
         """Whether any request has left."""

@@ -10,7 +10,7 @@ check once more that the cluster can spare the host.
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import assert_never, cast
+from typing import NamedTuple, assert_never, cast
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
@@ -78,8 +78,16 @@ def _held_virtual_address(results: Sequence[Reached]) -> bool:
     return results[-2].departure.clients.holds_address
 
 
-def preview(context: CommandContext, scope: str, options: DrainOptions, planned: Sequence[str] = ()) -> list[Stage]:
-    """Returns the stages that the drain would pass, if the `planned` members were drained too. Raises PgctlError."""
+class Preview(NamedTuple):
+    """What a drain would do in the `cluster` as it was just read."""
+
+    cluster: Cluster
+    needs_switchover: bool
+    warnings: Sequence[str]
+
+
+def preview(context: CommandContext, scope: str, options: DrainOptions, planned: Sequence[str] = ()) -> Preview:
+    """Returns what the drain would do, if the `planned` members were drained too. Raises PgctlError."""
     reading = survey.read(context, scope)
     if reading.store_error is not None:
         raise reading.store_error
@@ -92,9 +100,11 @@ def preview(context: CommandContext, scope: str, options: DrainOptions, planned:
         return Reached(cast(DrainStep, step).reaches)
 
     results = procedure.preview(Draining(options, cluster).next_step, seen, success)
-    for receiver in conditions.non_member_receivers(options.name, reading):
-        context.warn(f'"{receiver}" streams from {options.name} and is no member, so the drain does not move it')
-    return [result.stage for result in results]
+    warnings = tuple(
+        f'"{receiver}" streams from {options.name} and is no member, so the drain does not move it'
+        for receiver in conditions.non_member_receivers(options.name, reading)
+    )
+    return Preview(cluster, needs_switchover=any(result.stage is Stage.MOVED for result in results), warnings=warnings)
 
 
 def _require_drain_support(context: CommandContext, reading: Reading, name: str) -> None:
@@ -130,12 +140,9 @@ def drain(context: CommandContext, scope: str, options: DrainOptions) -> str:
             context.print_progress(name, reached.note)
 
     before = context.read_cluster(scope)
-    try:
-        Runner(context, before).run(Draining(options, before).next_step, report, Detail.DCS_SERVERS)
-    except PgctlError as error:
-        if results:  # the mark is stored
-            error.hint = context.hint_if_interrupted
-        raise
+    Runner(context, before).run(Draining(options, before).next_step, report, Detail.DCS_SERVERS)
     if results[-1].stage is Stage.GIVEN_UP:
-        raise PgctlError(f"{name} of {scope} was not drained", detail=results[-1].problem)
+        raise PgctlError(
+            f"{name} of {scope} was not drained", detail=results[-1].problem, hint="It is in service as before."
+        )
     return f"{name} of {scope} is drained for {show_duration(options.seconds)}. The cluster no longer needs its host."

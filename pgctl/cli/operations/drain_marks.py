@@ -37,7 +37,8 @@ def remove(context: CommandContext, cluster: Cluster, name: str) -> MemberResult
     # Patroni's refusal does not count, because Patroni does not know pgctl's access files.
     is_denied = result.status in (401, 403) and agent_advice.programs(cluster, result.member) != (agent_advice.PATRONI,)
     # With a relayed store, this command reaches the DCS only through an agent, so it has no other way to try.
-    if result.outcome is RequestOutcome.DONE or is_denied or context.relayed_store is not None:
+    # A request that may still arrive must not be overtaken either, because it could then end a later drain.
+    if result.outcome in (RequestOutcome.DONE, RequestOutcome.UNKNOWN) or is_denied or context.relayed_store is not None:
         return result
     write_outcome = context.store(cluster.scope).change_drain(cluster, name, None, budget=context.budget())
     if isinstance(write_outcome, Rejected):

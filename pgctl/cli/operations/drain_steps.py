@@ -10,10 +10,11 @@ from enum import Enum, auto
 from functools import partial
 from typing import ClassVar, NamedTuple
 
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import drain_conditions as conditions
 from pgctl.cli.operations import drain_marks, member_operations, outcome, switchover
-from pgctl.cli.operations.member_operations import MemberResult
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.cli.operations.switchover import StepBySwitchover, Switchover
 from pgctl.model.stored.cluster import Cluster
@@ -32,6 +33,7 @@ _IDLE_ONLY_PERIOD = 3.0
 """For so many seconds only idle sessions are ended, because a pooler replaces those without an error for its client."""
 _REQUEST_INTERVAL = 0.5
 """Seconds between two requests to end the sessions."""
+_BECAME_LEADER = "it has become the leader meanwhile, and no switchover was announced"
 
 
 class DrainOptions(NamedTuple):
@@ -44,6 +46,8 @@ class DrainOptions(NamedTuple):
     seconds: float
     grace: float
     has_own_etcd: bool
+    may_switch_over: bool = True
+    """Whether a switchover was announced. Without that, a member that has become the leader meanwhile is not drained."""
 
     def blockers(self, reading: Reading) -> tuple[str, ...]:
         """Returns the reasons why the cluster cannot spare the member's host."""
@@ -106,11 +110,16 @@ class DrainStep(Step[Reached]):
 
     reaches: ClassVar[Stage]
     """The stage that the drain is in once this step has succeeded."""
+    title: ClassVar[str] = ""
+    """The title of the step's change, if it makes one, with {} for the member's name."""
     options: DrainOptions
 
     @property
     def name(self) -> str:
         return self.options.name
+
+    def change(self, seen: Observation) -> Change | None:
+        return Change(self.title.format(self.name)) if self.title else None
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
         return ()
@@ -124,6 +133,7 @@ class Reserve(DrainStep):
     """This step stores the mark, if the cluster can spare the host. If another drain comes first, it checks again."""
 
     reaches = Stage.RESERVED
+    title = "the beginning of the drain of {}"
 
     def precondition(self, seen: Observation) -> None:
         if seen.store_error is not None:
@@ -132,6 +142,8 @@ class Reserve(DrainStep):
             raise RequestRefused(
                 self._refusal_message(seen), detail="; ".join(reasons), hint=f"`{seen.reading.command('status')}` says more."
             )
+        if seen.keys.leader_name == self.name and not self.options.may_switch_over:
+            raise RequestRefused(self._refusal_message(seen), detail=_BECAME_LEADER, hint="Run the command again.")
         if staying_standbys := conditions.standbys_that_would_stay(self.name, seen.reading):
             detail = f"Patroni would keep {show_list(staying_standbys)} streaming from it, by the tag replicatefrom"
             raise RequestRefused(
@@ -139,9 +151,6 @@ class Reserve(DrainStep):
             )
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
-        context.hint_if_interrupted = (
-            f"Run the same command again to continue, or `{seen.reading.command('undrain', self.name)}`."
-        )
         # `beside` names the drains that the precondition has allowed for. The agent refuses if there is a further one.
         request = BeginDrain(self.name, self.options.seconds, beside=tuple(seen.keys.drains))
         return (drain_marks.send(context, seen.keys, self.name, operations.BEGIN_DRAIN, request),)
@@ -162,6 +171,13 @@ class MovePrimary(StepBySwitchover[Reached], DrainStep):
     def switchover_step(self) -> Switchover:
         return Switchover(FailoverRequest(self.name))
 
+    def precondition(self, seen: Observation) -> Wait | Reached | None:
+        obstacle = self.await_replay(seen) if self.options.may_switch_over else _BECAME_LEADER
+        return Reached(Stage.NOT_MOVED, problem=obstacle) if isinstance(obstacle, str) else obstacle
+
+    def outcome(self, result: Reached) -> Outcome:
+        return Outcome.DONE if result.stage is Stage.MOVED else Outcome.REFUSED
+
     def end(self, seen: Observation, request: SentRequest) -> Wait | Reached:
         result = self.switchover_step.end(seen, request)
         if isinstance(result, Wait):
@@ -177,6 +193,7 @@ class GiveUp(DrainStep):
     """This step removes the mark after a failed switchover, so that the member is in service as before."""
 
     reaches = Stage.GIVEN_UP
+    title = "the end of the drain of {}"
     problem: str
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
@@ -229,6 +246,7 @@ class SendClientsAway(DrainStep):
     """
 
     reaches = Stage.WITHOUT_CLIENTS
+    title = "the ending of sessions on {}"
     departure: Departure
 
     def precondition(self, seen: Observation) -> Wait | None:
@@ -246,6 +264,8 @@ class SendClientsAway(DrainStep):
 
     def end(self, seen: Observation, request: SentRequest) -> Reached:
         clients = request.answers[0].read(operations.END_SESSIONS)
+        if request.answers[0].outcome is RequestOutcome.UNKNOWN:
+            raise OutcomeUnknown(f"{self.name} did not answer", detail=request.answers[0].text)
         if clients is None:
             raise PgctlError(f"could not end the sessions on {self.name}", detail=str(request.answers[0].failure))
         began_at = self.departure.began_at or request.at
@@ -298,6 +318,7 @@ class Complete(DrainStep):
     """This step marks the drain as complete. Only now may the virtual address move, because that cuts its sessions."""
 
     reaches = Stage.COMPLETE
+    title = "the completion of the drain of {}"
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         return (drain_marks.send(context, seen.keys, self.name, operations.COMPLETE_DRAIN, NamedMember(self.name)),)

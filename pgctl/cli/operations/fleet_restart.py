@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pgctl.cli import fleet, target
+from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.operations import (
@@ -34,10 +35,11 @@ from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import agent_advice, pictures, restarts
+from pgctl.model.overview.announcement import Announcement, Cost, WritesWait
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives import threads
-from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
+from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable, TimeIsUp
 from pgctl.primitives.units import show_count, show_list
 from pgctl.rest import schema
 
@@ -121,19 +123,29 @@ class FleetRestart:
             code=ExitCode.FAILED if skipped else ExitCode.DONE,
         )
 
-    def confirm(self) -> None:
-        """Lists the pending restarts, and asks once for all. Raises as `prompt.confirm` does."""
-        if not self._due_clusters:
-            return
+    def propose(self) -> "Proposal[FleetRestart]":
+        """Returns the pending restarts, with one question for all."""
+        steps = []
+        titles = []
         for cluster in self._due_clusters:
             turns = restarts.restart_order(cluster, self._pending_members(cluster))
             names = ", ".join(
                 f"{member.name} (the leader)" if member == cluster.leader_member else member.name for member in turns
             )
-            self._context.print_message(f"{cluster.scope}: {names or 'a restart or switchover is under way'}")
+            steps.append(f"{cluster.scope}: {names or 'a restart or switchover is under way'}")
+            titles += [self._options.title(cluster.scope, member.name) for member in turns]
         cost = "for a switchover" if self._options.switchover else "while its leader restarts"
-        self._context.print_message(f"In each cluster, writes pause {cost}. A cluster that is not fit is skipped.")
-        prompt.confirm(f"Restart these servers of {show_count(len(self._due_clusters), 'cluster')}, one at a time?")
+        question = f"Restart these servers of {show_count(len(self._due_clusters), 'cluster')}, one at a time?"
+        announcement = Announcement(
+            "restart",
+            tuple(steps),
+            WritesWait(f"In each cluster, writes pause {cost}. A cluster that is not fit is skipped."),
+            question=question if self._due_clusters else "",
+            costs=tuple(map(Cost, titles)),
+            changes=tuple(dict.fromkeys(titles)),
+            if_unfinished="The same command restarts the rest.",
+        )
+        return Proposal(announcement, self)
 
     # --- the restarts ---
 
@@ -165,6 +177,8 @@ class FleetRestart:
             if not restart.members:
                 return ClusterResult(scope, RequestOutcome.ALREADY)
             return self._restart_members(restart, runner)
+        except TimeIsUp:
+            raise
         except StoreUnreachable as error:
             return _skipped(scope, error.with_hint)._replace(why_stop="the DCS does not answer")
         except PgctlError as error:
@@ -202,15 +216,13 @@ class FleetRestart:
         context = self._context
         cluster = restart.before
         scope = cluster.scope
-        context.hint_if_interrupted = (
-            f"A restart that was requested in {scope} is carried out all the same, and no later cluster was restarted. "
-            "Run the command again for the rest."
-        )
         results: Sequence[MemberResult] = ()
         try:
             results = restart.run(context, runner)
             why_stop = _why_stop(current_cluster(_require_dcs(runner.seen)), results)
             why_not_serving = None if why_stop else outcome.await_service(context, cluster)
+        except TimeIsUp:
+            raise
         except PgctlError as error:
             why_stop = None
             why_not_serving = str(error)
@@ -235,12 +247,24 @@ class FleetRestart:
         why = fleet_restart_checks.obstacle(cluster) or self._why_held_back(cluster) or self._describe_down_members(seen)
         if why:
             raise RequestRefused(why)
+        if unannounced := self._unannounced(restart):
+            raise RequestRefused(f"a restart of {unannounced} has become pending since the question")
         permission.check(self._context, members, schema.RESTART)
         # In a real run the switchover is checked at its turn, once the restarted standbys have caught up.
         predicts_switchover = is_dry_run and self._options.switchover and cluster.leader_member in members
         if predicts_switchover and (why := leader_restart.blocker(seen)):
             raise RequestRefused(why)
         return restart
+
+    def _unannounced(self, restart: RollingRestart) -> str:
+        """Returns the members that would be restarted although the question has not named them."""
+        announcement = self._context.outbox.announcement
+        if announcement is None or self._options.force or prompt.assumes_yes():
+            return ""
+        scope = restart.before.scope
+        return ", ".join(
+            member.name for member in restart.members if self._options.title(scope, member.name) not in announcement.changes
+        )
 
     def _describe_down_members(self, seen: Observation) -> str | None:
         """Returns a phrase that names each member that is unreachable, down or restarting, or None if there is none."""

@@ -58,7 +58,9 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
         is_no_longer_pending = self.options.pending and leader is not None and not leader.pending_restart
         if is_new_enough or is_no_longer_pending:
             return Turn.not_needed(name)
-        why = blocker(seen)
+        why = blocker(seen) or self.await_replay(seen)
+        if isinstance(why, Wait):
+            return why
         return None if why is None else Turn(MemberResult(name, RequestOutcome.REFUSED, why))
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Again | Turn:

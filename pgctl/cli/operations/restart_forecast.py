@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, leader_restart, procedure
-from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.operations import forecast, leader_restart, procedure, schedules
+from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome, ask_status
 from pgctl.cli.operations.procedure import Observation, Step, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current_cluster
 from pgctl.cli.operations.rolling_restart import RollingRestart
@@ -17,7 +17,7 @@ from pgctl.cli.output import times
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts
-from pgctl.model.overview.announcement import Announcement
+from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.overview.forecast import cautions, of_restart
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -70,12 +70,15 @@ def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:
     return [host.name for host in hosts if host.problem and cluster.member(host.name) is None]
 
 
-def warnings(restart: RollingRestart, down: Mapping[str, str]) -> tuple[str, ...]:
+def _warnings(restart: RollingRestart, down: Mapping[str, str]) -> tuple[str, ...]:
     """Returns the warnings about members that are down, and about a scheduled switchover that would be replaced."""
+    return (*_down_member_warnings(restart.before, restart.members, down), *_switchover_cautions(restart))
+
+
+def _switchover_cautions(restart: RollingRestart) -> tuple[str, ...]:
     cluster = restart.before
     switches_over = restart.options.switchover and cluster.leader_member in restart.members
-    switchover_cautions = cautions(cluster, FailoverRequest(cluster.leader_name)) if switches_over else ()
-    return (*_down_member_warnings(cluster, restart.members, down), *switchover_cautions)
+    return cautions(cluster, FailoverRequest(cluster.leader_name)) if switches_over else ()
 
 
 def _down_member_warnings(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> tuple[str, ...]:
@@ -107,23 +110,44 @@ def _only_synchronous_candidate(cluster: Cluster, restarted: Sequence[Member], d
 # --- the steps --------------------------------------------------------------------------------------------------------
 
 
-def confirm(context: CommandContext, restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> None:
-    """Says how long writes will wait and which members are down, and asks. Raises as `prompt.confirm` does."""
-    cluster = restart.before
+def announce(context: CommandContext, restart: RollingRestart, seen: Observation, *, is_dry_run: bool) -> Announcement:
+    """Returns what the restart will do. For a dry run it first asks the members whether they would accept the request."""
     options = restart.options
+    down = {} if options.scheduled_at else down_members(context, seen)
     # A member that is unreachable now may be back by the scheduled time.
     unreachable = {} if options.scheduled_at else unreachable_members(seen)
-    down = {name: f"{name} is unreachable" for name in unreachable} | dict(down)
-    expected = _build_forecast(restart, seen, unreachable, down)
-    lines = [*expected.steps, expected.writes.text]
-    leader = cluster.leader_member
-    standbys = [member for member in cluster.members if member != leader and member.name not in down]
-    # --switchover is suggested only where it would be accepted: not with a schedule, and not if the leader lowers a limit.
-    is_switchover_possible = standbys and not options.scheduled_at and not restarts.limits_lowered_by_leader(leader)
-    if leader in restart.members and is_switchover_possible and not options.switchover:
-        lines.append("With --switchover a standby takes over first, and writes pause only for as long as that takes.")
-    question = _question(restart.members, options, cluster.leader_name)
-    forecast.confirm(context, cluster, question, *lines, warnings=warnings(restart, down))
+    down = {name: f"{name} is unreachable" for name in unreachable} | down
+    expected = predict(context, restart, seen, down) if is_dry_run else _build_forecast(restart, seen, unreachable, down)
+    scheduled = [member for member in restart.members if member.scheduled_restart and options.scheduled_at and options.force]
+    all_warnings = (
+        *_warnings(restart, down),
+        *(f"this replaces the restart of {member.name} that is scheduled" for member in scheduled),
+        *(schedules.clock_warnings(context, ask_status(context, restart.members)) if options.scheduled_at else ()),
+    )
+    rest = "The same command restarts the rest." if options.pending else "`pgctl restart MEMBER` restarts a single server."
+    return expected._replace(
+        steps=(*expected.steps, *(() if is_dry_run else _switchover_suggestion(restart, down))),
+        question=_question(restart.members, options, restart.before.leader_name),
+        warnings=all_warnings,
+        costs=(
+            *expected.costs,
+            *(Cost(f"a restart while {name} is out of service") for name in down),
+            *(Cost(f"that {caution}") for caution in _switchover_cautions(restart)),
+        ),
+        changes=tuple(dict.fromkeys(options.title(restart.before.scope, member.name) for member in restart.members)),
+        if_unfinished=rest if len(restart.members) > 1 else "",
+    )
+
+
+def _switchover_suggestion(restart: RollingRestart, down: Mapping[str, str]) -> tuple[str, ...]:
+    """Suggests --switchover where it would be accepted: not with a schedule, and not if the leader lowers a limit."""
+    options = restart.options
+    leader = restart.before.leader_member
+    standbys = [member for member in restart.before.members if member != leader and member.name not in down]
+    is_possible = standbys and not options.scheduled_at and not restarts.limits_lowered_by_leader(leader)
+    if leader in restart.members and is_possible and not options.switchover:
+        return ("With --switchover a standby would take over first, and writes would pause only for as long as that takes.",)
+    return ()
 
 
 def _question(members: Sequence[Member], options: RestartOptions, leader: str | None) -> str:
@@ -193,4 +217,6 @@ def _with_commits_warning(expected: Announcement, restart: RollingRestart, down:
         return expected
     commits_warning = f"Commits will wait while {standby} restarts, because synchronous_mode_strict has no other standby."
     text = f"{expected.writes.text} {commits_warning}" if cluster.leader_member in restart.members else commits_warning
-    return expected._replace(writes=expected.writes._replace(text=text))
+    return expected._replace(
+        writes=expected.writes._replace(text=text), costs=(*expected.costs, Cost(f"that commits wait for {standby}"))
+    )

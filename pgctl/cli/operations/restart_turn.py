@@ -63,6 +63,12 @@ class RestartOptions:
     scheduled_at: datetime | None = None
     leader_only: bool = False
     """The user has chosen the leader and no standby, so none is expected to try a change before it."""
+    is_for_fleet: bool = False
+
+    def title(self, scope: str, name: str) -> str:
+        """Returns how the command's ending names the restart of that member."""
+        kind = "scheduled restart" if self.scheduled_at else "restart"
+        return f"the {kind} of {name} in {scope}" if self.is_for_fleet else f"the {kind} of {name}"
 
     @property
     def request(self) -> Restart:
@@ -132,10 +138,6 @@ class Turn(NamedTuple):
         return cls(result, tried=restarts.testable_changes(member), was_leader=member.name == before.leader_name)
 
 
-def restart_title(name: str) -> str:
-    return f"the restart of {name}"
-
-
 def may_have_left_server_down(result: MemberResult) -> bool:
     """Returns whether the server may have been stopped and not started again."""
     return result.answer in (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING) or result.outcome is RequestOutcome.UNKNOWN
@@ -197,7 +199,7 @@ class RestartServer(Step[Turn]):
     """These standbys did not stream before the first turn, so no turn waits for them to stream."""
 
     def change(self, seen: Observation) -> Change:
-        return Change(restart_title(self.member.name), premises=Premises.of(seen.keys))
+        return Change(self.options.title(seen.keys.scope, self.member.name), premises=Premises.of(seen.keys))
 
     def outcome(self, result: Turn) -> Outcome:
         return member_operations.settled_outcome(result.result)
@@ -225,6 +227,8 @@ class RestartServer(Step[Turn]):
         member = cluster.member(name)
         if member is None:  # its key has gone, so nothing can be checked. The request will show whether it answers
             return None
+        if member.state == State.CREATING_REPLICA:
+            return Turn.skipped(name, "it is being cloned, and starts with the present settings afterwards")
         if self.options.pending and self.options.insist and not member.pending_restart:
             return Turn.not_needed(name)
         return self._skip_primary_if_untried(seen, member) or self._await_lowered_limits(seen, member)

@@ -1,8 +1,10 @@
 """The step that has a member's agent restart its server at a later time."""
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
@@ -25,6 +27,14 @@ class ScheduleRestart(RestartServer):
     The request's field `in_turn` asks for that waiting. Patroni and earlier releases of pgctl reject the field.
     """
 
+    def change(self, seen: Observation) -> Change:
+        flush = shlex.join(("pgctl", "flush", seen.keys.scope, self.member.name, "restart"))
+        advice = f"`pgctl list` shows what is scheduled, and `{flush}` cancels it."
+        return Change(self.options.title(seen.keys.scope, self.member.name), advice=advice)
+
+    def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
+        return ()
+
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         why_stop = next((turn.why_stop for turn in self.earlier if turn.why_stop), None)
         return None if why_stop is None else Turn.skipped(self.member.name, why_stop, stops=True)
@@ -34,10 +44,15 @@ class ScheduleRestart(RestartServer):
 
         def ask(request: Restart) -> MemberResult:
             timeout = self.options.longest_restart(seen.keys)
+            answer = member_operations.call(context, self.member, operations.RESTART, request, timeout)
+            # An agent gives this answer last, so the former schedule is deleted only for a request that is valid.
+            if answer.status != _ALREADY_SCHEDULED or not self.options.force:
+                return answer
+            cancellation = self._cancel_former_schedule(context, seen)
+            if cancellation.outcome is RequestOutcome.UNKNOWN:  # it could arrive late, and delete the new schedule
+                return cancellation
             return member_operations.call(context, self.member, operations.RESTART, request, timeout)
 
-        if self.options.force and self.member.scheduled_restart:
-            member_operations.call(context, self.member, operations.CANCEL_RESTART, None)
         first_answer = ask(self.options.request._replace(in_turn=self._takes_turns))
         if not self._takes_turns or first_answer.status != _UNKNOWN_FIELD:
             return (first_answer,)
@@ -48,6 +63,12 @@ class ScheduleRestart(RestartServer):
                 f"Give it a time of its own: `pgctl restart {second_answer.member} --force --scheduled TIME`."
             )
         return first_answer, second_answer
+
+    def _cancel_former_schedule(self, context: CommandContext, seen: Observation) -> MemberResult:
+        context.outbox.begin(Change(f"the cancellation of the former schedule of {self.member.name}"))
+        answer = member_operations.call(context, self.member, operations.CANCEL_RESTART, None)
+        context.outbox.begin(self.change(seen))
+        return answer
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(Detail.KEYS)

@@ -29,6 +29,9 @@ _LATE_WRITE_TIMEOUT = 3.0
 _STATUSES_OF_KNOWN_REQUEST = (200, 403, 503)
 """An agent that knows the requests for pause and resume answers them with one of these HTTP statuses."""
 
+IN_PLACE_OF_NO_SETTINGS: Mapping[str, object] = MappingProxyType({"pause": False})
+"""Patroni takes empty settings for lost ones, and writes its own copy back. So they are never left empty."""
+
 Restarts = Mapping[str, tuple[str, ...] | None]
 """For each member, the changed parameters that need a restart of its server. It is None if the member did not say."""
 MembersByOverride = Mapping[OverriddenSetting, Sequence[str]]
@@ -43,13 +46,17 @@ class ParameterCheck(NamedTuple):
     overridden: MembersByOverride = MappingProxyType({})
 
 
+def change_of_settings(title: str) -> Change:
+    return Change(title, advice="`pgctl show-config` shows whether it was stored.")
+
+
 def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], title: str) -> str:
     """Merges `patch` into the settings. Returns "" if an agent did that, or a remark if it was written to the DCS itself.
 
     `title` names the change for the command's ending, such as "the change of pg_hba". Raises PgctlError and
     StoreUnreachable if it was not made, and OutcomeUnknown if it may have been.
     """
-    context.outbox.begin(Change(title, advice="`pgctl show-config` shows whether it was stored."))
+    context.outbox.begin(change_of_settings(title))
     remark = store(context, cluster, patch)
     context.outbox.settle(Outcome.DONE)
     return remark
@@ -57,6 +64,8 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
 
 def store(context: CommandContext, cluster: Cluster, patch: Mapping[str, object]) -> str:
     """Merges `patch` into the settings, for a change that the caller begins and settles. Returns and raises as `change`."""
+    if cluster.config and not merge.patch_settings(cluster.config, dict(patch))[0]:
+        patch = {**patch, **IN_PLACE_OF_NO_SETTINGS}
     try:
         return _send_patch(context, cluster, patch)
     except OutcomeUnknown:

@@ -7,14 +7,17 @@ standbys, and turns maintenance mode off. Each chooses its next step by the resu
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
 from pgctl.cli.operations import member_operations, settings_operations
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.members.member import Member, Role, State
+from pgctl.model.overview.pictures import Picture
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
+from pgctl.primitives.units import show_list
 from pgctl.rest import operations
 from pgctl.rest.operation import DryRun
 from pgctl.rest.operations import Restart
@@ -23,6 +26,13 @@ Results = Sequence[MemberResult]
 """A step has a result for each member whose server it has stopped or started."""
 AFTER_PARTIAL_STOP = "`pgctl stop` stops the other servers too, and `pgctl start` starts all."
 AFTER_PARTIAL_START = "Run the same command again."
+# These are the titles of the changes.
+STOP_OF_PRIMARY = "the stop of the primary"
+STOP_OF_STANDBYS = "the stop of the standbys"
+START_OF_PRIMARY = "the start of the primary"
+START_OF_STANDBYS = "the start of the standbys"
+PAUSE = "the beginning of maintenance mode"
+RESUME = "the end of maintenance mode"
 
 
 def next_stop(seen: Observation, done: Sequence[Results]) -> Step[Results] | None:
@@ -31,11 +41,12 @@ def next_stop(seen: Observation, done: Sequence[Results]) -> Step[Results] | Non
         case []:
             return ChangeMaintenanceMode(turns_on=True)
         case [_paused]:
-            return StopServers(_primaries(seen.keys))
+            return StopServers(_primaries(seen.keys), STOP_OF_PRIMARY)
         case [_paused, primaries] if member_operations.exit_code(primaries) is ExitCode.DONE:
-            return StopServers(_remaining_members(seen.keys, primaries))
+            refuse_if_primary_is_out_of_reach(seen.picture)
+            return StopServers(_remaining_members(seen.keys, primaries), STOP_OF_STANDBYS)
         case [_paused, primaries, standbys] if running := _members_running_again(seen, (*primaries, *standbys)):
-            return StopServers(running)
+            return StopServers(running, "the stop of the servers that were started meanwhile")
     return None
 
 
@@ -44,12 +55,27 @@ def next_start(seen: Observation, done: Sequence[Results]) -> Step[Results] | No
     cluster = seen.picture.cluster
     match done:
         case []:
-            return StartServers(_members_not_running(_primaries(cluster)))
+            return StartServers(_members_not_running(_primaries(cluster)), START_OF_PRIMARY)
         case [primaries]:
-            return StartServers(_members_not_running(_remaining_members(cluster, primaries)))
+            return StartServers(_members_not_running(_remaining_members(cluster, primaries)), START_OF_STANDBYS)
         case [primaries, standbys]:
             return ResumeWithPrimary(turns_on=False, started=(*primaries, *standbys))
     return None
+
+
+def refuse_if_primary_is_out_of_reach(picture: Picture) -> None:
+    """Raises RequestRefused if standbys stream from a primary that has no agent to stop it. Its commits may need them."""
+    cluster = picture.cluster
+    has_primary = cluster.leader_member is not None or any(member.role == Role.PRIMARY for member in cluster.members)
+    if has_primary or cluster.settings.standby_cluster is not None:
+        return
+    direct_standbys = (each for each in picture.standbys if cluster.member(each.member.tags.replicatefrom or "") is None)
+    if streaming := [standby.name for standby in direct_standbys if standby.streams]:
+        raise RequestRefused(
+            "the standbys are not stopped, because the primary runs and its agent does not answer",
+            detail=f"WAL still reaches {show_list(streaming)}",
+            hint="Start that agent, or stop its server with pg_ctl. Then run the command again.",
+        )
 
 
 def _primaries(cluster: Cluster) -> list[Member]:
@@ -84,9 +110,10 @@ class ChangeMaintenanceMode(Step[Results]):
 
     def send(self, context: CommandContext, seen: Observation) -> Results:
         if seen.keys.settings.pause is not self.turns_on:
-            action = "pause" if self.turns_on else "resume"
             # In a patch, None removes the setting.
-            settings_operations.change(context, seen.keys, {"pause": True if self.turns_on else None}, action)
+            settings_operations.change(
+                context, seen.keys, {"pause": True if self.turns_on else None}, PAUSE if self.turns_on else RESUME
+            )
         return ()
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
@@ -100,7 +127,7 @@ class ChangeMaintenanceMode(Step[Results]):
         # An agent reads the setting in one cycle, and shows it in its key by the next.
         if isinstance(wait := seen.wait("agents", problem, 2 * seen.keys.settings.loop_wait + 10), Wait):
             return wait
-        raise seen.store_error or PgctlError(problem, hint=AFTER_PARTIAL_STOP if self.turns_on else AFTER_PARTIAL_START)
+        raise seen.store_error or (PgctlError(problem) if self.turns_on else OutcomeUnknown(problem))
 
 
 @dataclass(frozen=True)
@@ -128,6 +155,10 @@ class StopServers(Step[Results]):
     """The step stops these servers at once, and ends when the DCS shows that."""
 
     members: Sequence[Member]
+    title: str
+
+    def change(self, seen: Observation) -> Change:
+        return Change(self.title, advice="`pgctl list` shows which servers run.")
 
     def send(self, context: CommandContext, seen: Observation) -> Results:
         return member_operations.send(context, self.members, operations.STOP, DryRun(dry_run=False))
@@ -153,6 +184,10 @@ class StartServers(Step[Results]):
     """The step starts these servers at once."""
 
     members: Sequence[Member]
+    title: str
+
+    def change(self, seen: Observation) -> Change:
+        return Change(self.title, advice="`pgctl list` shows which servers run.")
 
     def send(self, context: CommandContext, seen: Observation) -> Results:
         settings = seen.keys.settings

@@ -14,11 +14,11 @@ from datetime import datetime
 
 from pgctl.cli import target
 from pgctl.cli.changes.record import Change, Outcome
-from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext, local_user
+from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.operations import member_operations
 from pgctl.cli.operations import switchover_course as course
 from pgctl.cli.operations import switchover_phases as phases
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, R, SentRequest, Sources, Step, Wait
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.operations.switchover_course import SwitchoverResult
@@ -147,7 +147,9 @@ def run(
 ) -> SwitchoverResult:
     """Sends the request, and with `wait` follows it. `statuses` are fresh answers. Raises PgctlError, StoreUnreachable."""
     step = Switchover(request, operations.FAILOVER if action == "failover" else operation, is_followed=wait)
-    return Runner(context, cluster, (statuses or {}).values()).take(step)
+    runner = Runner(context, cluster, (statuses or {}).values())
+    refusal = None if step.precondition(runner.seen) is None else runner.wait(step.precondition)
+    return refusal or runner.take(step)
 
 
 @dataclass(frozen=True)
@@ -158,6 +160,9 @@ class Switchover(Step[SwitchoverResult]):
     operation: Operation[FailoverRequest, str] = operations.SWITCHOVER
     is_followed: bool = True
     """Whether the step waits for the new leader. Otherwise it ends once the request has arrived."""
+
+    def precondition(self, seen: Observation) -> Wait | SwitchoverResult | None:
+        return course.await_replay_under_patroni(self.request, seen)
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
         sent = _send(context, seen.keys, self.request, seen.reading.answer_by_name, self.operation)
@@ -171,7 +176,7 @@ class Switchover(Step[SwitchoverResult]):
         return (sent,) if isinstance(sent, MemberResult) else sent
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | SwitchoverResult:
-        return self._immediate_result(seen, request) or course.follow(self.request.candidate, seen, request)
+        return self._immediate_result(seen, request) or course.follow(self.request, seen, request)
 
     def _immediate_result(self, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult | None:
         """Returns the result of a request that is refused, scheduled or not waited for, and None for any other."""
@@ -180,13 +185,16 @@ class Switchover(Step[SwitchoverResult]):
         # A refusal that comes after the request was stored is left to `course.follow`, because the DCS shows how it ends.
         if refusal is not None and (sent.was_answered_at_once or scheduled_at is not None):
             return SwitchoverResult(ExitCode.FAILED, "refused", course.describe_refusal(refusal))
-        if scheduled_at is not None and not sent.answers:
-            detail = "the agent did not answer; `pgctl list` shows what is scheduled"
-            wait = seen.wait("answer", "the agent has not answered", DEFAULT_TIMEOUT)
-            return wait.or_else(SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail))
+        if scheduled_at is None and self.is_followed:
+            return None
+        is_accepted = any(answer.outcome in SUCCESSFUL for answer in sent.answers)
+        if not is_accepted and not course.has_arrived(self.request, sent.keys, seen.keys):
+            if refusal is not None:
+                return SwitchoverResult(ExitCode.FAILED, "refused", course.describe_refusal(refusal))
+            return course.await_arrival(seen, sent)
         if scheduled_at is not None:
             return SwitchoverResult(ExitCode.DONE, "scheduled", f"for {times.to_text(scheduled_at)}")
-        return None if self.is_followed else SwitchoverResult(ExitCode.DONE, "ordered", "not waited for")
+        return SwitchoverResult(ExitCode.DONE, "ordered", "not waited for")
 
     def change(self, seen: Observation) -> Change:
         action = "switchover" if self.request.switchover else "failover"
@@ -220,6 +228,11 @@ class StepBySwitchover(Step[R]):
 
     def change(self, seen: Observation) -> Change:
         return self.switchover_step.change(seen)
+
+    def await_replay(self, seen: Observation) -> Wait | str | None:
+        """Waits for the switchover's own precondition, and returns why it is refused if that fails."""
+        obstacle = self.switchover_step.precondition(seen)
+        return obstacle.detail if isinstance(obstacle, SwitchoverResult) else obstacle
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return self.switchover_step.sources(seen, request)
@@ -271,23 +284,13 @@ def _post(context: CommandContext, cluster: Cluster, request: FailoverRequest, c
     """
     # An agent waits for the result for two cycles, of at least 10 s each, before it answers. The rest is a margin.
     timeout = Seconds(2 * max(10.0, cluster.settings.loop_wait) + 5)
-    pending = context.client.begin(call, budget=timeout)
-    deadline = context.deadline(timeout)
+    pending = context.client.begin(call, budget=context.budget(timeout))
+    deadline = context.clock.now() + context.budget(timeout)
     while (answer := pending.answer(_ARRIVAL_POLL_INTERVAL)) is None and context.clock.now() < deadline:
         with suppress(StoreUnreachable):  # the agent's answer will say so
-            if _has_arrived(request, cluster, context.read_cluster(cluster.scope)):
+            if course.has_arrived(request, cluster, context.read_cluster(cluster.scope)):
                 break
     return pending if answer is None else member_operations.read_answer(answer)
-
-
-def _has_arrived(request: FailoverRequest, before: Cluster, latest: Cluster) -> bool:
-    """Whether the DCS shows this request or its result. It may show somebody else's, for which this one is refused."""
-    stored_request = latest.failover_request
-    # No new request is stored. This one has arrived all the same if it was carried out and removed already.
-    if stored_request is None or latest.revision("failover") == before.revision("failover"):
-        return phases.has_new_leader(before, latest) and request.candidate in (None, latest.leader_name)
-    is_same_kind = (stored_request.leader, stored_request.scheduled_at) == (request.leader, request.scheduled_at)
-    return is_same_kind and request.candidate in (None, stored_request.candidate)
 
 
 def _write_to_dcs(context: CommandContext, cluster: Cluster, request: FailoverRequest) -> MemberResult:

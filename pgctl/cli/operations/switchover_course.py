@@ -10,18 +10,23 @@ leader lock expires meanwhile, so the DCS shows no leader.
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from pgctl.cli.operations import member_operations, monitor
+from pgctl.cli.operations import member_operations
 from pgctl.cli.operations import switchover_phases as phases
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Wait
 from pgctl.model.event_history.events import LEADER_CHANGES, Event, EventKind
 from pgctl.model.failover import holdups
+from pgctl.model.overview import forecast
+from pgctl.model.overview.announcement import lossy_failover
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import NO_EXPLANATION
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.wal import replay
 from pgctl.primitives.errors import ExitCode, Failure
+from pgctl.primitives.units import show_bytes
 
 _WAIT_TEXT_BY_RULE = {
     **dict.fromkeys(("lead.65", "paused.55"), "is waiting for the candidate to catch up"),
@@ -30,6 +35,12 @@ _WAIT_TEXT_BY_RULE = {
 """For each rule by which a leader delays a switchover, by its id, what the leader is waiting for."""
 _REASON_TIMEOUT = 3.0
 """Seconds for the leader to say why it has given a request up."""
+_ARRIVAL_TIMEOUT = 10.0
+"""Seconds for a request whose answer was lost to show in the DCS."""
+_BRIEF_REPLAY_S = 2.0
+"""A promotion may have so many seconds of replay left."""
+_BACKLOG = "backlog"
+"""The subject of the wait for the candidates' replay."""
 _EXPLAIN_WAIT_AFTER = 1.0
 """Seconds without a new leader, after which the command asks the leader what it is waiting for."""
 _REJOIN_TIMEOUT = 60.0
@@ -64,13 +75,64 @@ def leader_without_dcs(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> 
     return leader.name if leader.failsafe is True or fails_to_read else None
 
 
-def follow(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
+def await_replay_under_patroni(request: FailoverRequest, seen: Observation) -> Wait | SwitchoverResult | None:
+    """Waits until a promotion would not stand long for replay. Refuses the switchover if the backlog does not shrink.
+
+    pgctl's agent waits for that itself. Patroni stops the primary at once, so writes would pause for the whole replay.
+    """
+    answers = seen.reading.answer_by_name
+    if not request.switchover or request.scheduled_at is not None or not forecast.leader_runs_patroni(seen.keys, answers):
+        return None
+    backlogs = {
+        name: size
+        for name, size in forecast.backlogs(seen.keys, request, answers).items()
+        if not _replays_soon(seen, name, size)
+    }
+    if not backlogs:
+        return None
+    reason = "; ".join(f"{name} has {show_bytes(size)} of WAL to replay" for name, size in backlogs.items())
+    notes = dict.fromkeys(backlogs, "waiting until it has replayed its WAL, while writes continue")
+    detail = f"{reason}, and writes would pause meanwhile. Try again when it has caught up, or name another candidate"
+    wait = seen.wait(_BACKLOG, reason, replay.STALLED_AFTER_S, distances=backlogs, notes=notes)
+    return wait.or_else(SwitchoverResult(ExitCode.FAILED, "refused", detail))
+
+
+def _replays_soon(seen: Observation, name: str, backlog: int) -> bool:
+    """Returns whether the standby would replay its backlog in a moment, at the speed that it has shown during the wait."""
+    progress = seen.since(_BACKLOG)
+    earlier = progress.reading.answer_by_name.get(name)
+    replayed = replay.backlog(seen.answer(name).replayed, earlier.replayed if earlier else None)
+    return replayed > 0 and backlog / replayed * (seen.now - progress.at) <= _BRIEF_REPLAY_S
+
+
+def has_arrived(request: FailoverRequest, before: Cluster, latest: Cluster) -> bool:
+    """Whether the DCS shows this request or its result. It may show somebody else's, for which this one is refused."""
+    stored_request = latest.failover_request
+    # No new request is stored. This one has arrived all the same if it was carried out and removed already.
+    if stored_request is None or latest.revision("failover") == before.revision("failover"):
+        return phases.has_new_leader(before, latest) and request.candidate in (None, latest.leader_name)
+    is_same_kind = (stored_request.leader, stored_request.scheduled_at) == (request.leader, request.scheduled_at)
+    return is_same_kind and request.candidate in (None, stored_request.candidate)
+
+
+def await_arrival(seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
+    """Waits for a request that no answer has confirmed, and that the DCS does not show yet."""
+    why = next((answer.text for answer in sent.answers), "the agent did not answer")
+    detail = f"{why}; the DCS does not show the request, but it may still arrive"
+    wait = seen.wait_for_details("arrival", "the request is not confirmed", _ARRIVAL_TIMEOUT)
+    return wait or SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail)
+
+
+def follow(request: FailoverRequest, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
     """Returns the result once the standbys stream from a new leader, or the request has ended without one."""
     before = sent.keys
     if phases.is_promoted(before, seen.keys):
-        return _after_promotion(candidate, seen, sent)
+        return _after_promotion(request, seen, sent)
     if _is_given_up(seen.keys, sent):
         return _await_failure_reason(seen, sent)
+    has_no_trace = seen.keys.revision("failover") == before.revision("failover") and seen.keys.leader == before.leader
+    if _is_unconfirmed(sent) and has_no_trace and seen.store_error is None:
+        return await_arrival(seen, sent)
     settings = before.settings
     # This allows for a leader lock that has to expire, for two cycles of the agents, and for the stop of the primary.
     patience = 2 * settings.ttl + 2 * max(10.0, settings.loop_wait) + holdups.longest_stop(settings)
@@ -115,15 +177,18 @@ def phase_sentences(seen: Observation, sent: SentRequest) -> dict[str, str]:
 # --- after the promotion ----------------------------------------------------------------------------------------------
 
 
-def _after_promotion(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
+def _after_promotion(request: FailoverRequest, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
     """Waits until the standbys stream from the new leader, and returns the result, which names those that do not.
 
     Two kinds of members are not waited for: one that did not answer before the request and has no key in the DCS any more,
     and a former leader that cannot reach the DCS, where it would learn of the new leader.
     """
     latest = seen.keys
+    candidate = request.candidate
     seconds = seen.since(_REJOIN).at - sent.at  # from the request to the first reading that showed the promotion
-    _streaming, late = monitor.split_standbys(sent.keys, latest)
+    if request.switchover and (doubt := _doubt_about_handover(seen, sent, seconds)):
+        return doubt
+    _streaming, late = phases.split_standbys(sent.keys, latest)
     if not late:
         return _promotion_result(candidate, latest, seconds)
     lost_members = {
@@ -136,6 +201,33 @@ def _after_promotion(candidate: str | None, seen: Observation, sent: SentRequest
     causes = "".join(_describe_last_error(seen.answer(name)) for name in late)
     remark = f", but these members do not stream from it yet: {', '.join(late)}{causes}"
     return replace(_promotion_result(candidate, latest, seconds, remark), late=tuple(late))
+
+
+def _doubt_about_handover(seen: Observation, sent: SentRequest, seconds: float) -> SwitchoverResult | None:
+    """Returns the result of a switchover whose leader was lost instead of handing over, unless no commit can be lost.
+
+    pgctl's agent records that as a failover. Patroni records nothing, but a lock that has expired takes the leader's key
+    with it, or at least a whole lease has passed without an answer.
+    """
+    before = sent.keys
+    former_leader = before.leader_name or ""
+    new_leader = seen.keys.leader_name or ""
+    risk = f"{new_leader} has taken over, and commits that only {former_leader} had are lost"
+    if lossy_failover(before, seen.keys) is not None:
+        detail = f"{former_leader} was lost before it had handed over. {risk}: see `pgctl history`"
+        return SwitchoverResult(ExitCode.FAILED, "failed", detail, new_leader, seconds)
+    is_recorded = any(event.what in LEADER_CHANGES for event in _new_events(before, seen.keys))
+    has_all_commits = before.synchronous and before.sync.is_standby(new_leader)
+    is_expected_to_expire = leader_without_dcs(before, sent.before.answer_by_name) is not None
+    if is_recorded or has_all_commits or is_expected_to_expire or before.settings.standby_cluster is not None:
+        return None
+    keys_at_promotion = seen.since(_REJOIN).reading.cluster or seen.keys
+    has_answered = any(answer.member == former_leader and answer.status is not None for answer in sent.answers)
+    has_lease_passed = seconds >= before.settings.ttl - before.settings.loop_wait
+    if keys_at_promotion.member(former_leader) is None or (has_lease_passed and not has_answered):
+        detail = f"{former_leader} may have been lost before it had handed over. If so, {risk}"
+        return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, new_leader, seconds)
+    return None
 
 
 def _describe_last_error(status: PeerStatus) -> str:
@@ -170,6 +262,11 @@ def describe_refusal(answer: MemberResult) -> str:
     return answer.text if hint in answer.text else f"{answer.text}. {answer.member} says: {hint}"
 
 
+def _is_unconfirmed(sent: SentRequest) -> bool:
+    """Returns whether the request's outcome became unknown before the DCS had shown it."""
+    return sent.was_answered_at_once and any(answer.outcome is RequestOutcome.UNKNOWN for answer in sent.answers)
+
+
 def _is_given_up(latest: Cluster, sent: SentRequest) -> bool:
     """Returns whether the request has left the DCS, and the leader is still the same.
 
@@ -179,6 +276,9 @@ def _is_given_up(latest: Cluster, sent: SentRequest) -> bool:
     was_stored = latest.revision("failover") != sent.keys.revision("failover")
     has_request_ended = latest.failover_request is None and (was_stored or find_refusal(sent) is not None)
     has_leader = latest.leader is not None or leader_without_dcs(sent.keys, sent.before.answer_by_name) is not None
+    # A request that was never seen to arrive may be late, and the one that has ended may be somebody else's.
+    if _is_unconfirmed(sent) and _recorded_failure_reason(sent.keys, latest) is None:
+        return False
     return has_request_ended and has_leader and not phases.has_new_leader(sent.keys, latest)
 
 

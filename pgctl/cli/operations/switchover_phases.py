@@ -1,10 +1,11 @@
 """Tells from two readings of the DCS how far a switchover or failover has come. It does no I/O."""
 
-from pgctl.cli.operations import monitor
 from pgctl.model.event_history import event_text
 from pgctl.model.members.member import Role, State
+from pgctl.model.overview import expectations
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.membership import is_streaming
 
 
 def has_new_leader(before: Cluster, now: Cluster) -> bool:
@@ -14,6 +15,21 @@ def has_new_leader(before: Cluster, now: Cluster) -> bool:
 def is_promoted(before: Cluster, now: Cluster) -> bool:
     """Returns whether another member holds the leader lock, and has been promoted."""
     return has_new_leader(before, now) and membership.is_leading(now.leader_member)
+
+
+def split_standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]:
+    """Returns the names of the standbys that stream from the current leader, and of those that should but do not yet.
+
+    A member should stream if it streamed `before`, or was the leader then. Members that are not meant to stream now, such as
+    a delayed standby, are in neither list.
+    """
+    streamed_before = {member.name for member in before.members if is_streaming(member)}
+    exempt = {member.name for member in now.members if not expectations.of_member(now, member).is_to_stream}
+    in_service_before = {*streamed_before, before.leader_name}
+    expected = sorted(name for name in in_service_before - exempt if name and name != now.leader_name)
+    timeline = now.leader_member.timeline if now.leader_member else None
+    streaming = {member.name for member in now.members if is_streaming(member) and member.timeline == timeline}
+    return [name for name in expected if name in streaming], [name for name in expected if name not in streaming]
 
 
 def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
@@ -30,7 +46,7 @@ def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
         role = "primary" if leader.role == Role.PRIMARY else "standby leader"
         timeline = f", on timeline {leader.timeline}" if leader.timeline else ""
         phases.append(f"{leader.name} is the {role} now{timeline}.")
-        streaming, _late = monitor.split_standbys(before, now)
+        streaming, _late = split_standbys(before, now)
         phases += [f"{name} streams from {leader.name}." for name in streaming]
     given_up = now.leader_name == before.leader_name and now.failover_request is None
     if given_up or waiting_for(before, now) is None:
@@ -73,5 +89,5 @@ def waiting_for(before: Cluster, now: Cluster) -> str | None:
         return "another leader"
     if not is_promoted(before, now):
         return f"the promotion of {now.leader_name}"
-    _streaming, late = monitor.split_standbys(before, now)
+    _streaming, late = split_standbys(before, now)
     return ", ".join(late) or None

@@ -26,10 +26,10 @@ class WritesWait(NamedTuple):
 
 
 class Cost(NamedTuple):
-    """Something that the change gives up: data, or work that is under way."""
+    """Something to which the user must have consented: a loss of data or of work, or an effect on one member."""
 
     what: str
-    """A phrase without figures that names it, such as "the WAL that db2 has not received"."""
+    """A phrase without figures that names it, such as "the loss of the WAL that db2 lacks"."""
     amount: float = 0.0
     margin: float = 0.0
     """By how much the amount may grow without a second question."""
@@ -83,7 +83,7 @@ def objections(accepted: Announcement, latest: Announcement) -> list[str]:
     for cost in latest.costs:
         accepted_cost = accepted_costs.get(cost.what)
         if accepted_cost is None:
-            clauses.append(f"it now also costs {cost.what}")
+            clauses.append(f"the command would now also mean {cost.what}")
         elif cost.amount > accepted_cost.amount + accepted_cost.margin:
             clauses.append(f"{cost.what} has grown")
     if _pauses_writes_longer(accepted.writes, latest.writes):
@@ -103,7 +103,12 @@ def unannounced_failover(announcement: Announcement, latest: Cluster) -> Event |
     """Returns a failover since the announcement that may have lost commits, if it promised that none would be."""
     if not announcement.keeps_commits or announcement.cluster is None:
         return None
-    earlier = {(event.at, event.member) for event in announcement.cluster.known_events}
+    return lossy_failover(announcement.cluster, latest)
+
+
+def lossy_failover(before: Cluster, latest: Cluster) -> Event | None:
+    """Returns a failover between the two readings that may have lost commits."""
+    earlier = {(event.at, event.member) for event in before.known_events}
     for event in latest.known_events:
         is_new_failover = event.what == EventKind.FAILOVER and not event.failed and (event.at, event.member) not in earlier
         has_all_commits = event.synchronous or event.standby_cluster or (event.lost is not None and event.lost.commits == 0)

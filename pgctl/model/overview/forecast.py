@@ -11,7 +11,7 @@ from pgctl.model.failover.election import Assume, Election
 from pgctl.model.failover.promotion_losses import Kind, Wal
 from pgctl.model.members.member import Member
 from pgctl.model.overview import pictures
-from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, WritesWait
+from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait, leader_premise
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import WalLag
 from pgctl.model.reports.peer_status import PeerStatus
@@ -21,7 +21,7 @@ from pgctl.model.stored.membership import is_streaming
 from pgctl.model.wal import lsns, replay
 from pgctl.primitives.units import show_bytes, show_duration, show_list
 
-_NOTABLE_WAL = 1024**2
+NOTABLE_WAL = 1024**2
 """A candidate's replay is listed as a step of its own from this many bytes on."""
 _MAX_UNCERTAINTY_S = 5.0
 """A measured downtime predicts the next one only if its bounds are at most so many seconds apart."""
@@ -51,20 +51,58 @@ def measured_downtime(event_history: EventHistory, what: EventKind) -> WritesWai
 def of_switchover(
     cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], action: str = "switchover"
 ) -> Announcement:
-    """Returns the forecast of a switchover or failover."""
+    """Returns what a switchover or failover will do, and what it costs."""
     steps = switchover_steps(cluster, request, statuses)
     if request.scheduled_at:
         steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *steps)
     lost = _losses_besides_commits(cluster, request, statuses)
+    warnings = cautions(cluster, request)
+    costs = (
+        *(Cost(f"the promotion of {status.name}") for status in _candidates(cluster, request, statuses)),
+        *(Cost(f"the loss of {what}") for what in lost),
+        *(Cost(f"that {warning}") for warning in warnings),
+    )
+    announcement = Announcement(
+        action,
+        steps,
+        _downtime_until_promoted(cluster, request, statuses),
+        warnings=warnings,
+        premises=leader_premise(cluster),
+        costs=costs,
+        cluster=cluster,
+    )
     if request.switchover:
-        return Announcement(action, steps, _downtime_until_promoted(cluster, request, statuses), loss_with_all_wal(lost))
+        is_immediate = request.scheduled_at is None
+        return announcement._replace(loss=_loss_of_switchover(cluster, statuses, lost), keeps_commits=is_immediate)
     also_lost = f" The promotion may also lose {' and '.join(lost)}." if lost else ""
     candidate = request.candidate or ""
-    if cluster.leader is None:
-        writes = _downtime_without_leader(candidate)
-    else:
-        writes = _downtime_until_promoted(cluster, request, statuses)
-    return Announcement(action, steps, writes, _wal_loss_of_failover(cluster, statuses, candidate) + also_lost)
+    return announcement._replace(
+        writes=announcement.writes if cluster.leader else _downtime_without_leader(candidate),
+        loss=_wal_loss_of_failover(cluster, statuses, candidate) + also_lost,
+        costs=(*costs, *_wal_costs_of_failover(cluster, statuses, candidate)),
+    )
+
+
+def leader_runs_patroni(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> bool:
+    """Returns whether Patroni would carry a switchover out. It stops the primary at once, and checks nothing afterwards."""
+    leader = statuses.get(cluster.leader_name or "")
+    return leader is not None and leader.answered and leader.patroni
+
+
+def _loss_of_switchover(cluster: Cluster, statuses: Mapping[str, PeerStatus], lost: Sequence[str]) -> str:
+    if leader_runs_patroni(cluster, statuses) and not lost:
+        return f"No data will be lost if the new leader still streams when {cluster.leader_name} stops."
+    return loss_with_all_wal(lost)
+
+
+def _wal_costs_of_failover(cluster: Cluster, statuses: Mapping[str, PeerStatus], candidate: str) -> tuple[Cost, ...]:
+    """Returns the WAL that a failover would lose. Under load that figure always moves, so it may double."""
+    status = statuses.get(candidate)
+    if status is None or not status.reachable or status.lsn is None:
+        return (Cost("the loss of an unknown amount of WAL"),)
+    lag = _lag(cluster, statuses, candidate)
+    lost_bytes = lag.receive or lag.at_least or 0
+    return (Cost(f"the loss of the WAL that {candidate} lacks", lost_bytes, margin=max(lost_bytes, NOTABLE_WAL)),)
 
 
 def _wal_loss_of_failover(cluster: Cluster, statuses: Mapping[str, PeerStatus], candidate: str) -> str:
@@ -122,15 +160,31 @@ def _downtime_until_promoted(cluster: Cluster, request: FailoverRequest, statuse
     best_candidate = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", reachable=False))
     backlog_bytes = replay.backlog(best_candidate.lsn, best_candidate.replayed)
     name = best_candidate.name
-    # Before a switchover the candidate replays while writes continue, unless its replay is paused or delayed.
-    replays_beforehand = request.switchover and not best_candidate.replay_held
     is_small_backlog = backlog_bytes < replay.BACKLOG_STEP
-    if is_small_backlog or replays_beforehand:
+    if is_small_backlog or _replays_beforehand(cluster, request, statuses, best_candidate):
         return measured_downtime(cluster.event_history, EventKind.SWITCHOVER)
     duration = replay.forecast(backlog_bytes)
     text = f"Writes will pause for {duration}, because {name} must replay {show_bytes(backlog_bytes)} of WAL first."
     longest_replay_s = backlog_bytes / replay.SLOW_REPLAY
     return WritesWait(text, longest_replay_s)
+
+
+def _replays_beforehand(
+    cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], candidate: PeerStatus
+) -> bool:
+    """Returns whether the candidate replays its backlog while writes continue.
+
+    pgctl's agent waits for that, unless replay is paused or delayed. Patroni does not, so there the command line waits
+    before it sends the request, which it cannot do for a scheduled one.
+    """
+    is_left_to_patroni = request.scheduled_at is not None and leader_runs_patroni(cluster, statuses)
+    return request.switchover and not candidate.replay_held and not is_left_to_patroni
+
+
+def backlogs(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> dict[str, int]:
+    """Returns the bytes that each possible new leader has yet to replay, if they are worth a mention."""
+    sizes = {status.name: replay.backlog(status.lsn, status.replayed) for status in _candidates(cluster, request, statuses)}
+    return {name: size for name, size in sizes.items() if size >= NOTABLE_WAL}
 
 
 def of_restart(
@@ -162,7 +216,13 @@ def of_restart(
             steps.append(_restart_of_standby(cluster, member, condition))
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     loss = f"Sessions on these servers will end. {NO_LOSS}" if members else NO_LOSS
-    return Announcement("restart", tuple(steps), writes, loss, problems)
+    costs = tuple(
+        Cost(f"the restart of {'the leader ' if member.name == cluster.leader_name else ''}{member.name}")
+        for member in members
+    )
+    return Announcement(
+        "restart", tuple(steps), writes, loss, problems, costs=costs, keeps_commits=not when, cluster=cluster
+    )
 
 
 def _restart_of_standby(cluster: Cluster, member: Member, condition: str) -> str:
@@ -202,11 +262,14 @@ def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mappi
     ranked = _candidates(cluster, request, statuses)
     new_leader = describe_new_leader(cluster, request, statuses)
     best_candidate = ranked[0] if ranked else None
-    steps = list(_replay_step(request, best_candidate))
+    steps: list[str] = []
+    if best_candidate is not None and _replays_beforehand(cluster, request, statuses, best_candidate):
+        steps += _replay_step(best_candidate)
     if sync_candidate.is_pending(cluster, request):
         steps.append(f"{new_leader} will first be made a synchronous standby, while writes continue.")
     steps.append(f"{opening}{new_leader} will be promoted.")
-    steps += pooler_steps(cluster)
+    if not leader_runs_patroni(cluster, statuses):
+        steps += pooler_steps(cluster)
     steps += holdups.forecast(statuses.get(leader or ""), best_candidate)
     steps += _end_of_rollback_step(cluster)
     steps += [_describe_candidate(cluster, status) for status in ranked]
@@ -219,12 +282,10 @@ def describe_new_leader(cluster: Cluster, request: FailoverRequest, statuses: Ma
     return names[0] if len(names) == 1 else f"the most advanced of {', '.join(names)}"
 
 
-def _replay_step(request: FailoverRequest, candidate: PeerStatus | None) -> tuple[str, ...]:
+def _replay_step(candidate: PeerStatus) -> tuple[str, ...]:
     """Returns the step in which the candidate replays its backlog before a switchover, if that is worth a mention."""
-    if candidate is None or not request.switchover or candidate.replay_held:
-        return ()
     backlog_bytes = replay.backlog(candidate.lsn, candidate.replayed)
-    if backlog_bytes < _NOTABLE_WAL:
+    if backlog_bytes < NOTABLE_WAL:
         return ()
     return (f"{candidate.name} will first replay {show_bytes(backlog_bytes)} of WAL, while writes continue.",)
 
@@ -307,7 +368,22 @@ def of_reinit(
         problems = (*problems, "there is no leader, and there is nothing to clone")
     deleted = [name for name in names if name not in set_aside]
     loss = f"Any data that is only on {', '.join(deleted)} will be lost." if deleted else NO_LOSS
-    return Announcement("reinitialization", tuple(steps), writes, loss, problems)
+    costs = [
+        *(Cost(f"the loss of the present data of {name}") for name in deleted),
+        *(Cost(f"that {name} deletes its data before the clone") for name in data_go_first),
+    ]
+    if not eligible:
+        costs.append(Cost("that no member could take over meanwhile"))
+    return Announcement(
+        "reinitialization",
+        tuple(steps),
+        writes,
+        loss,
+        problems,
+        premises=leader_premise(cluster),
+        costs=tuple(costs),
+        cluster=cluster,
+    )
 
 
 def _eligible_by_keys(cluster: Cluster, standbys: Sequence[Member]) -> tuple[str, ...]:

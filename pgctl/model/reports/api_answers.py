@@ -39,6 +39,7 @@ _WITH_REASON = (
     ApiAnswer.FILE_REFUSED,
 )
 _PART_OF_A_TEXT = (ApiAnswer.ASKS_NO_LOGIN, ApiAnswer.STATUS_UNKNOWN, ApiAnswer.OUTCOME_UNKNOWN, ApiAnswer.MAY_STILL_HAPPEN)
+_OF_GATEWAYS = (502, 504)
 _OPEN_OUTCOMES = (
     ApiAnswer.STATUS_UNKNOWN,
     ApiAnswer.REQUEST_NOT_CONFIRMED,
@@ -66,7 +67,7 @@ def leaves_outcome_open(status: int, body: str) -> bool:
     if status < 500 or status == 501:  # Not Implemented
         return False
     first_line = body.strip().split("\n", 1)[0]
-    gives_no_reason = status != 503 or not first_line or is_page(body)
+    gives_no_reason = status in _OF_GATEWAYS or not first_line or is_page(body)
     return gives_no_reason or recognize(first_line) in _OPEN_OUTCOMES
 
 

@@ -116,7 +116,7 @@ def test_naming_the_commands_imports_none(words: list[str], variables: dict[str,
     done = subprocess.run(command, capture_output=True, text=True, check=True, cwd=ROOT, env=os.environ | variables)
     assert set(command_table.all_commands()) <= set(done.stdout.replace(",", " ").split())
     of_command_line = {name.partition(".cli.")[2] for name in done.stderr.split() if ".cli." in name}
-    assert of_command_line == {"main", "program", "command_table", "parameter_types", "table"}
+    assert of_command_line == {"main", "signals", "program", "command_table", "parameter_types", "table"}
     assert not {"pgctl.model", "pgctl.dcs", "yaml"} & set(done.stderr.split())
 
 

@@ -1,17 +1,22 @@
 """`pgctl drain` and `pgctl undrain`: take a member out of service for work on its host, and put it back."""
 
-from collections.abc import Callable, Mapping, Sequence
+import shlex
+from collections.abc import Callable, Sequence
+from functools import partial
 
 import click
 
 from pgctl.cli import choices, members_on_host, options, target
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
 from pgctl.cli.members_on_host import MemberOfCluster, OnHost
 from pgctl.cli.operations import drain as drain_operations
 from pgctl.cli.operations import undrain as undrain_operations
-from pgctl.cli.operations.drain_steps import DrainOptions, Stage
+from pgctl.cli.operations.drain_steps import Complete, DrainOptions
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.stored import drains
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
@@ -60,24 +65,25 @@ def drain(
     ends when the host may go down. The member stays drained until `pgctl undrain`, also across a reboot.
     """
     members, doubts = _select_members(context, words, host)
-    drain_options = {
-        member: DrainOptions(member.name, seconds, grace, has_own_etcd=bool(context.own_etcd)) for member in members
-    }
-    needing_switchover = _preview_drains(context, members, drain_options)
-
-    def describe_forecast(member: MemberOfCluster) -> str:
-        switchover_note = ", by a switchover" if member in needing_switchover else ""
-        return f"{member.name} of {member.scope} can be drained{switchover_note}. Nothing was changed."
-
+    drain_options = DrainOptions("", seconds, grace, has_own_etcd=bool(context.own_etcd))
+    propose = partial(_propose, context, members, drain_options)
     if dry_run:
+        announcement, switching = propose()
+        context.warn(*announcement.warnings)
+
+        def describe_forecast(member: MemberOfCluster) -> str:
+            switchover_note = ", by a switchover" if member in switching else ""
+            return f"{member.name} of {member.scope} can be drained{switchover_note}. Nothing was changed."
+
         return _act_on_each(context, members, describe_forecast, success_label="possible")
-    if needing_switchover and not force and prompt.is_interactive():
-        prompt.confirm(
-            f"Writes pause for a switchover of {', '.join(member.scope for member in needing_switchover)}. Continue?"
-        )
+    # Scripts drain without a terminal, and have never been asked.
+    switching = consent.obtain(context, propose, force=force or not prompt.is_interactive(), ask=consent.ask_with_steps)
 
     def drain_member(member: MemberOfCluster) -> str:
-        return drain_operations.drain(context, member.scope, drain_options[member])
+        # The switchover for one member may promote another one on the same host.
+        may_switch_over = any(each.scope == member.scope for each in switching)
+        own_options = drain_options._replace(name=member.name, may_switch_over=may_switch_over)
+        return drain_operations.drain(context, member.scope, own_options)
 
     code = _act_on_each(context, members, drain_member, success_label="drained")
     if host is None:
@@ -85,20 +91,33 @@ def drain(
     return _report_whether_host_is_free(context, host, OnHost(members, doubts), code)
 
 
-def _preview_drains(
-    context: CommandContext, members: Sequence[MemberOfCluster], drain_options: Mapping[MemberOfCluster, DrainOptions]
-) -> list[MemberOfCluster]:
-    """Returns the members whose drain needs a switchover. Raises PgctlError if a cluster cannot spare its members.
+def _propose(
+    context: CommandContext, members: Sequence[MemberOfCluster], drain_options: DrainOptions
+) -> Proposal[list[MemberOfCluster]]:
+    """Returns what the drains will do, with the members that need a switchover. Raises PgctlError.
 
     All members are checked before any is drained, so that no cluster switches over for a host that cannot be freed.
     """
-    needing_switchover = []
+    previews = {}
     for index, member in enumerate(members):
         drained_earlier = tuple(earlier.name for earlier in members[:index] if earlier.scope == member.scope)
-        stages = drain_operations.preview(context, member.scope, drain_options[member], drained_earlier)
-        if Stage.MOVED in stages:  # the leader's role has to move to another member
-            needing_switchover.append(member)
-    return needing_switchover
+        own_options = drain_options._replace(name=member.name)
+        previews[member] = drain_operations.preview(context, member.scope, own_options, drained_earlier)
+    switching = [member for member, preview in previews.items() if preview.needs_switchover]
+    scopes = ", ".join(member.scope for member in switching)
+    undrains = " and ".join(f"`{shlex.join(('pgctl', 'undrain', member.scope, member.name))}`" for member in members)
+    is_one_cluster = len({member.scope for member in members}) == 1
+    announcement = Announcement(
+        "drain",
+        question=f"Writes pause for a switchover of {scopes}. Continue?" if switching else "",
+        warnings=tuple(warning for preview in previews.values() for warning in preview.warnings),
+        costs=tuple(Cost(f"a switchover of {member.scope}") for member in switching),
+        keeps_commits=bool(switching),
+        changes=tuple(Complete.title.format(member.name) for member in members),
+        if_unfinished=f"Run the same command again to continue, or {undrains}.",
+        cluster=previews[members[0]].cluster if is_one_cluster else None,
+    )
+    return Proposal(announcement, switching)
 
 
 def _report_whether_host_is_free(context: CommandContext, host: str, on_host: OnHost, code: ExitCode) -> ExitCode:

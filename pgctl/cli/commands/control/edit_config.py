@@ -5,11 +5,14 @@ import shlex
 import sys
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 import click
 from click.shell_completion import CompletionItem
 
 from pgctl.cli import options
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.operations.settings_operations import ParameterCheck, Restarts
@@ -17,12 +20,15 @@ from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.config import load, typed_settings, yaml_text
 from pgctl.dcs.store import Rejected
+from pgctl.model.event_history import events
 from pgctl.model.failover import sync_eligibility
+from pgctl.model.overview import agent_advice
+from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.settings import config_owners, parameter_names, postgresql_section, settings_document, settings_table
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import merge
-from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, UsageError
+from pgctl.primitives.errors import ConfigError, PgctlError, UsageError
 from pgctl.primitives.units import show_list
 
 _NOT_AWAITED = "Each running agent now applies the change; this command does not wait for that."
@@ -149,7 +155,7 @@ def edit_config(
     apply: str | None,
     replace: str | None,
     force: bool,
-) -> ExitCode:
+) -> CommandOutput:
     """Change the cluster-wide settings.
 
     Without --set, --pg, --apply or --replace the command opens the settings in $EDITOR. For example: `pgctl edit-config
@@ -162,23 +168,30 @@ def edit_config(
     replacement = _read_document(context, replace) if replace else None
     patch = _read_document(context, apply) if apply else None
     context.require_dcs()
-    current = context.read_cluster(cluster)
-    if current.config is None and replacement is None:
-        raise PgctlError(f"{current.scope} has no settings in the DCS", hint="Write them all with --replace FILE.")
-    stored = current.config or {}
+    first_reading = context.read_cluster(cluster)
+    if first_reading.config is None and replacement is None:
+        raise PgctlError(f"{first_reading.scope} has no settings in the DCS", hint="Write them all with --replace FILE.")
     has_edit_options = bool(assignments or parameters) or patch is not None or replacement is not None
-    editor_text = None if has_edit_options else _open_editor(stored)
-    try:
-        if editor_text is None:
-            new_config = apply_edits(stored, assignments, parameters, apply=patch, replace=replacement)
-        else:
-            new_config = parse_settings(context, editor_text, "the edited text")
+    editor_text = None if has_edit_options else _open_editor(first_reading.config or {})
+
+    def propose() -> Proposal[_Edit]:
+        current = context.read_cluster(first_reading.scope)
+        # A whole document would undo the other user's change, but single values can be set in the new settings too.
+        if (edited is not None or replacement is not None) and current.config != first_reading.config:
+            raise _changed_meanwhile_error()
+        new_config = edited
+        if new_config is None:
+            new_config = apply_edits(current.config or {}, assignments, parameters, apply=patch, replace=replacement)
         change_kind = Change.EDIT if replacement is None else Change.REPLACEMENT
         # Some keys belong to the agents, such as those of a pair of clusters. This refuses a change to them.
         permitted = config_owners.permitted_document(
             current.config, settings_document.plain_numbers(new_config), change_kind
         )
-        return _check_and_store(context, current, permitted, quiet, force)
+        return _check_edit(context, first_reading, current, permitted, quiet=quiet, force=force)
+
+    try:
+        edited = None if editor_text is None else parse_settings(context, editor_text, "the edited text")
+        return _store(context, consent.obtain(context, propose, force=force, ask=_ask_to_store))
     except PgctlError as error:
         if editor_text is not None:
             error.hint = f"{error.hint} Your text is kept in {_save_to_temporary_file(editor_text)}.".strip()
@@ -226,47 +239,95 @@ def _read_document(context: CommandContext, path: str) -> dict[str, object]:
     return parse_settings(context, text, "stdin" if path == "-" else path)
 
 
-def _check_and_store(
-    context: CommandContext, cluster: Cluster, new_config: Mapping[str, object], quiet: bool, force: bool
-) -> ExitCode:
-    """Checks the changed settings, shows the difference, asks for confirmation, stores them, and prints the result."""
+class _Edit(NamedTuple):
+    """The settings that are to replace those of `cluster`, and what its members say about them."""
+
+    cluster: Cluster
+    config: Mapping[str, object]
+    check: ParameterCheck = ParameterCheck((), {})
+
+    @property
+    def changes_nothing(self) -> bool:
+        return merge.equal_as_text(self.cluster.config or {}, self.config)
+
+
+def _check_edit(
+    context: CommandContext,
+    first_reading: Cluster,
+    cluster: Cluster,
+    new_config: Mapping[str, object],
+    *,
+    quiet: bool,
+    force: bool,
+) -> Proposal[_Edit]:
+    """Checks the changed settings, and returns their difference with the question. Raises PgctlError."""
     stored = cluster.config or {}
-    if merge.equal_as_text(stored, new_config):
-        return context.print_output(render(cluster, new_config, ParameterCheck((), {}), changed=False))
+    if not new_config and stored and agent_advice.PATRONI in agent_advice.programs(cluster):
+        new_config = dict(settings_operations.IN_PLACE_OF_NO_SETTINGS)
+    edit = _Edit(cluster, new_config)
+    if edit.changes_nothing:
+        return Proposal(Announcement("change of the settings"), edit)
     context.store(cluster.scope).config_text(new_config)  # refuses oversized settings before the diff
-    parameter_check = settings_operations.check_parameters(context, cluster, stored, new_config)
-    errors = (*new_errors(stored, new_config), *_errors_that_block_writes(cluster, new_config), *parameter_check.rejected)
-    if not quiet and context.output_format is Format.PRETTY:
-        context.print_message(diff(stored, new_config).rstrip("\n"))
+    check = settings_operations.check_parameters(context, cluster, stored, new_config)
+    errors = (*new_errors(stored, new_config), *_errors_that_block_writes(cluster, new_config), *check.rejected)
+    shows_difference = not quiet and context.output_format is Format.PRETTY
+    steps = (diff(stored, new_config).rstrip("\n"),) if shows_difference else ()
+    if errors or force:  # no question follows, which would show the difference
+        context.print_message(*steps)
     if errors and not force:
         raise PgctlError(
             "nothing was stored", detail="; ".join(errors), hint="Correct it, or use --force to store it anyway."
         )
-    context.warn(*errors)
-    for override, members in parameter_check.overridden.items():
-        context.warn(f"{override.name} is overridden on {show_list(members)}: {override.reason}")
-    if not force:
-        prompt.confirm("Store these settings?", "Use --yes to go ahead without confirmation.")
-    _store_and_await_restarts(context, cluster, new_config, parameter_check)
-    return context.print_output(render(cluster, new_config, parameter_check, changed=True))
+    overrides = (
+        f"{override.name} is overridden on {show_list(members)}: {override.reason}"
+        for override, members in check.overridden.items()
+    )
+    changed_names = _changed_names(stored, new_config)
+    changed_by_others = _changed_names(first_reading.config or {}, stored)
+    announcement = Announcement(
+        "change of the settings",
+        steps,
+        question="Store these settings?",
+        warnings=(*errors, *overrides),
+        costs=(
+            *(Cost(f"a change of {name}") for name in changed_names),
+            *(Cost(f"the loss of another user's change of {name}") for name in changed_names if name in changed_by_others),
+        ),
+    )
+    return Proposal(announcement, edit._replace(check=check))
 
 
-def _store_and_await_restarts(
-    context: CommandContext, cluster: Cluster, new_config: Mapping[str, object], parameter_check: ParameterCheck
-) -> None:
+def _changed_names(before: Mapping[str, object], after: Mapping[str, object]) -> list[str]:
+    return [description.partition(" ")[0] for description in events.changed_settings(before, after)]
+
+
+def _ask_to_store(context: CommandContext, announcement: Announcement) -> None:
+    context.print_message(*announcement.lines)
+    context.warn(*announcement.warnings)
+    prompt.confirm(announcement.question, "Use --yes to go ahead without confirmation.")
+
+
+def _changed_meanwhile_error() -> PgctlError:
+    return PgctlError(
+        "nothing was stored: another user changed the settings meanwhile",
+        hint="Run the command again: it starts from the settings as they are now.",
+    )
+
+
+def _store(context: CommandContext, edit: _Edit) -> CommandOutput:
     """Writes the settings to the DCS, and waits until the members that need a restart report it as pending."""
-    store = context.store(cluster.scope)
-    written = store.change_config(cluster, new_config, Change.EDIT, budget=context.budget())
+    cluster, new_config, check = edit
+    if edit.changes_nothing:
+        return render(cluster, new_config, check, changed=False)
+    context.outbox.begin(settings_operations.change_of_settings("the change of the settings"))
+    written = context.store(cluster.scope).change_config(cluster, new_config, Change.EDIT, budget=context.budget())
     if isinstance(written, Rejected):
-        raise PgctlError(
-            "nothing was stored: another user changed the settings meanwhile",
-            hint="Run the command again: it starts from the settings as they are now.",
-        )
-    context.sent_requests.append("the change of the settings")
-    if not parameter_check.rejected:  # a value that a server rejects never becomes pending
-        settings_operations.await_pending_restarts(context, cluster, parameter_check.restarts)
-    elif any(parameter_check.restarts.values()):
+        raise _changed_meanwhile_error()
+    if not check.rejected:  # a value that a server rejects never becomes pending
+        settings_operations.await_pending_restarts(context, cluster, check.restarts)
+    elif any(check.restarts.values()):
         context.warn("pending restarts were not awaited, because a value is rejected: check `pgctl list` before you restart")
+    return render(cluster, new_config, check, changed=True)
 
 
 def render(

@@ -1,21 +1,26 @@
 """`pgctl flush`: withdraw a switchover, a restart or a reinitialization before its point of no return."""
 
 from collections.abc import Sequence
+from functools import partial
 
 import click
 
 from pgctl.cli import choices, options, target
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.output import prompt
+from pgctl.cli.output.formats import CommandOutput
 from pgctl.dcs.store import Rejected
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State
+from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.settings.pair_setting import Step
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, UsageError
+from pgctl.primitives.errors import UsageError
 from pgctl.rest import operations
 
 
@@ -25,7 +30,7 @@ from pgctl.rest import operations
 )
 @options.role()
 @options.force
-def flush(context: CommandContext, words: tuple[str, ...], role: str, force: bool) -> ExitCode:
+def flush(context: CommandContext, words: tuple[str, ...], role: str, force: bool) -> CommandOutput:
     """Withdraw a switchover, restart or reinit that still waits.
 
     A request can be withdrawn while it is scheduled or being prepared, until the server begins to stop for it. The command
@@ -42,17 +47,25 @@ def flush(context: CommandContext, words: tuple[str, ...], role: str, force: boo
     if request_kind == "switchover":
         results = [_cancel_switchover(context, cluster)]
     elif request_kind == "restart":
-        results = _cancel_restarts(context, target.select_members(cluster, names, role), force)
+        results = _cancel_restarts(
+            context,
+            consent.obtain(
+                context,
+                partial(_propose_for_restarts, context, cluster.scope, names, role),
+                force=force,
+                ask=consent.ask_with_steps,
+            ),
+        )
     else:
         results = _cancel_reinitializations(context, cluster, names, role)
     noun = "reinitialization" if request_kind == "reinit" else request_kind
-    return context.print_output(member_operations.render([_with_sentence(result, noun) for result in results]))
+    return member_operations.render([_with_sentence(result, noun) for result in results])
 
 
 def _cancel_reinitializations(
     context: CommandContext, cluster: Cluster, names: Sequence[str], role: str
 ) -> list[MemberResult]:
-    context.sent_requests.append("withdrawal of the reinitialization")
+    context.outbox.begin(Change("the withdrawal of the reinitialization"))
     members = target.select_members(cluster, names, role)
     answers = member_operations.send(context, members, operations.CANCEL_REINITIALIZE, None)
     return [_interpret_answer(answer) for answer in answers]
@@ -87,16 +100,27 @@ def _interpret_answer(result: MemberResult) -> MemberResult:
     return result
 
 
-def _cancel_restarts(context: CommandContext, members: Sequence[Member], force: bool) -> list[MemberResult]:
+def _propose_for_restarts(
+    context: CommandContext, scope: str, names: Sequence[str], role: str
+) -> Proposal[Sequence[Member]]:
+    members = target.select_members(context.read_cluster(scope), names, role)
+    schedules = {member.name: member.scheduled_restart.schedule for member in members if member.scheduled_restart}
+    announcement = Announcement(
+        "withdrawal",
+        question=f"Cancel the scheduled restart of {', '.join(schedules)}?" if schedules else "",
+        costs=tuple(Cost(f"the cancellation of the restart of {name} at {time}") for name, time in schedules.items()),
+    )
+    return Proposal(announcement, members)
+
+
+def _cancel_restarts(context: CommandContext, members: Sequence[Member]) -> list[MemberResult]:
     """Withdraws the members' restarts, and returns a result for each.
 
     Every member is asked, because its key shows only a scheduled restart, and not one that is being prepared. Under the name
     `patronictl`, only the members with a scheduled restart are asked.
     """
     scheduled = [member for member in members if member.scheduled_restart is not None]
-    if scheduled and not force:
-        prompt.confirm(f"Cancel the scheduled restart of {', '.join(member.name for member in scheduled)}?")
-    context.sent_requests.append("cancelling of restarts")
+    context.outbox.begin(Change("the withdrawal of the restarts"))
     members_to_ask = scheduled if context.is_patronictl else members
     sent = member_operations.send(context, members_to_ask, operations.CANCEL_RESTART, None)
     answers = {result.member: _interpret_answer(result) for result in sent}
@@ -111,7 +135,7 @@ def _result_without_schedule(context: CommandContext, member: Member, answer: Me
     It is "no restart is scheduled", unless the agent has withdrawn a restart (200) or says that it is too late (409). If the
     member is restarting, a failure of the request is reported too.
     """
-    if answer is not None and answer.status in (200, 409):
+    if answer is not None and (answer.status in (200, 409) or answer.outcome is RequestOutcome.UNKNOWN):
         return answer
     if answer is not None and member.state == State.RESTARTING:
         if answer.outcome is not RequestOutcome.ALREADY:
@@ -144,7 +168,7 @@ def _withdraw_switchover(context: CommandContext, cluster: Cluster, *, is_to_par
     """Asks an agent to withdraw the switchover. If none does, it deletes the request from the DCS, if it can."""
     scope = cluster.scope
     is_under_way = is_to_partner or request_conflicts.under_way(cluster, context.local_time()) is not None
-    context.sent_requests.append(f"cancelling of the switchover of {scope}")
+    context.outbox.begin(Change(f"the withdrawal of the switchover of {scope}"))
     answer = member_operations.send_to_any(context, cluster, operations.CANCEL_SWITCHOVER, None)
     # Patroni and earlier releases know only of scheduled requests. If the switchover is under way, they either delete the
     # request without regard to its progress (200), or do not find it (404).

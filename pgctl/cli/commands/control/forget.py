@@ -7,13 +7,18 @@ the proxies, and out of the etcd that runs on the cluster's own hosts.
 from collections.abc import Mapping, Sequence
 
 from pgctl.cli import options, own_hosts, target
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.output import prompt
+from pgctl.cli.operations.procedure import TimeUp
+from pgctl.cli.operations.runner import Runner
 from pgctl.model.documents import report_document
 from pgctl.model.members.member import slot_name
 from pgctl.model.overview import agent_advice
+from pgctl.model.overview.announcement import Announcement
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -49,18 +54,29 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     is_only_in_etcd = is_etcd_member and named_etcd_members.isdisjoint(known_names(cluster, words))
     if etcd_options and is_only_in_etcd:
         return _remove_from_etcd(context, etcd_options, names[0], force)
-    return _forget_members(context, cluster, tuple(dict.fromkeys(names)), etcd_options, force)
+    return _forget_members(context, cluster.scope, tuple(dict.fromkeys(names)), etcd_options, force)
 
 
 def _forget_members(
-    context: CommandContext, cluster: Cluster, names: Sequence[str], etcd_options: Mapping[str, object] | None, force: bool
+    context: CommandContext, scope: str, names: Sequence[str], etcd_options: Mapping[str, object] | None, force: bool
 ) -> ExitCode:
     """Checks the request, asks for confirmation, and removes the members from the leader, the proxies and etcd."""
-    check_names(cluster, names)
-    _refuse_running_members(context, cluster, names)
-    listed = ", ".join(names)
-    if not force:
-        forecast.confirm(context, cluster, f"The WAL that {listed} lacks will not be kept any longer. Forget {listed}?")
+
+    def propose() -> Proposal[Cluster]:
+        current = context.read_cluster(scope)
+        check_names(current, names)
+        _refuse_running_members(context, current, names)
+        listed = ", ".join(names)
+        announcement = Announcement(
+            "forgetting",
+            question=f"The WAL that {listed} lacks will not be kept any longer. Forget {listed}?",
+            changes=tuple(map(_title, names)),
+            if_unfinished="The same command does the rest.",
+            cluster=current,
+        )
+        return Proposal(announcement, current)
+
+    cluster = consent.obtain(context, propose, force=force)
     results = run(context, cluster, names)
     code = context.print_output(member_operations.render(results))
     forgotten = [result.member for result in results if result.outcome is RequestOutcome.DONE]
@@ -87,22 +103,32 @@ def _refuse_running_members(context: CommandContext, cluster: Cluster, names: Se
 
 def run(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> list[MemberResult]:
     """Has the leader forget these members, once their keys are gone. Raises RequestRefused."""
-    _await_expiry_of_keys(context, cluster, names)
-    context.sent_requests.append(f"forgetting of {', '.join(names)}")
+    cluster = _await_expiry_of_keys(context, cluster, names)
     leader = cluster.leader_member
-    assert leader is not None  # `check_names` refuses a cluster without a leader
+    if leader is None:
+        raise _no_leader_error(cluster)
     results = []
     for name in names:
         timeout = cluster.settings.ttl + _ANSWER_TIMEOUT
+        context.outbox.begin(Change(_title(name)))
         answer = member_operations.call(context, leader, operations.FORGET, Forget(name), timeout)
         results.append(_result_for_member(name, answer))
     return results
 
 
+def _title(name: str) -> str:
+    return f"the release of what is kept for {name}"
+
+
+def _no_leader_error(cluster: Cluster) -> RequestRefused:
+    return RequestRefused(f"{cluster.scope} has no leader to drop the slot", hint="`pgctl explain` says why.")
+
+
 def _remove_from_etcd(context: CommandContext, etcd_options: Mapping[str, object], name: str, force: bool) -> ExitCode:
     """Removes a host that is only an etcd member: a witness, or a member that was forgotten while its etcd ran."""
-    if not force:
-        prompt.confirm(f"Remove {name} from etcd?")
+    # The removal makes its own checks, so they come after the answer.
+    announcement = Announcement("removal", question=f"Remove {name} from etcd?")
+    consent.obtain(context, lambda: Proposal(announcement, None), force=force)
     context.print_message(own_hosts.etcd_hosts().remove(context, etcd_options, name) or "")
     return ExitCode.DONE
 
@@ -133,7 +159,7 @@ def check_names(cluster: Cluster, names: Sequence[str]) -> None:
     if cluster.leader_name in names:
         raise RequestRefused(f"{cluster.leader_name} is the leader", hint="Use `pgctl switchover` first, and then stop it.")
     if cluster.leader_member is None:
-        raise RequestRefused(f"{cluster.scope} has no leader to drop the slot", hint="`pgctl explain` says why.")
+        raise _no_leader_error(cluster)
     if cluster.settings.pause:
         raise RequestRefused("no slot is dropped in maintenance mode", hint="Use `pgctl resume` first.")
 
@@ -161,25 +187,27 @@ def signs_of_life(cluster: Cluster, names: Sequence[str], answers: Sequence[Call
     return signs
 
 
-def _await_expiry_of_keys(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
-    """Waits until the members' keys expire with their leases, which proves that no agent renews them.
+def _await_expiry_of_keys(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> Cluster:
+    """Returns the cluster once the members' keys have expired with their leases, which proves that no agent renews them.
 
     Raises RequestRefused if a key stays.
     """
 
-    def names_with_key(cluster: Cluster) -> list[str]:
-        return [name for name in names if cluster.member(name) is not None]
+    def why_not_expired(latest: Cluster) -> str | None:
+        remaining = ", ".join(name for name in names if latest.member(name) is not None)
+        return f"{remaining} is unreachable, and its key is still in the DCS" if remaining else None
 
-    if remaining := ", ".join(names_with_key(cluster)):
-        context.print_message(f"waiting for the lease of {remaining} to end, {cluster.settings.ttl:.0f} s at most")
-        deadline = context.deadline(cluster.settings.ttl + _KEY_EXPIRY_MARGIN)
-        cluster = context.read_until(cluster.scope, deadline, lambda latest: not names_with_key(latest), longest=1.0)
-        remaining = ", ".join(names_with_key(cluster))
-    if remaining:
+    if why_not_expired(cluster) is None:
+        return cluster
+    with_key = ", ".join(name for name in names if cluster.member(name) is not None)
+    context.print_message(f"waiting for the lease of {with_key} to end, {cluster.settings.ttl:.0f} s at most")
+    result = Runner(context, cluster).wait_until(why_not_expired, cluster.settings.ttl + _KEY_EXPIRY_MARGIN)
+    if isinstance(result, TimeUp):
         raise RequestRefused(
-            f"nothing was forgotten: {remaining} is unreachable, and its key is still in the DCS",
+            f"nothing was forgotten: {result.reason}",
             hint="It ends with the lease, unless an agent renews it: stop that one, or in Kubernetes delete its pod.",
         )
+    return result
 
 
 def _result_for_member(name: str, result: MemberResult) -> MemberResult:

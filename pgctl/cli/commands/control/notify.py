@@ -3,10 +3,12 @@
 import click
 
 from pgctl.cli import options
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
 from pgctl.cli.output import formats
-from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.cli.output.formats import CommandOutput
+from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.rest import operations
 
 _SEND_TIMEOUT = 20.0
@@ -15,7 +17,7 @@ _SEND_TIMEOUT = 20.0
 @options.command("notify")
 @options.cluster
 @click.option("--test", is_flag=True, help="Have an agent send a test alert now.")
-def notify(context: CommandContext, cluster: str | None, test: bool) -> ExitCode:
+def notify(context: CommandContext, cluster: str | None, test: bool) -> CommandOutput:
     """Send a test alert to the webhook or command of the setting `notify`.
 
     The agents send an alert on a failover, and when the verdict of `pgctl status` gets worse or recovers. To turn that on:
@@ -37,8 +39,9 @@ def notify(context: CommandContext, cluster: str | None, test: bool) -> ExitCode
         raise PgctlError(f"no agent of pgctl answers in {current.scope}", hint="`pgctl doctor` says why.")
     sender = min(senders, key=lambda member: member.name)  # this member would send a real alert too
     failure_message = f"{sender.name} could not send the alert"
+    context.outbox.begin(Change("the test alert"))
     answers = context.client.ask(
         sender, operations.NOTIFY, None, budget=context.budget(_SEND_TIMEOUT), otherwise=failure_message
     ).answers
     value = {"cluster": current.scope, "action": "notify", "result": "done", "member": sender.name, "answers": list(answers)}
-    return context.print_output(formats.single_result("; ".join((f"{sender.name} has sent a test alert", *answers)), value))
+    return formats.single_result("; ".join((f"{sender.name} has sent a test alert", *answers)), value)

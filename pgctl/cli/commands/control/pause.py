@@ -3,6 +3,7 @@
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
+from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError
@@ -11,7 +12,7 @@ from pgctl.primitives.errors import ExitCode, PgctlError
 @options.command("pause")
 @options.cluster
 @options.wait
-def pause(context: CommandContext, cluster: str | None, wait: bool) -> ExitCode:
+def pause(context: CommandContext, cluster: str | None, wait: bool) -> CommandOutput:
     """Turn automatic failover off (maintenance mode).
 
     Until `pgctl resume`, servers are started, stopped and promoted only on request. The command returns when the DCS has
@@ -23,7 +24,7 @@ def pause(context: CommandContext, cluster: str | None, wait: bool) -> ExitCode:
 @options.command("resume")
 @options.cluster
 @options.wait
-def resume(context: CommandContext, cluster: str | None, wait: bool) -> ExitCode:
+def resume(context: CommandContext, cluster: str | None, wait: bool) -> CommandOutput:
     """Turn automatic failover on again.
 
     The command returns when the DCS has the change. With --wait it ends when every agent has applied it.
@@ -31,7 +32,7 @@ def resume(context: CommandContext, cluster: str | None, wait: bool) -> ExitCode
     return run(context, cluster, paused=False, wait=wait)
 
 
-def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> ExitCode:
+def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> CommandOutput:
     """Turns maintenance mode on if `paused`, else off. With `wait`, it waits until the agents have applied that."""
     cluster = context.read_cluster(name)
     # If the DCS has lost the settings, members may still be paused, so `resume` has something to do.
@@ -40,31 +41,31 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
     if is_already_so:
         detail = "already so"
     else:
-        action = f"{'pause' if paused else 'resume'} of {cluster.scope}"
+        title = f"the {'beginning' if paused else 'end'} of maintenance mode in {cluster.scope}"
         # None deletes the setting.
-        detail = settings_operations.change(context, cluster, {"pause": True if paused else None}, action)
+        detail = settings_operations.change(context, cluster, {"pause": True if paused else None}, title)
     late_members = _await_agents(context, cluster, paused) if wait else ()
     sentence = _describe(cluster.scope, paused=paused, is_already_so=is_already_so, remark=detail)
     if not wait and not is_already_so:
         sentence += " The agents are applying that now, and --wait waits for them."
-    return context.print_output(render(cluster.scope, sentence, "paused" if paused else "resumed", detail, late_members))
+    return render(cluster.scope, sentence, "paused" if paused else "resumed", detail, late_members)
 
 
 def _await_agents(context: CommandContext, cluster: Cluster, paused: bool) -> tuple[str, ...]:
     """Waits until every agent has applied the mode. Returns the members that have not done so in time."""
 
-    def late_members(latest: Cluster) -> tuple[str, ...]:
+    late_members = tuple(str(member.name) for member in cluster.members)
+
+    def why_not_applied(latest: Cluster) -> str | None:
+        nonlocal late_members
         if latest.settings.pause is not paused:
             raise PgctlError("another user has changed the mode back meanwhile")
-        return tuple(member.name for member in latest.members if member.pause is not paused)
-
-    def have_all_applied(latest: Cluster) -> bool:
-        context.print_status(f"waiting for {', '.join(late_members(latest))}" if late_members(latest) else "")
-        return not late_members(latest)
+        late_members = tuple(member.name for member in latest.members if member.pause is not paused)
+        return f"{', '.join(late_members)} has not applied it" if late_members else None
 
     # An agent applies the mode in its next cycle, and a cycle begins every `loop_wait` seconds.
-    deadline = context.deadline(2 * cluster.settings.loop_wait + 5)
-    return late_members(context.read_until(cluster.scope, deadline, have_all_applied))
+    Runner(context, cluster).wait_until(why_not_applied, 2 * cluster.settings.loop_wait + 5)
+    return late_members
 
 
 def _describe(scope: str, *, paused: bool, is_already_so: bool, remark: str) -> str:

@@ -6,20 +6,25 @@ user, sends the requests, and with --wait follows the clones until the members s
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple
 
 import click
 
 from pgctl.cli import options, target
 from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, jobs, member_operations, outcome, permission
 from pgctl.cli.operations.jobs import JobState
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step
 from pgctl.cli.operations.runner import Runner
+from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.members.member import Member, State, is_failed_start, state_phrase
+from pgctl.model.overview.announcement import Cost
 from pgctl.model.overview.forecast import of_reinit, reinit_step
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import Explanation
@@ -27,7 +32,8 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server import clone_plan
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import is_streaming
-from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.model.stored.premises import Premises
+from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.rest import operations, schema
 from pgctl.rest.client import ApiCall
 from pgctl.rest.operations import Reinitialize
@@ -73,10 +79,11 @@ class Reinitialization(Step[list[MemberResult]]):
     members: Sequence[Member]
     body: Reinitialize
     plans: ClonePlans
+    is_followed: bool
 
-    def titles(self) -> tuple[str, str]:
-        """Returns, for the message after Ctrl-C, what was requested and what has not begun, which is nothing."""
-        return f"reinitialization of {', '.join(member.name for member in self.members)}", ""
+    def change(self, seen: Observation) -> Change:
+        title = f"the reinitialization of {', '.join(member.name for member in self.members)}"
+        return Change(title, is_followed=self.is_followed, premises=Premises.of(seen.keys))
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
         """Returns the arguments of the `pgctl flush` that withdraws the requests."""
@@ -115,7 +122,7 @@ def reinit(
     accept_data_loss: bool,
     wait: bool,
     dry_run: bool,
-) -> ExitCode:
+) -> CommandOutput:
     """Replace a member's data by a new clone.
 
     Use it for a standby that can no longer follow the leader. If the disk has space for both, the present data are kept
@@ -123,46 +130,56 @@ def reinit(
 
     The command returns once the work has begun. With --wait it ends when the member streams and commits work.
     """
+    body = Reinitialize(force=force, from_leader=from_leader, accept_data_loss=accept_data_loss)
+    propose = partial(_propose, context, words, body, is_dry_run=dry_run, wait=wait)
+    if dry_run:
+        announcement, (cluster, _step) = propose()
+        return consent.dry_run(cluster.scope, announcement)
+    cluster, step = consent.obtain(context, propose, force=force)
+    before = _read_states_before(context, step.members) if wait else {}
+    results = Runner(context, cluster).take(step)
+    if wait:
+        return member_operations.render(_await_clones(context, cluster, step.members, results, before))
+    return member_operations.render([_with_started_sentence(result) for result in results])
+
+
+def _propose(
+    context: CommandContext, words: Sequence[str], body: Reinitialize, *, is_dry_run: bool, wait: bool
+) -> Proposal[tuple[Cluster, Reinitialization]]:
+    """Asks the members for their plans, and returns what happens to the data of each. Raises PgctlError."""
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, names)
-    body = Reinitialize(force=force, from_leader=from_leader, accept_data_loss=accept_data_loss)
     plans = _ask_for_plans(context, members, body)
-    refusals = {name: f"cannot be cloned: {reason}" for name, reason in plans.refusals.items()}
-    if dry_run:
+    unready = {name: f"cannot be cloned: {reason}" for name, reason in plans.refusals.items()}
+    if is_dry_run:
         permission.check(context, members, schema.REINITIALIZE)
-        unready = forecast.find_unready_members(context, members, busy=not force)
-        predicted = of_reinit(cluster, members, refusals | unready, plans.may_delete_first, plans.set_aside)
-        return context.print_output(consent.dry_run(cluster.scope, predicted))
-    if refusals:
-        detail = "; ".join(f"{name} {refusal}" for name, refusal in refusals.items())
+        unready |= forecast.find_unready_members(context, members, busy=not body.force)
+    elif unready:
+        detail = "; ".join(f"{name} {refusal}" for name, refusal in unready.items())
         raise PgctlError(
             "the reinitialization is not possible, and nothing was changed", detail=detail, hint=clone_plan.HINT
         )
-    _announce_or_confirm(context, cluster, members, body, plans)
-    before = _read_states_before(context, members) if wait else {}
-    results = Runner(context, cluster).take(Reinitialization(members, body, plans))
-    if wait:
-        return context.print_output(member_operations.render(_await_clones(context, cluster, members, results, before)))
-    return context.print_output(member_operations.render([_with_started_sentence(result) for result in results]))
-
-
-def _announce_or_confirm(
-    context: CommandContext, cluster: Cluster, members: Sequence[Member], body: Reinitialize, plans: ClonePlans
-) -> None:
-    """Says what happens to each member's data, and asks. With --force it only prints what the user may not expect."""
+    expected = of_reinit(cluster, members, unready, plans.may_delete_first, plans.set_aside)
     risks = [_describe_possible_loss(cluster, member) for member in members] if body.accept_data_loss else []
-    steps = {
-        str(member.name): reinit_step(
-            member.name, plans.may_delete_first.get(member.name), sets_aside=member.name in plans.set_aside
-        )
-        for member in members
-    }
-    if body.force:
-        with_unusual_plan = (*plans.data_go_first, *sorted(plans.set_aside))
-        context.print_message(*(steps[name] for name in with_unusual_plan), *risks)
-    else:
-        listed = ", ".join(member.name for member in members)
-        forecast.confirm(context, cluster, f"Reinitialize {listed}?", *steps.values(), *risks)
+    announcement = expected._replace(
+        question=f"Reinitialize {', '.join(member.name for member in members)}?",
+        warnings=(*(_warnings_of_force(context, members, plans) if body.force and not is_dry_run else ()), *risks),
+        costs=(*expected.costs, *(Cost(f"this: {risk}") for risk in risks)),
+    )
+    return Proposal(announcement, (cluster, Reinitialization(members, body, plans, is_followed=wait)))
+
+
+def _warnings_of_force(context: CommandContext, members: Sequence[Member], plans: ClonePlans) -> list[str]:
+    """Returns what a user who is not asked may not expect: an unusual plan, and the work that is cancelled."""
+    warnings = [
+        reinit_step(name, plans.data_go_first.get(name), sets_aside=name in plans.set_aside)
+        for name in (*plans.data_go_first, *sorted(plans.set_aside))
+    ]
+    with_plan = [member for member in members if member.name not in plans.without_plan]
+    for member, explanation in zip(with_plan, member_operations.explain(context, *with_plan), strict=True):
+        if job := member_operations.describe_job(explanation):
+            warnings.append(f"this cancels the work of {member.name} ({job})")
+    return warnings
 
 
 def _await_clones(
@@ -181,7 +198,11 @@ def _await_clones(
         return judge_progress(before[status.name], status, explanation)
 
     job_results = jobs.follow(context, cluster, started, judge_member)
-    final_results = _await_streams(context, cluster, [job_results.get(result.member, result) for result in results])
+    clone_results = [job_results.get(result.member, result) for result in results]
+    if all(result.outcome is not RequestOutcome.UNKNOWN for result in clone_results):
+        has_cloned = any(result.outcome is RequestOutcome.DONE for result in clone_results)
+        context.outbox.settle(Outcome.DONE if has_cloned else Outcome.REFUSED)
+    final_results = _await_streams(context, cluster, clone_results)
     return [result.with_sentence_if(RequestOutcome.DONE, f"{result.member} {result.text}.") for result in final_results]
 
 

@@ -1,11 +1,18 @@
 """`pgctl reload`: make members read their configuration files again."""
 
+from collections.abc import Sequence
+
 from pgctl.cli import options, target
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, member_operations
+from pgctl.cli.operations import member_operations
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.output.formats import CommandOutput
+from pgctl.model.members.member import Member
+from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.reports.api_answers import ApiAnswer
-from pgctl.primitives.errors import ExitCode
 from pgctl.rest import operations
 
 
@@ -13,20 +20,24 @@ from pgctl.rest import operations
 @options.cluster_and_members
 @options.role()
 @options.force
-def reload(context: CommandContext, words: tuple[str, ...], role: str, force: bool) -> ExitCode:
+def reload(context: CommandContext, words: tuple[str, ...], role: str, force: bool) -> CommandOutput:
     """Make members read their configuration files again.
 
     The named members, by default all, reload at the same time. The command ends when each has applied its file. A member
     that runs Patroni has only begun by then.
     """
-    cluster, names = target.read_target(context, words)
-    members = target.select_members(cluster, names, role)
-    listed = ", ".join(member.name for member in members)
-    if not force:
-        forecast.confirm(context, cluster, f"Reload {listed}?")
-    context.sent_requests.append(f"reload of {listed}")
-    results = tuple(map(explain_result, member_operations.send(context, members, operations.RELOAD, None)))
-    return context.print_output(member_operations.render(results))
+
+    def propose() -> Proposal[Sequence[Member]]:
+        cluster, names = target.read_target(context, words)
+        members = target.select_members(cluster, names, role)
+        question = f"Reload {', '.join(member.name for member in members)}?"
+        costs = tuple(Cost(f"the reload of {member.name}") for member in members)
+        return Proposal(Announcement("reload", question=question, costs=costs, cluster=cluster), members)
+
+    members = consent.obtain(context, propose, force=force)
+    context.outbox.begin(Change("the reload", advice="A reload may be repeated."))
+    results = member_operations.send(context, members, operations.RELOAD, None)
+    return member_operations.render([explain_result(result) for result in results])
 
 
 def explain_result(result: MemberResult) -> MemberResult:

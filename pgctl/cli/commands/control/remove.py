@@ -5,13 +5,17 @@ from functools import partial
 import click
 
 from pgctl.cli import options, patronictl, watch
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster_view
 from pgctl.model.overview import pictures
+from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.primitives.errors import PgctlError, UsageError
 
 CONFIRMATION_SENTENCE = "Yes I am aware"
 _QUESTIONS = (
@@ -27,7 +31,7 @@ _HINT = "Answer beforehand with --confirm CLUSTER and, if there is a leader, --c
 @click.option("--confirm", metavar="CLUSTER", help="The cluster's name, instead of being asked for it.")
 @click.option("--confirm-leader", metavar="NAME", help="The leader's name, instead of being asked for it.")
 @options.yes
-def remove(context: CommandContext, cluster: str | None, confirm: str | None, confirm_leader: str | None) -> ExitCode:
+def remove(context: CommandContext, cluster: str | None, confirm: str | None, confirm_leader: str | None) -> CommandOutput:
     """Delete a cluster's keys from the DCS.
 
     Servers and their data stay as they are. Stop the cluster's agents first: those that run write their keys again. With
@@ -39,15 +43,37 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
             raise UsageError("--yes needs the name of the cluster to remove", hint="Write `pgctl remove CLUSTER --yes`.")
         confirm = cluster
     context.require_dcs()
-    current = context.read_cluster(cluster)
+
+    def propose() -> Proposal[Cluster]:
+        current = context.read_cluster(cluster)
+        if confirm is not None:
+            _show_members(context, current)
+            check_names(current, confirm, confirm_leader)
+        announcement = Announcement(
+            "removal",
+            question="" if confirm is not None else _QUESTIONS[0],
+            costs=(Cost(f"the removal of a cluster that {current.leader_name} leads"),) if current.leader else (),
+            changes=("the removal of its other keys",),
+            if_unfinished="The same command removes the rest.",
+            cluster=current,
+        )
+        return Proposal(announcement, current)
+
+    current = consent.obtain(context, propose, force=False, ask=_ask_to_remove)
+    # The keys are deleted one at a time, and these titles are printed only if the command ends halfway.
+    context.outbox.begin(Change(f"the removal of some keys of {current.scope}"))
+    return render(current, context.store(current.scope).remove_cluster(budget=context.budget()))
+
+
+def _show_members(context: CommandContext, cluster: Cluster) -> None:
     if context.output_format is Format.PRETTY:
-        context.print_tables(cluster_view.render((pictures.draw(current),), for_people=watch.is_for_people(context)))
-    if confirm is None:
-        confirm, confirm_leader = _ask_names(context, current)
-    check_names(current, confirm, confirm_leader)
-    context.sent_requests.append(f"removal of {current.scope}")
-    key_count = context.store(current.scope).remove_cluster(budget=context.budget())
-    return context.print_output(render(current, key_count))
+        context.print_tables(cluster_view.render((pictures.draw(cluster),), for_people=watch.is_for_people(context)))
+
+
+def _ask_to_remove(context: CommandContext, announcement: Announcement) -> None:
+    assert announcement.cluster is not None
+    _show_members(context, announcement.cluster)
+    check_names(announcement.cluster, *_ask_names(context, announcement.cluster))
 
 
 def _ask_names(context: CommandContext, cluster: Cluster) -> tuple[str, str | None]:

@@ -15,6 +15,7 @@ import click
 
 from pgctl.cli import options, target
 from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations, outcome, permission, restart_forecast, rolling_restart
 from pgctl.cli.operations.fleet_restart import FleetRestart
@@ -23,8 +24,9 @@ from pgctl.cli.operations.restart_turn import RestartOptions, await_others, curr
 from pgctl.cli.operations.rolling_restart import RollingRestart
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt, times
-from pgctl.cli.output.formats import Format
+from pgctl.cli.output.formats import CommandOutput, Format
 from pgctl.model.overview import restarts
+from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 from pgctl.primitives.units import parse_duration
@@ -55,7 +57,7 @@ def restart(
     everything: bool,
     patterns: Sequence[str],
     **other_options: Any,
-) -> ExitCode:
+) -> CommandOutput | ExitCode:
     """Restart the servers, the leader's last.
 
     The named members, by default all, restart one after another. A member that does not answer is skipped. If a server does
@@ -87,45 +89,48 @@ def _restart_cluster(
     *,
     is_unattended: bool,
     dry_run: bool,
-) -> ExitCode:
+) -> CommandOutput | ExitCode:
     """Plans and carries out the restart in one cluster. `words` are the command's arguments: the cluster and its members."""
     cluster, names = target.read_target(context, words)
     chosen_names = {member.name for member in target.select_members(cluster, names, role)}
     restart_options = replace(restart_options, leader_only=chosen_names <= {cluster.leader_name})
     runner = Runner(context, cluster)
-    # A scheduled restart is planned from the DCS alone. For an immediate one the members are asked for their status too.
-    detail = Detail.KEYS if restart_options.scheduled_at else Detail.STATUSES
-    plan = runner.wait(partial(_plan_restart, chosen_names, restart_options, is_unattended), detail)
-    if not plan.members:
-        _report_nothing_to_restart(context, cluster, role, pending=restart_options.pending)
-        # With --pending it is normal that nothing is to be done. Otherwise the user has chosen a role that no member has.
-        if not restart_options.pending:
-            return ExitCode.FAILED
-        restarted_by_others = runner.seen.restarted
-        if restarted_by_others and not dry_run:
-            return outcome.confirm(context, plan.before, restarted_by_others)
-        return ExitCode.DONE
-    return _forecast_and_restart(context, plan, runner, dry_run=dry_run)
 
+    def propose() -> Proposal[RollingRestart]:
+        # A scheduled restart is planned from the DCS alone. For an immediate one the members are asked for their status.
+        detail = Detail.KEYS if restart_options.scheduled_at else Detail.STATUSES
+        plan = runner.wait(partial(_plan_restart, chosen_names, restart_options, is_unattended), detail)
+        if not plan.members:
+            return Proposal(Announcement("restart"), plan)
+        if dry_run:
+            permission.check(context, plan.members, schema.RESTART)
+        return Proposal(restart_forecast.announce(context, plan, runner.seen, is_dry_run=dry_run), plan)
 
-def _forecast_and_restart(context: CommandContext, plan: RollingRestart, runner: Runner, *, dry_run: bool) -> ExitCode:
-    """Says what the restart will do, and asks. Unless it is a dry run, it then restarts, and waits until commits work."""
-    scheduled_at = plan.options.scheduled_at
-    down_members = {} if scheduled_at else restart_forecast.down_members(context, runner.seen)
     if dry_run:
-        permission.check(context, plan.members, schema.RESTART)
-        context.warn(*restart_forecast.warnings(plan, down_members))
-        expected = restart_forecast.predict(context, plan, runner.seen, down_members)
-        return context.print_output(consent.dry_run(plan.before.scope, expected))
-    if plan.options.force or context.quiet:
-        context.warn(*restart_forecast.warnings(plan, down_members))
+        announcement, plan = propose()
+        if plan.members:
+            return consent.dry_run(cluster.scope, announcement)
     else:
-        restart_forecast.confirm(context, plan, runner.seen, down_members)
+        plan = consent.obtain(context, propose, force=restart_options.force or context.quiet)
+    if plan.members:
+        return _restart_members(context, plan, runner)
+    _report_nothing_to_restart(context, cluster, role, pending=restart_options.pending)
+    # With --pending it is normal that nothing is to be done. Otherwise the user has chosen a role that no member has.
+    if not restart_options.pending:
+        return ExitCode.FAILED
+    restarted_by_others = runner.seen.restarted
+    if restarted_by_others and not dry_run:
+        return outcome.confirm(context, plan.before, restarted_by_others)
+    return ExitCode.DONE
+
+
+def _restart_members(context: CommandContext, plan: RollingRestart, runner: Runner) -> CommandOutput:
+    """Restarts the servers, and waits until commits work."""
     results = plan.run(context, runner)
     output = member_operations.render(results, already_printed=True)
-    if output.code is ExitCode.DONE and scheduled_at is None:
-        output = output._replace(code=rolling_restart.await_service(context, plan.before, results))
-    return context.print_output(output)
+    if output.code is ExitCode.DONE and plan.options.scheduled_at is None:
+        return output._replace(code=rolling_restart.await_service(context, plan.before, results))
+    return output
 
 
 def _report_nothing_to_restart(context: CommandContext, cluster: Cluster, role: str, *, pending: bool) -> None:
@@ -166,7 +171,7 @@ def _plan_restart(
 
 def _restart_fleet(
     context: CommandContext, patterns: Sequence[str], role: str, restart_options: RestartOptions, *, dry_run: bool
-) -> ExitCode:
+) -> CommandOutput | ExitCode:
     """Carries out the pending restarts of all clusters that match the patterns, for --all and --match."""
     option = "--match" if patterns else "--all"
     if not restart_options.pending:
@@ -181,14 +186,14 @@ def _restart_fleet(
             raise UsageError(
                 f"{option} and {other_option} exclude each other", hint=f"Use {other_option} on one cluster at a time."
             )
-    restart_options = replace(restart_options, leader_only=role in ("leader", "primary", "standby-leader"))
-    fleet_restart = FleetRestart(context, patterns, role, restart_options)
+    is_for_leaders = role in ("leader", "primary", "standby-leader")
+    restart_options = replace(restart_options, leader_only=is_for_leaders, is_for_fleet=True)
+    read_fleet = partial(FleetRestart, context, patterns, role, restart_options)
     if dry_run:
-        return context.print_output(fleet_restart.predict())
-    if not restart_options.force:
-        fleet_restart.confirm()
+        return read_fleet().predict()
+    fleet_restart = consent.obtain(context, lambda: read_fleet().propose(), force=restart_options.force)
     output = fleet_restart.run()
-    return output.code if context.quiet else context.print_output(output)
+    return output.code if context.quiet else output
 
 
 def _check_options(options: RestartOptions, now: datetime) -> None:

@@ -4,14 +4,19 @@ A stopped cluster is one in maintenance mode whose servers are down. So it stays
 for maintenance mode decide which server may start as the primary.
 """
 
+from functools import partial
 from itertools import chain
 
 from pgctl.cli import options, other_site
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, member_operations, outcome, stop_and_start
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.runner import Runner
+from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.overview import pictures
+from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused
@@ -23,39 +28,47 @@ from pgctl.verdict import availability
 @options.command("stop")
 @options.cluster
 @options.force
-def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
+def stop(context: CommandContext, cluster: str | None, force: bool) -> CommandOutput:
     """Stop all servers, without a failover.
 
     The primary stops first, so that the standbys get all of its WAL. The agents keep running, in maintenance mode. The
     servers stay down until `pgctl start`, also if their hosts reboot. The command ends when every server has stopped.
     """
     context.require_dcs()
-    current = context.read_cluster(cluster)
-    _check_can_stop(context, current)
-    if current.settings.pair is not None:  # the cluster has a partner at a second site
-        other_site.roles().warn_of_waiting_restart(context, current)
-    if not force:
-        forecast.confirm(context, current, f"Stop all servers of {current.scope}? Applications lose their connections.")
-    context.hint_if_interrupted = stop_and_start.AFTER_PARTIAL_STOP
+    current = consent.obtain(context, partial(_propose_stop, context, cluster), force=force)
     runner = Runner(context, current)
     results_by_step = runner.run(stop_and_start.next_stop)
     # A server that is started meanwhile is stopped again, so a member may have several results. Its last one counts.
     last_result_by_member = {result.member: result for result in chain.from_iterable(results_by_step)}
     results = list(last_result_by_member.values())
-    if member_operations.exit_code(results) is not ExitCode.DONE:
-        context.warn(f"{current.scope} is in maintenance mode. {context.hint_if_interrupted}")
     # These members have no key in the runner's last reading of the DCS, so they could not be asked to stop.
     unreachable = membership.silent_members(runner.seen.keys)
     results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in unreachable]
     results_with_sentences = [
         result.with_sentence_if(RequestOutcome.DONE, f"The server on {result.member} was stopped.") for result in results
     ]
-    return context.print_output(member_operations.render(results_with_sentences))
+    return member_operations.render(results_with_sentences)
+
+
+def _propose_stop(context: CommandContext, scope: str | None) -> Proposal[Cluster]:
+    cluster = context.read_cluster(scope)
+    _check_can_stop(context, cluster)
+    if cluster.settings.pair is not None:  # the cluster has a partner at a second site
+        other_site.roles().warn_of_waiting_restart(context, cluster)
+    pause = () if cluster.settings.pause else (stop_and_start.PAUSE,)
+    announcement = Announcement(
+        "stop",
+        question=f"Stop all servers of {cluster.scope}? Applications lose their connections.",
+        changes=(*pause, stop_and_start.STOP_OF_PRIMARY, stop_and_start.STOP_OF_STANDBYS),
+        if_unfinished=stop_and_start.AFTER_PARTIAL_STOP,
+        cluster=cluster,
+    )
+    return Proposal(announcement, cluster)
 
 
 @options.command("start")
 @options.cluster
-def start(context: CommandContext, cluster: str | None) -> ExitCode:
+def start(context: CommandContext, cluster: str | None) -> CommandOutput:
     """Start all servers after `stop`, with the same primary.
 
     Then the command turns automatic failover on again. If the primary's host is missing, automatic failover stays off. Run
@@ -63,7 +76,12 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     """
     context.require_dcs()
     current = context.read_cluster(cluster)
-    context.hint_if_interrupted = stop_and_start.AFTER_PARTIAL_START
+    context.outbox.announcement = Announcement(
+        "start",
+        changes=(stop_and_start.RESUME,) if current.settings.pause else (),
+        if_unfinished=stop_and_start.AFTER_PARTIAL_START,
+        cluster=current,
+    )
     # A cluster that is not in maintenance mode was not stopped, and its agents start their servers by themselves.
     results_by_step = Runner(context, current).run(stop_and_start.next_start) if current.settings.pause else ()
     results = list(chain.from_iterable(results_by_step))
@@ -74,7 +92,7 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     cluster_after_start = context.read_cluster(current.scope)
     context.warn(*availability.problems(pictures.draw(cluster_after_start)))
     output = member_operations.render([*results, *_results_of_unasked_members(current, results)])
-    return context.print_output(output._replace(code=code))
+    return output._replace(code=code)
 
 
 def _results_of_unasked_members(cluster: Cluster, results: list[MemberResult]) -> list[MemberResult]:
@@ -93,6 +111,7 @@ def _check_can_stop(context: CommandContext, cluster: Cluster) -> None:
     """Raises RequestRefused unless every agent can stop its server now."""
     if cluster.upgrade.open:
         raise RequestRefused("an upgrade is under way", hint="Finish or cancel it first: pgctl upgrade.")
+    stop_and_start.refuse_if_primary_is_out_of_reach(member_operations.read_picture(context, cluster))
     if unready := forecast.find_unready_members(context, cluster.members):
         raise RequestRefused("nothing was stopped", detail="; ".join(f"{name} {why}" for name, why in unready.items()))
     answers = member_operations.send(context, cluster.members, operations.STOP, DryRun(dry_run=True), timeout=10.0)

@@ -3,24 +3,26 @@
 A *hazard* is something on the candidate, such as a missing locale or library, that would do harm after its promotion.
 Members find their hazards by *trials*, in which they try their databases. A hazard stops a switchover unless the user
 allows it. In a failover it is only a warning.
-
-The *forecast* says what the request is expected to cost: how long writes would wait, and what could be lost.
 """
 
 from collections.abc import Mapping
+from functools import partial
+from typing import NamedTuple
 
 import click
 
 from pgctl.cli import choices, options, other_site, target
 from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, member_operations, outcome, permission
+from pgctl.cli.operations import member_operations, outcome, permission, schedules
 from pgctl.cli.operations import switchover as switchover_operations
 from pgctl.cli.operations.switchover_course import SwitchoverResult, leader_without_dcs
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.failover import failover_checks, sites
-from pgctl.model.overview.forecast import cautions, describe_new_leader, of_switchover, switchover_steps
+from pgctl.model.overview.announcement import Cost
+from pgctl.model.overview.forecast import describe_new_leader, of_switchover
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -64,7 +66,7 @@ def switchover(
     allow_hazard: bool,
     to_cluster: str | None,
     **flags: bool,
-) -> ExitCode:
+) -> CommandOutput | ExitCode:
     """Make another member the leader, without losing data.
 
     MEMBER is the new leader: `pgctl switchover db3` is the same as `pgctl switchover --candidate db3`. The leader's server
@@ -77,7 +79,6 @@ def switchover(
         raise UsageError("--site and a candidate exclude each other", hint="Name either the site or the member.")
     if site == "":
         raise UsageError("--site needs the name of a site")
-    current = switchover_operations.read_cluster(context, cluster)
     if to_cluster is not None:
         if leader or candidate or site or scheduled:
             hint = "The leader of that cluster is promoted, at once. Switch over inside it first to choose the member."
@@ -85,23 +86,22 @@ def switchover(
         wait = not flags["no_wait"]
         return other_site.roles().switch(
             context,
-            current,
+            switchover_operations.read_cluster(context, cluster),
             to_cluster,
             allow_hazard=allow_hazard,
             dry_run=flags["dry_run"],
             wait=wait,
             force=flags["force"],
         )
-    # A request that names the present leader is a switchover, and one that names no leader is a failover.
     request = FailoverRequest(
-        leader=leader or current.leader_name,
+        leader=leader,
         candidate=candidate,
         scheduled_at=scheduled_at,
         allow_slot_loss=allow_slot_loss,
         allow_hazard=allow_hazard,
         site=site,
     )
-    return _request(context, current, request, "switchover", **flags)
+    return _request(context, cluster, request, "switchover", **flags)
 
 
 @options.command("failover")
@@ -112,34 +112,62 @@ def switchover(
 @options.force
 def failover(
     context: CommandContext, cluster: str | None, member_argument: str | None, candidate: str | None, **flags: bool
-) -> ExitCode:
+) -> CommandOutput:
     """Promote a member even if data may be lost.
 
     Use it in a cluster without a leader, or to promote a member that `switchover` refuses. Transactions that the new leader
     has not received are lost. If a leader still runs, its server is stopped first. The command ends when commits work.
     """
     cluster, candidate = target.cluster_and_member(context, cluster, member_argument, candidate)
-    current = switchover_operations.read_cluster(context, cluster)
-    return _request(context, current, FailoverRequest(leader=None, candidate=candidate), "failover", **flags)
+    return _request(context, cluster, FailoverRequest(leader=None, candidate=candidate), "failover", **flags)
+
+
+class _Plan(NamedTuple):
+    """The request to send, with the reading and the members' answers on which it rests."""
+
+    cluster: Cluster
+    request: FailoverRequest
+    statuses: Mapping[str, PeerStatus]
 
 
 def _request(
     context: CommandContext,
-    cluster: Cluster,
-    request: FailoverRequest,
+    scope: str | None,
+    wish: FailoverRequest,
     action: str,
     *,
     dry_run: bool,
     no_wait: bool,
     force: bool,
-) -> ExitCode:
-    """Checks the request, says what will happen, asks for confirmation, has it carried out, and prints the result.
+) -> CommandOutput:
+    """Obtains the user's consent, has the request carried out, and returns the result.
 
-    `action` is "switchover" or "failover".
+    `wish` is the request as the user has typed it. `action` is "switchover" or "failover".
     """
+    propose = partial(_propose, context, scope, wish, action, is_dry_run=dry_run)
     if dry_run:
+        announcement, plan = propose()
+        switchover_operations.rehearse(context, plan.cluster, plan.request, action)
+        return consent.dry_run(plan.cluster.scope, announcement)
+    cluster, request, statuses = consent.obtain(context, propose, force=force)
+    result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
+    output = render(cluster.scope, action, request, result)
+    if result.result == "done":
+        return output._replace(code=_await_service(context, cluster, request, statuses, result))
+    return output
+
+
+def _propose(
+    context: CommandContext, scope: str | None, wish: FailoverRequest, action: str, *, is_dry_run: bool
+) -> Proposal[_Plan]:
+    """Reads the cluster, and returns what the request would do now. Raises PgctlError if it is refused."""
+    cluster = switchover_operations.read_cluster(context, scope)
+    # A request that names the present leader is a switchover, and one that names no leader is a failover.
+    request = wish._replace(leader=wish.leader or cluster.leader_name) if action == "switchover" else wish
+    if is_dry_run:
         permission.check_leader(context, cluster, schema.FAILOVER if action == "failover" else schema.SWITCHOVER)
-    if _refuses_hazards(request):
+    refuses_hazards = request.switchover and not request.allow_hazard
+    if refuses_hazards:
         statuses = member_operations.ask_cluster_after_trials(context, cluster)
     else:
         statuses = member_operations.ask_cluster(context, cluster)
@@ -151,64 +179,34 @@ def _request(
     switchover_operations.check_request(
         cluster, request, statuses, context.local_time(), action, in_patronis_words=context.is_patronictl
     )
-    _refuse_or_warn_of_risks(context, cluster, request, request_if_due_now, statuses, action)
-    if request.site is not None:
-        site_note = f"The leader chooses a standby in site {request.site} when the switchover is due"
-        context.print_message(f"{site_note}. At present that would be {request_if_due_now.candidate}.")
-    if dry_run:
-        switchover_operations.rehearse(context, cluster, request, action)
-        expected = of_switchover(cluster, request_if_due_now, statuses, action)
-        return context.print_output(consent.dry_run(cluster.scope, expected))
-
-    if not force:
-        _confirm(context, cluster, request, request_if_due_now, statuses, action)
-    context.sent_requests.append(f"{action} of {cluster.scope}{_time_suffix(request)}")
-    result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
-    output = render(cluster.scope, action, request, result)
-    if result.result == "done":
-        output = output._replace(code=_await_service(context, cluster, request, statuses, result))
-    return context.print_output(output)
-
-
-def _refuses_hazards(request: FailoverRequest) -> bool:
-    return request.switchover and not request.allow_hazard
-
-
-def _refuse_or_warn_of_risks(
-    context: CommandContext,
-    cluster: Cluster,
-    request: FailoverRequest,
-    request_if_due_now: FailoverRequest,
-    statuses: Mapping[str, PeerStatus],
-    action: str,
-) -> None:
-    """Raises PgctlError if the candidate has a hazard that stops the request. Otherwise it warns of each risk."""
     hazards = failover_checks.hazard_warnings(cluster, request_if_due_now, statuses)
     # Under the name `patronictl` a hazard is only a warning, because scripts for that tool do not expect the refusal.
-    if hazards and not context.is_patronictl and _refuses_hazards(request):
+    if hazards and refuses_hazards and not context.is_patronictl:
         hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
         raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(hazards), hint=hint)
-    context.warn(*cautions(cluster, request), *hazards)
 
-
-def _confirm(
-    context: CommandContext,
-    cluster: Cluster,
-    request: FailoverRequest,
-    request_if_due_now: FailoverRequest,
-    statuses: Mapping[str, PeerStatus],
-    action: str,
-) -> None:
-    """Shows the steps and the forecast, and asks the user whether to go ahead."""
     expected = of_switchover(cluster, request_if_due_now, statuses, action)
-    explanation = (*switchover_steps(cluster, request_if_due_now, statuses), expected.writes.text, expected.loss)
+    clock_warnings = schedules.clock_warnings(context, statuses.values()) if request.scheduled_at else ()
+    announcement = expected._replace(
+        steps=(*_site_step(request, request_if_due_now), *expected.steps),
+        question=_question(cluster, request, statuses, action),
+        warnings=(*expected.warnings, *hazards, *clock_warnings),
+        costs=(*expected.costs, *(Cost(f"that {hazard}") for hazard in hazards)),
+    )
+    return Proposal(announcement, _Plan(cluster, request, statuses))
+
+
+def _site_step(request: FailoverRequest, request_if_due_now: FailoverRequest) -> tuple[str, ...]:
+    if request.site is None:
+        return ()
+    choice = f"The leader chooses a standby in site {request.site} when the switchover is due"
+    return (f"{choice}. At present that would be {request_if_due_now.candidate}.",)
+
+
+def _question(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], action: str) -> str:
     new_leader = "the best standby" if request.scheduled_at else describe_new_leader(cluster, request, statuses)
-    question = f"{action.capitalize()} {cluster.scope} to {request.destination or new_leader}{_time_suffix(request)}?"
-    forecast.confirm(context, cluster, question, *explanation)
-
-
-def _time_suffix(request: FailoverRequest) -> str:
-    return f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
+    time = f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
+    return f"{action.capitalize()} {cluster.scope} to {request.destination or new_leader}{time}?"
 
 
 def _await_service(

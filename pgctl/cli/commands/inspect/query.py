@@ -7,8 +7,10 @@ from datetime import date, datetime, time
 from decimal import Decimal
 
 import click
+from click.core import ParameterSource
 
 from pgctl.cli import options, session, target, watch
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
@@ -19,6 +21,7 @@ from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 _ROLE_CHECK_TIMEOUT = 5.0
 _MAX_SQL_BYTES = 32 * 1024**2
 """The size of --file is limited, because the file is sent as one query, and is in memory several times on the way."""
+_TAGS_OF_QUERIES = ("SELECT", "SHOW", "EXPLAIN")
 _STANDBY_ROLES = ("replica", "standby", "standby-leader")
 
 
@@ -38,7 +41,7 @@ _STANDBY_ROLES = ("replica", "standby", "standby-leader")
     default=60.0,
     show_default=True,
     metavar="SECONDS",
-    help="Give up after this time. 0 means no limit.",
+    help="Cancel the statement after this time. 0 means no limit.",
 )
 @options.watch
 def query(
@@ -70,12 +73,17 @@ def query(
     format_value = context.show_value or _format_like_psql
     login = session.login(context, username, password, dbname)
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
-    timeout = context.options.timeout or statement_timeout
+    is_default = click.get_current_context().get_parameter_source("statement_timeout") is ParameterSource.DEFAULT
+    own_limit = 0.0 if is_default and context.options.timeout else statement_timeout  # --timeout replaces the default
 
     def query_and_print() -> tuple[ExitCode, Cluster | None]:
         current = context.read_keys(cluster)
         servers = target.server_addresses(current, member, role)
-        result = _query_first_usable_server(servers, role, login, sql, timeout)
+        context.outbox.begin(Change("the statement", advice="Look at the data before you run it again."))
+        result = _query_first_usable_server(context, servers, role, login, sql, own_limit)
+        # The output of a query is its whole purpose, and a watch must end when nobody reads it.
+        if interval is not None or result.status.startswith(_TAGS_OF_QUERIES):
+            context.outbox.forget()
         output = render(result, format_value)
         if context.output_format is Format.TSV and output.rows:  # `print_output` does not know --delimiter
             context.print_text(formats.to_tsv(output.rows, delimiter))
@@ -87,7 +95,12 @@ def query(
 
 
 def _query_first_usable_server(
-    servers: Sequence[tuple[str, str, int]], role: str | None, login: Login, sql: str, timeout: float
+    context: CommandContext,
+    servers: Sequence[tuple[str, str, int]],
+    role: str | None,
+    login: Login,
+    sql: str,
+    timeout: float,
 ) -> QueryResult:
     """Runs the SQL on the first server that connects and has the role. Raises PgctlError with every server's reason."""
     problems = []
@@ -102,7 +115,8 @@ def _query_first_usable_server(
                 if (wrong_role := _describe_wrong_role(connection, role)) is not None:
                     problems.append(f"{member}: {wrong_role}")
                     continue
-                return connection.run(sql, timeout)
+                limit = min(timeout or math.inf, context.seconds_until_timeout())
+                return connection.run_change(context.outbox, sql, 0.0 if limit == math.inf else limit)
             except SqlError as error:
                 raise PgctlError(f"{member}: {error.message}", detail=error.detail) from None
     lacks_password = any("no password supplied" in problem for problem in problems)
@@ -150,12 +164,26 @@ def to_json_value(value: object) -> object:
     return value if value is None or isinstance(value, (bool, int, float, str)) else str(value)
 
 
+def _distinct_names(columns: Sequence[str]) -> list[str]:
+    """Returns the columns' names as keys of an object. A repeated name gets a number, as in `count` and `count_2`."""
+    names: list[str] = []
+    for column in columns:
+        name = column
+        number = 1
+        while name in names or (name != column and name in columns):
+            number += 1
+            name = f"{column}_{number}"
+        names.append(name)
+    return names
+
+
 def render(result: QueryResult, format_value: Callable[[object], str] = _format_like_psql) -> CommandOutput:
     """Returns the rows as output, or the command tag if there are none."""
     if not result.columns:
         status_row = (result.status,)
         status_table = Table(columns=("Status",), rows=(status_row,))
         return CommandOutput(pretty=(result.status,), rows=status_table, value={"status": result.status})
-    documents = [dict(zip(result.columns, map(to_json_value, row), strict=True)) for row in result.rows]
+    keys = _distinct_names(result.columns)
+    documents = [dict(zip(keys, map(to_json_value, row), strict=True)) for row in result.rows]
     table = Table(result.columns, tuple(tuple(map(format_value, row)) for row in result.rows))
     return CommandOutput(pretty=(table,), rows=table, value=documents)
