@@ -1,28 +1,43 @@
 """Finds out which members of etcd are healthy, for both of its APIs.
 
-A member's `/metrics` need no login. They say which member is answering, whether it has a leader, and to which other members
-it is connected. So a member that this host cannot reach, as behind a proxy, is judged by the other members' connections to
-it. Those members notice a lost host within five seconds.
+A member's `/metrics` need no login. They say which member is answering, whether it has a leader, how far it has got in
+etcd's log, and how many bytes it has received from each other member. A member is up on one of two proofs:
+
+- It answers, has a leader, and reaches the position that any member had when the poll began. One whose disk hangs does not.
+- Another member receives something from it during the poll. etcd's leader does so with every heartbeat.
+
+An open connection is no proof, because etcd 3.5 and later keep one to a lost host for minutes.
 """
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack, closing
 from functools import partial
 from typing import NamedTuple
 
+from pgctl.dcs import store
 from pgctl.dcs.etcd_options import EtcdOptions
-from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.reports.dcs_servers import Contradiction, DcsServer, DcsServers, Health
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives import threads
+from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, NotSent
 from pgctl.primitives.net import Http
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.units import Instant, Seconds, show_list
 
 PRODUCT = "etcd"
 _SERVER_ID_METRIC = r'\netcd_server_id\{server_id="(\w+)"\} 1'
 """Matches `etcd_server_id{server_id="8e9e05c5"} 1`, and captures the id."""
 _ACTIVE_PEER_METRIC = r'\netcd_network_active_peers\{[^}]*Remote="(\w+)"[^}]*\} (\d)'
 """Matches `etcd_network_active_peers{Local="8e9e05c5",Remote="91bc3c39"} 1`, and captures the peer's id and the value."""
+_NUMBER = r"(\d+(?:\.\d+)?(?:e\+\d+)?)"
+_RECEIVED_METRIC = r'\netcd_network_peer_received_bytes_total\{From="(\w+)"\} ' + _NUMBER
+_COMMITTED_METRIC = r"\netcd_server_proposals_committed_total " + _NUMBER
+_READ_AGAIN_AFTER_S = (0.05, 0.2, 0.5, 1.0)
+"""Counted from the first answers. The last is etcd's default election timeout, which is ten heartbeats."""
+_MIN_REQUEST_S = 0.2
+_TRIES_PER_MEMBER = 3
+"""An address that may be a load balancer gets up to so many connections for each member, to lead to all of them."""
 
 
 class ListedMember(NamedTuple):
@@ -32,15 +47,45 @@ class ListedMember(NamedTuple):
     name: str
     client_urls: tuple[str, ...]
     peer_urls: tuple[str, ...]
+    is_learner: bool = False
 
 
 class MemberMetrics(NamedTuple):
-    """What a member's metrics say. `peers` maps each member that it has ever reached to whether it is connected now."""
+    """What a member's metrics say. The keys of the mappings are the ids of the members that it has ever reached."""
 
     id: str
     has_leader: bool
+    is_leader: bool
     is_learner: bool
-    peers: Mapping[str, bool]
+    committed: float
+    """Its position in etcd's log."""
+    connected: Mapping[str, bool]
+    received_bytes: Mapping[str, float]
+
+
+class Samples(NamedTuple):
+    """The first and the last metrics of each member that has answered during a poll, by its id."""
+
+    first: Mapping[str, MemberMetrics]
+    last: Mapping[str, MemberMetrics]
+
+    def heard_by(self, listener: str) -> set[str]:
+        """Returns the members from which that one has received something during the poll."""
+        before = self.first[listener].received_bytes
+        return {sender for sender, count in self.last[listener].received_bytes.items() if count > before.get(sender, 0)}
+
+
+class _Route(NamedTuple):
+    """An address, and a client with a connection of its own. Through a load balancer, that stays with one member."""
+
+    url: str
+    http: Http
+
+    def fetch(self, timeout: Seconds) -> MemberMetrics | None:
+        try:
+            return read_metrics(self.http.request("GET", f"{self.url}/metrics", timeout=timeout).text)
+        except (NotSent, NoReply):
+            return None
 
 
 def listed_member(member_id: str, row: Mapping[str, object]) -> ListedMember:
@@ -51,31 +96,98 @@ def listed_member(member_id: str, row: Mapping[str, object]) -> ListedMember:
         name=json_values.text(row.get("name")) or member_id,
         client_urls=client_urls,
         peer_urls=json_values.texts(row.get("peerURLs")),
+        is_learner=row.get("isLearner") is True,
     )
 
 
 def poll(
-    members: Sequence[ListedMember], known_urls: Collection[str], options: EtcdOptions, http: Http, timeout: Seconds
+    members: Sequence[ListedMember],
+    known_urls: Collection[str],
+    options: EtcdOptions,
+    http: Http,
+    clock: Clock,
+    end: Instant,
 ) -> DcsServers:
     """Fetches the metrics of all members at once, and returns the voting members with their health.
 
     It asks `known_urls`, which the client uses. Unless those are proxies, it also asks the address that each member
-    advertises.
+    advertises. If that leaves a member's health open, it reads the metrics again, for up to a second. Raises
+    StoreUnreachable if there is no time.
     """
     if not members:
         return DcsServers(PRODUCT, unknown="etcd does not list its members for this login")
     urls = set(known_urls)
     if not options.uses_proxies:
-        urls.update(member.client_urls[0] for member in members if member.client_urls)
-    answers = threads.as_completed(partial(_fetch_metrics, http, timeout), urls, "etcd member", max_parallel=len(urls) + 1)
-    return judge(members, [metrics for metrics in answers if metrics is not None], known_urls)
+        urls.update(member.client_urls[0] for member in members if member.client_urls and not member.is_learner)
+    names_every_member = not options.uses_proxies and len(options.urls) >= len(members)
+    advertised_urls = {url for member in members for url in member.client_urls}
+    tries_by_url = {
+        url: 1 if names_every_member or url in advertised_urls else _TRIES_PER_MEMBER * len(members) for url in urls
+    }
+    timeout = store.health_check_timeout(Instant(end - 2 * _MIN_REQUEST_S), clock)
+    with ExitStack() as connections:
+
+        def connect() -> Http:
+            return connections.enter_context(closing(http.with_own_connections()))
+
+        answers = _ask_all(members, tries_by_url, connect, clock, timeout)
+        samples = _follow_progress(members, answers, clock, end)
+    ids_by_url = {url: {metrics.id for route, metrics in answers if route.url == url} for url in options.urls}
+    return judge(members, samples, ids_by_url)
 
 
-def _fetch_metrics(http: Http, timeout: Seconds, url: str) -> MemberMetrics | None:
-    try:
-        return read_metrics(http.request("GET", f"{url}/metrics", timeout=timeout).text)
-    except (NotSent, NoReply):
-        return None
+def _ask_all(
+    members: Sequence[ListedMember],
+    tries_by_url: Mapping[str, int],
+    connect: Callable[[], Http],
+    clock: Clock,
+    timeout: Seconds,
+) -> list[tuple[_Route, MemberMetrics]]:
+    """Returns the answers from these addresses. Each is asked up to so many times, until all members have answered."""
+    deadline = clock.now() + timeout
+    awaited_ids = {member.id for member in members if not member.is_learner}
+    answers: list[tuple[_Route, MemberMetrics]] = []
+
+    def ask(url: str) -> None:
+        for _ in range(tries_by_url[url]):
+            route = _Route(url, connect())
+            if (metrics := route.fetch(Seconds(deadline - clock.now()))) is not None:
+                answers.append((route, metrics))
+                awaited_ids.discard(metrics.id)
+            if not awaited_ids or clock.now() >= deadline:
+                return
+
+    list(threads.as_completed(ask, tries_by_url, "etcd member", max_parallel=len(tries_by_url) + 1))
+    return answers
+
+
+def _follow_progress(
+    members: Sequence[ListedMember], answers: Sequence[tuple[_Route, MemberMetrics]], clock: Clock, end: Instant
+) -> Samples:
+    """Reads the metrics of the members that have answered again, while that may prove another member to be up."""
+    began = clock.now()
+    listed_ids = {member.id for member in members}
+    routes = {metrics.id: route for route, metrics in answers if metrics.id in listed_ids}
+    first = {metrics.id: metrics for _, metrics in answers if metrics.id in listed_ids}
+    samples = Samples(first, first)
+    for after_s in _READ_AGAIN_AFTER_S:
+        pause_s = max(0.0, began + after_s - clock.now())
+        remaining_s = end - clock.now() - pause_s
+        if remaining_s < _MIN_REQUEST_S or not _may_learn_more(members, samples):
+            break
+        clock.sleep(Seconds(pause_s))
+        fetch = partial(_Route.fetch, timeout=Seconds(min(remaining_s, _READ_AGAIN_AFTER_S[-1])))
+        fresh = threads.as_completed(fetch, routes.values(), "etcd member", max_parallel=len(routes) + 1)
+        samples = Samples(first, {**samples.last, **{each.id: each for each in fresh if each and each.id in first}})
+    return samples
+
+
+def _may_learn_more(members: Sequence[ListedMember], samples: Samples) -> bool:
+    """Returns whether later metrics could change the health of a member. Only etcd's leader hears from the followers."""
+    healths = {_judge_member(member, samples)[0] for member in _voters(members, samples)}
+    is_any_follower_waiting = any(each.has_leader and not samples.heard_by(each.id) for each in samples.last.values())
+    has_listener = is_any_follower_waiting or any(each.is_leader for each in samples.last.values())
+    return Health.IN_DOUBT in healths or (Health.UNCHECKED in healths and has_listener)
 
 
 def read_metrics(text: str) -> MemberMetrics | None:
@@ -83,31 +195,51 @@ def read_metrics(text: str) -> MemberMetrics | None:
     id_match = re.search(_SERVER_ID_METRIC, text)
     if id_match is None:
         return None
+    committed = re.search(_COMMITTED_METRIC, text)
     return MemberMetrics(
         id=id_match[1],
         has_leader="\netcd_server_has_leader 1" in text,
+        is_leader="\netcd_server_is_leader 1" in text,
         is_learner="\netcd_server_is_learner 1" in text,
-        peers={peer: connections != "0" for peer, connections in re.findall(_ACTIVE_PEER_METRIC, text)},
+        committed=float(committed[1]) if committed else 0.0,
+        connected={peer: connections != "0" for peer, connections in re.findall(_ACTIVE_PEER_METRIC, text)},
+        # etcd counts what keeps an idle connection open under the id 0.
+        received_bytes={peer: float(count) for peer, count in re.findall(_RECEIVED_METRIC, text) if peer != "0"},
     )
 
 
-def judge(
-    members: Sequence[ListedMember], all_metrics: Collection[MemberMetrics], known_urls: Collection[str]
-) -> DcsServers:
-    """Returns the voting members with their health. Metrics from any other etcd cluster are ignored. Pure."""
-    member_ids = {member.id for member in members}
-    metrics_by_id = {metrics.id: metrics for metrics in all_metrics if metrics.id in member_ids}
+def judge(members: Sequence[ListedMember], samples: Samples, ids_by_url: Mapping[str, Collection[str]]) -> DcsServers:
+    """Returns the voting members with their health. Pure.
+
+    `ids_by_url` says which members have answered at each configured address.
+    """
     servers = []
-    for member in sorted(members, key=lambda member: member.name):
-        is_learner = member.id in metrics_by_id and metrics_by_id[member.id].is_learner
-        if is_learner:  # it does not vote, but the v2 API lists it like any other member
-            continue
+    for member in sorted(_voters(members, samples), key=lambda member: member.name):
+        health, why = _judge_member(member, samples)
+        is_silent = member.id not in samples.last and any(url in ids_by_url for url in member.client_urls)
+        if is_silent and health is Health.UP:
+            why = "it does not answer this host in time, and the other members hear from it"
+        elif is_silent and health is Health.UNCHECKED and samples.last:
+            health, why = Health.IN_DOUBT, "it does not answer this host in time"
         urls = (*member.client_urls, *member.peer_urls)
-        hosts = _hosts_in_urls(urls)
-        is_used_by_client = any(url in known_urls for url in member.client_urls)
-        health, why = _judge_member(member, metrics_by_id, is_expected_to_answer=is_used_by_client)
-        servers.append(DcsServer(member.name, address=urls[0] if urls else "", health=health, why=why, hosts=hosts))
-    return DcsServers(PRODUCT, tuple(servers))
+        servers.append(DcsServer(member.name, urls[0] if urls else "", health, why, hosts=_hosts_in_urls(urls)))
+    listed_ids = {member.id for member in members}
+    contradictions = tuple(
+        Contradiction(
+            f"{url} leads to another etcd",
+            f"the member {min(strangers)} answers there, which is none of {show_list([each.name for each in servers])}",
+            "remove that address from the configuration of all hosts, or from the load balancer",
+        )
+        for url, ids in sorted(ids_by_url.items())
+        if (strangers := set(ids) - listed_ids)
+    )
+    return DcsServers(PRODUCT, tuple(servers), contradictions=contradictions)
+
+
+def _voters(members: Sequence[ListedMember], samples: Samples) -> list[ListedMember]:
+    """Returns the members without the learners. The v2 API lists a learner like any other member."""
+    learner_ids = {metrics.id for metrics in samples.last.values() if metrics.is_learner}
+    return [member for member in members if not member.is_learner and member.id not in learner_ids]
 
 
 def _hosts_in_urls(urls: Sequence[str]) -> tuple[str, ...]:
@@ -120,19 +252,31 @@ def _hosts_in_urls(urls: Sequence[str]) -> tuple[str, ...]:
     return tuple(hosts)
 
 
-def _judge_member(
-    member: ListedMember, metrics_by_id: Mapping[str, MemberMetrics], *, is_expected_to_answer: bool
-) -> tuple[Health, str]:
-    """Returns a member's health and the reason: by its own metrics or, if it gave none, by those of the other members.
-
-    `is_expected_to_answer` says that the client uses the member's own address, so that its silence is suspicious.
-    """
-    if member.id in metrics_by_id:
-        return (Health.UP, "") if metrics_by_id[member.id].has_leader else (Health.DOWN, "it has no leader")
-    # A witness is a member that has a leader, and whose metrics report its connections.
-    witnesses = [metrics for metrics in metrics_by_id.values() if metrics.has_leader and metrics.peers]
+def _judge_member(member: ListedMember, samples: Samples) -> tuple[Health, str]:
+    """Returns a member's health and the reason: by its own metrics or, if it gave none, by those of the other members."""
+    # A witness is another member that has a leader, and whose metrics report its connections.
+    witnesses = [each for each in samples.last.values() if each.id != member.id and each.has_leader and each.connected]
+    is_disconnected = bool(witnesses) and not any(witness.connected.get(member.id) for witness in witnesses)
+    if (own := samples.last.get(member.id)) is not None:
+        if not own.has_leader:
+            return Health.DOWN, "it has no leader"
+        if own.committed < max(metrics.committed for metrics in samples.first.values()):
+            if own is samples.first[member.id]:  # on a busy etcd, the first answers always differ a little
+                return Health.UNCHECKED, f"there was no time to see whether {member.name} keeps up"
+            return Health.IN_DOUBT, "it does not keep up with the other members"
+        if is_disconnected:
+            return Health.IN_DOUBT, "it says that it has a leader, and the other members have no connection to it"
+        return Health.UP, ""
     if not witnesses:
         return Health.UNCHECKED, "no member of etcd shows its /metrics to this host"
-    if not any(metrics.peers.get(member.id) for metrics in witnesses):
+    if is_disconnected:
         return Health.DOWN, "the other members have no connection to it"
-    return (Health.IN_DOUBT, "it does not answer this host") if is_expected_to_answer else (Health.UP, "")
+    if any(member.id in samples.heard_by(witness.id) for witness in witnesses):
+        return Health.UP, ""
+    # Silence counts only if there was a heartbeat, which shows in the answer of another follower.
+    if any(witness.is_leader and samples.heard_by(witness.id) for witness in witnesses):
+        return Health.IN_DOUBT, "etcd's leader hears nothing from it"
+    return (
+        Health.UNCHECKED,
+        f"neither {member.name} nor a member that hears from it shows its /metrics to this host",
+    )

@@ -26,7 +26,7 @@ def locator(dcs: DcsServers) -> Callable[[Cluster], DcsServers]:
 
     The servers' names are resolved once, here, and the members' names in each call of the function. Both may ask DNS.
     """
-    return partial(_with_colocated_members, dcs, [_aliases(server.hosts) for server in dcs.servers])
+    return partial(_with_colocated_members, dcs, [_aliases(server.hosts) for server in (*dcs.servers, *dcs.removed)])
 
 
 def _with_colocated_members(dcs: DcsServers, aliases_of_servers: Sequence[frozenset[str]], cluster: Cluster) -> DcsServers:
@@ -36,7 +36,7 @@ def _with_colocated_members(dcs: DcsServers, aliases_of_servers: Sequence[frozen
     known_aliases = [aliases for aliases in aliases_by_member.values() if aliases]
     common_aliases = frozenset.intersection(*known_aliases) if known_aliases else frozenset()
     located = []
-    for server, aliases in zip(dcs.servers, aliases_of_servers, strict=True):
+    for server, aliases in zip((*dcs.servers, *dcs.removed), aliases_of_servers, strict=True):
         distinctive_aliases = aliases - common_aliases
         members = tuple(
             name
@@ -44,7 +44,7 @@ def _with_colocated_members(dcs: DcsServers, aliases_of_servers: Sequence[frozen
             if name == server.name or aliases_by_member[name] & distinctive_aliases
         )
         located.append(server._replace(members=members))
-    return dcs._replace(servers=tuple(located))
+    return dcs._replace(servers=tuple(located[: len(dcs.servers)]), removed=tuple(located[len(dcs.servers) :]))
 
 
 def addresses_of(host: str) -> frozenset[str]:

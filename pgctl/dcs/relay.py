@@ -11,7 +11,7 @@ from pgctl.dcs import keys
 from pgctl.dcs.store import NO_REVISION, Item, Snapshot
 from pgctl.model.documents import cluster_documents, member_document
 from pgctl.model.features import backups
-from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, Health
+from pgctl.model.reports.dcs_servers import NOT_REPLICATED, Contradiction, DcsServer, DcsServers, Health
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.settings import secret_settings
 from pgctl.model.stored.cluster import Alarm, Revision
@@ -57,7 +57,7 @@ def write(reading: RelayedReading) -> str:
             "etcd_members": [member._asdict() for member in reading.etcd_members],
             "etcd_age_s": round(reading.etcd_age, 3),
             "has_drains": reading.has_drains,
-            "dcs": reading.dcs._asdict() | {"servers": [server._asdict() for server in reading.dcs.servers]},
+            "dcs": _write_dcs_servers(reading.dcs),
         }
     )
 
@@ -89,21 +89,37 @@ def read(text: str) -> RelayedReading | None:
     )
 
 
+def _write_dcs_servers(dcs: DcsServers) -> dict[str, object]:
+    return dcs._asdict() | {
+        "servers": [server._asdict() for server in dcs.servers],
+        "removed": [server._asdict() for server in dcs.removed],
+        "contradictions": [contradiction._asdict() for contradiction in dcs.contradictions],
+    }
+
+
 def _read_dcs_servers(fields: Mapping[str, object]) -> DcsServers:
     if not fields:
         return DcsServers(unknown="the agent does not pass on the servers of the DCS")
-    servers = (
-        DcsServer(
-            name=str(row.get("name")),
-            address=str(row.get("address")),
-            health=_read_health(row.get("health")),
-            why=str(row.get("why")),
-            hosts=json_values.texts(row.get("hosts")),
-            members=json_values.texts(row.get("members")),
-        )
-        for row in json_values.rows(fields.get("servers"))
+    return DcsServers(
+        product=str(fields.get("product")),
+        servers=tuple(map(_read_server, json_values.rows(fields.get("servers")))),
+        unknown=json_values.text(fields.get("unknown")),
+        removed=tuple(map(_read_server, json_values.rows(fields.get("removed")))),
+        contradictions=tuple(
+            json_codec.read_stored(Contradiction, row) for row in json_values.rows(fields.get("contradictions"))
+        ),
     )
-    return DcsServers(str(fields.get("product")), tuple(servers), json_values.text(fields.get("unknown")))
+
+
+def _read_server(row: Mapping[str, object]) -> DcsServer:
+    return DcsServer(
+        name=str(row.get("name")),
+        address=str(row.get("address")),
+        health=_read_health(row.get("health")),
+        why=str(row.get("why")),
+        hosts=json_values.texts(row.get("hosts")),
+        members=json_values.texts(row.get("members")),
+    )
 
 
 def _read_health(value: object) -> Health:

@@ -12,6 +12,7 @@ import json
 import logging
 import socket
 import ssl
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from copy import copy
@@ -24,7 +25,7 @@ from urllib.parse import unquote, urlsplit
 from urllib3 import BaseHTTPResponse, PoolManager
 from urllib3.exceptions import HTTPError, ReadTimeoutError
 
-from pgctl.primitives import linux, resolver, threads
+from pgctl.primitives import linux, resolver, threads, tls_files
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import CertificateRefused, ConfigError, NoReply, NotSent
 from pgctl.primitives.http_connection import Exchange, new_pools
@@ -76,6 +77,7 @@ class Tls:
             files = ", ".join(name for name in (self.cacert, self.cert, self.key) if name)
             source = f"files {files}" if files else "texts"
             raise ConfigError(f"could not load TLS {source}", detail=_describe_error(error)) from error
+        tls_files.adjust(context)
         return context
 
 
@@ -389,13 +391,28 @@ def answers_greeting(host: str, port: int, greeting: bytes, timeout: Seconds) ->
         return False
 
 
-def read_reply(host: str, port: int, question: bytes, tls: Tls | None, timeout: Seconds) -> bytes:
-    """Sends a question, and returns the first part of the reply. Raises NoReply, and ConfigError for TLS files."""
+def read_reply(
+    host: str, port: int, question: bytes, tls: Tls | None, timeout: Seconds, *, connect_timeout: Seconds | None = None
+) -> bytes:
+    """Sends a question, and returns the first part of the reply.
+
+    Raises NotSent if there is no TCP connection, NoReply after that, and ConfigError for TLS files.
+    """
+    deadline = time.monotonic() + timeout
     try:
-        with _connect(host, port, timeout) as tcp_socket:
-            connection = tls.context().wrap_socket(tcp_socket, server_hostname=host) if tls else tcp_socket
+        tcp_socket = _connect(host, port, connect_timeout or timeout)
+    except (OSError, UnicodeError) as error:
+        raise NotSent(f"could not connect to {host}:{port}", detail=_describe_error(error)) from error
+
+    def limited(connection: socket.socket) -> socket.socket:
+        connection.settimeout(max(deadline - time.monotonic(), 0.001))  # 0 would not wait at all
+        return connection
+
+    try:
+        with tcp_socket:
+            connection = tls.context().wrap_socket(limited(tcp_socket), server_hostname=host) if tls else tcp_socket
             with connection:
-                connection.sendall(question)
+                limited(connection).sendall(question)
                 return connection.recv(4096)
     except (OSError, UnicodeError) as error:
         raise NoReply(f"{host}:{port} gave no answer", detail=_describe_error(error)) from error

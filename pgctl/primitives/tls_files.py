@@ -49,6 +49,17 @@ class _Socket(ssl.SSLSocket):
     unwrap = _clearing_error_queue(ssl.SSLSocket.unwrap)
 
 
+def adjust(context: Any) -> None:
+    """Makes a context use `_Socket`, and turns off the strict verification of Python 3.13.
+
+    Strict verification refuses a CA without the extension keyUsage, and many such CAs are in use. Members would stop
+    trusting each other after an upgrade of Python, and a leader in failsafe mode would stop.
+    """
+    flags = context.verify_flags
+    context.verify_flags = flags & ~type(flags).VERIFY_X509_STRICT
+    context.sslsocket_class = _Socket
+
+
 class RenewedContext(Generic[Context]):
     """Holds the context that `load` builds from `files`, and builds it again when one of them has changed.
 
@@ -74,16 +85,9 @@ class RenewedContext(Generic[Context]):
             return self._context
 
     def _build_context(self) -> Context:
-        """Calls `load`, makes the context use `_Socket`, and turns off the strict verification of Python 3.13.
-
-        Strict verification refuses a CA without the extension keyUsage, and many such CAs are in use. Members would stop
-        trusting each other after an upgrade of Python, and a leader in failsafe mode would stop.
-        """
-        context: Any = self._load()
-        flags = context.verify_flags
-        context.verify_flags = flags & ~type(flags).VERIFY_X509_STRICT
-        context.sslsocket_class = _Socket
-        return context  # type: ignore[no-any-return]
+        context = self._load()
+        adjust(context)
+        return context
 
     def _renew(self) -> None:
         try:

@@ -293,7 +293,7 @@ def no_candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 def no_quorum(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports that the DCS would lose its quorum with the leader's host, so that a ready standby could not take over."""
     result = observe(QUORUM, reading)
-    down_servers = reading.dcs_servers.with_health(Health.DOWN)
+    down_servers = (*reading.dcs_servers.with_health(Health.DOWN), *reading.dcs_servers.removed)
     is_due_to_drain = any(server.is_lost_with(drained.may_be_absent(reading)) for server in down_servers)
     if result.seen is Seen.FAILS and reading.outcome.candidates and not is_due_to_drain:
         problem = f"{reading.dcs_servers.product} would not survive the loss of the host of {cluster.leader_name}"

@@ -2,9 +2,13 @@
 
 from collections.abc import Iterator
 
-from pgctl.model.reports.dcs_servers import Health
+from pgctl.model.reports.dcs_servers import DcsServers, Health, show_tolerated_failures
 from pgctl.model.reports.etcd_status import largest_database_size
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.primitives.units import show_bytes, show_duration, show_list
+from pgctl.verdict import accepted
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.observation import HOLDS, Observation, fails, not_checked, unknown
 from pgctl.verdict.reading import FRESH_POLL_S, Reading
@@ -39,7 +43,8 @@ def survives_loss_of(reading: Reading, *names: str) -> Observation:
     if len(up) < dcs.quorum and (unchecked := dcs.with_health(Health.UNCHECKED)):
         return not_checked(unchecked[0].why)
     # Servers are matched with members' hosts by address. If none has matched, one may run there all the same.
-    has_none_to_spare = bool(down) and len(up) == dcs.quorum
+    has_lost_one = bool(dcs.removed or dcs.with_health(Health.DOWN, Health.IN_DOUBT))
+    has_none_to_spare = has_lost_one and len(up) == dcs.quorum
     is_any_on_a_member_host = any(server.members for server in dcs.servers)
     if has_none_to_spare and not is_any_on_a_member_host:
         return not_checked(f"{dcs.product} has no member to spare, and one may run on that host under another address")
@@ -47,7 +52,7 @@ def survives_loss_of(reading: Reading, *names: str) -> Observation:
 
 
 def line(reading: Reading) -> Iterator[tuple[str, str]]:
-    """Yields the label and text of the line of `pgctl status` that says how many servers of the DCS work."""
+    """Yields the label and text of the line of `pgctl status` that says how many servers of the DCS work, and may fail."""
     dcs = reading.dcs_servers
     if reading.cluster is None:
         yield "DCS", reading.dcs_trouble
@@ -60,13 +65,20 @@ def line(reading: Reading) -> Iterator[tuple[str, str]]:
         for remark, health in (("unknown", Health.IN_DOUBT), ("not checked", Health.UNCHECKED)):
             if servers := dcs.with_health(health):
                 text += f"; {remark} on {', '.join(server.place for server in servers)}"
-        yield dcs.product, text
+        yield dcs.product, f"{text}; {_describe_tolerance(dcs)}"
+
+
+def _describe_tolerance(dcs: DcsServers) -> str:
+    """Says how many more servers may fail, as far as that is proven."""
+    if dcs.tolerated_failures < 1 <= dcs.tolerated_failures_at_best:
+        return "not checked whether one may fail"
+    return show_tolerated_failures(dcs.tolerated_failures, has_lost_one=bool(dcs.removed or dcs.with_health(Health.DOWN)))
 
 
 def lost_servers(reading: Reading) -> Iterator[Finding]:
     """Reports the servers of the DCS that are down, unless it is the etcd that `pgctl setup` runs."""
     dcs = reading.dcs
-    for server in dcs.with_health(Health.DOWN):
+    for server in (*dcs.with_health(Health.DOWN), *dcs.removed):
         remedy = (
             f"start {dcs.product} on {server.place}. If the host is permanently lost, replace that member of {dcs.product}"
         )
@@ -74,10 +86,58 @@ def lost_servers(reading: Reading) -> Iterator[Finding]:
         yield Finding(f"{dcs.product} on {server.place} is down", f"{server.address}: {server.why}", remedy, member)
 
 
+def doubtful_servers(reading: Reading) -> Iterator[Finding]:
+    """Reports the servers of which the poll could not tell whether they are lost."""
+    dcs = reading.dcs
+    for server in dcs.with_health(Health.IN_DOUBT):
+        remedy = f"check the host, the disk and the network of {dcs.product} on {server.place}, and read its log"
+        member = next(iter(server.members), "")
+        yield Finding(f"{dcs.product} on {server.place} is slow or lost", f"{server.address}: {server.why}", remedy, member)
+
+
+def servers_out_of_reach(reading: Reading) -> Iterator[Finding]:
+    """Reports the servers that work, and do not answer at their configured address."""
+    dcs = reading.dcs
+    for server in dcs.with_health(Health.UP):
+        if server.why:
+            remedy = "check the network between these hosts, and the load of that server"
+            member = next(iter(server.members), "")
+            yield Finding(
+                f"{dcs.product} on {server.place} does not answer", f"{server.address}: {server.why}", remedy, member
+            )
+
+
+def contradictions(reading: Reading) -> Iterator[Finding]:
+    return (Finding(*contradiction) for contradiction in reading.dcs.contradictions)
+
+
+def too_few_servers(count: int, cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+    """Reports a DCS that has `count` servers, one or two, so that none may fail. A lost server has its own finding.
+
+    A single server is no finding for a cluster on one host, which does not claim to survive the loss of a host.
+    """
+    dcs = reading.dcs
+    is_on_one_host = len(_hosts_of_members(cluster)) < 2
+    # The check `promises.no_quorum` says the same, and names the host.
+    is_reported = bool(reading.outcome.candidates and reading.quorum_loss_without(cluster.leader_name or ""))
+    if len(dcs.servers) != count or dcs.removed or is_reported or (count == 1 and is_on_one_host):
+        return
+    yield Finding(
+        f"{dcs.product} has only one member" if count == 1 else f"{dcs.product} has only two members, so neither may fail",
+        f"a quorum needs {show_list([server.place for server in dcs.servers])}",
+        f"{how_to_add_redundancy(reading)}. {accepted.how_to_accept(reading, 'quorum')}",
+    )
+
+
+def _hosts_of_members(cluster: Cluster) -> set[str]:
+    urls = (member.conn_url or member.api_url or "" for member in membership.with_silent(cluster))
+    return {host for host, _ in filter(None, map(addresses.host_port, urls))}
+
+
 def how_to_add_redundancy(reading: Reading) -> str:
     """Returns what lets the DCS survive the loss of the leader's host."""
     dcs = reading.dcs_servers
-    if down := dcs.with_health(Health.DOWN):
+    if down := (*dcs.with_health(Health.DOWN), *dcs.removed):
         return f"start {dcs.product} on {show_list([server.place for server in down])}"
     return f"run {dcs.product} on three hosts, so that any one may fail"
 

@@ -18,6 +18,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
+from pgctl.primitives.units import show_list
 from pgctl.verdict import commits, failover_forecast, failures, judge, quorum
 from pgctl.verdict.failover_forecast import Failover
 from pgctl.verdict.judge import Level
@@ -51,7 +52,10 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         for error in reading.failures(name, Subject.FILES):
             reasons.append(f"its {error.work} would stay down: {error.message}")
     if quorum_loss := reading.quorum_loss_without(name, *reading.dcs_hosts_in_doubt, *cluster.drains):
-        reasons.append(quorum_loss)
+        doubtful_hosts = [host for host in reading.dcs_hosts_in_doubt if host != name]
+        reasons.append(
+            f"{quorum_loss}, not counting {show_list(doubtful_hosts)}, which may be lost" if doubtful_hosts else quorum_loss
+        )
     reasons += _proxy_blockers(reading, cluster, name)
     return tuple(reasons)
 

@@ -9,10 +9,11 @@ FOR_BOTH = "subjectAltName=IP:127.0.0.1\nextendedKeyUsage=serverAuth,clientAuth\
 class Authority:
     """`cacert` is its own certificate; those it issues are good for servers at 127.0.0.1 and for clients."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *, is_plain: bool = False) -> None:
+        """A plain CA lacks the extension keyUsage, which strict verification requires."""
         directory.mkdir(exist_ok=True)
         self._directory = directory
-        about = ("-subj", "/CN=ca", "-addext", "keyUsage=keyCertSign")
+        about = ("-subj", "/CN=ca", *(() if is_plain else ("-addext", "keyUsage=keyCertSign")))
         self._openssl("req", "-x509", *NEW, "-days", "2", *about, "-keyout", "ca.key", "-out", "ca.pem")
         self.cacert = self._file("ca.pem")
 

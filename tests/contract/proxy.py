@@ -1,16 +1,18 @@
 """A TCP proxy on the loopback that is slow, loses answers, or cuts connections: for every store's contract."""
 
 import contextlib
+import itertools
 import socket
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 
 class Proxy:
     """Passes bytes between its own `port` and another. What it does to them may be changed at any time."""
 
-    def __init__(self, target: int, address: str = "127.0.0.1") -> None:
+    def __init__(self, target: int, address: str = "127.0.0.1", others: Sequence[int] = ()) -> None:
+        """With `others`, it is a load balancer: each new connection goes to the next of the ports."""
         self.delay = 0.0
         """Seconds by which each piece is late, in each direction."""
         self.deaf = False
@@ -19,7 +21,7 @@ class Proxy:
         """New connections are closed at once."""
         self.sent: list[bytearray] | None = None
         """If it is a list, it gets what clients send on each new connection."""
-        self._target = target
+        self._targets = itertools.cycle((target, *others))
         self._listener = socket.create_server((address, 0))
         self._open: set[socket.socket] = set()
         threading.Thread(target=self._accept, daemon=True).start()
@@ -49,7 +51,7 @@ class Proxy:
                     near.close()
                     continue
                 try:
-                    far = socket.create_connection(("127.0.0.1", self._target))
+                    far = socket.create_connection(("127.0.0.1", next(self._targets)))
                 except OSError:
                     near.close()
                     continue
@@ -84,9 +86,9 @@ class Proxy:
 
 
 @contextlib.contextmanager
-def proxy(target: int) -> Iterator[Proxy]:
-    """A proxy to the port `target`, closed at the end."""
-    one = Proxy(target)
+def proxy(target: int, *others: int) -> Iterator[Proxy]:
+    """A proxy to the port `target`, or to it and the `others` in turn. It is closed at the end."""
+    one = Proxy(target, others=others)
     try:
         yield one
     finally:

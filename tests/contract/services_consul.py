@@ -210,6 +210,11 @@ def ensemble(directory: Path, nodes: int) -> Iterator[Sequence[Consul]]:
             server.kill()
 
 
+def joined_server(directory: Path, server: Consul) -> contextlib.AbstractContextManager[Consul]:
+    """One more server for the Consul of `server`."""
+    return _running(Consul(directory, name="joined", settings={**_client_of(server), "server": True}))
+
+
 def client_agent(directory: Path, servers: Sequence[Consul]) -> contextlib.AbstractContextManager[Consul]:
     """The agent that people run beside each program, of a name that is used once."""
     return _running(Consul(directory, name=f"beside-{uuid.uuid4().hex[:8]}", settings=_client_of(servers[0])))

@@ -1,10 +1,11 @@
 """How ZooKeeper is reached and logged in to: below a path, over TLS, and with other credentials while the lease stays."""
 
 import shutil
+import ssl
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pytest
 from kazoo.security import make_digest_acl_credential
@@ -73,7 +74,7 @@ class Secured(NamedTuple):
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
     directory = tmp_path_factory.mktemp("secured")
-    authority = Authority(directory / "authority")
+    authority = Authority(directory / "authority", is_plain=True)
     authority.issue("server", "/CN=zookeeper")
     (secure,) = free_ports(1)
     settings = (
@@ -100,7 +101,16 @@ def tls_store(secured: Secured) -> Iterator[Open]:
         yield open_store
 
 
-def test_a_server_says_its_mode_with_tls_too(secured: Secured) -> None:
+def test_a_server_says_its_mode_with_tls_too(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
+    """That holds with the strict verification that Python 3.13 turns on, which refuses a plain CA."""
+    create = ssl.create_default_context
+
+    def create_strict(**arguments: Any) -> ssl.SSLContext:
+        context = create(**arguments)
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return context
+
+    monkeypatch.setattr(ssl, "create_default_context", create_strict)
     assert b"Mode: standalone" in net.read_reply(
         "127.0.0.1", secured.port, b"srvr", Tls(**secured.authority.client()), Seconds(60)
     )

@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 from pgctl.config.reader import Problem
 from pgctl.config.sections import RestSection
 from pgctl.config.units import Unit
+from pgctl.dcs.consul import health as consul_health
 from pgctl.dcs.consul import rights as consul_rights
 from pgctl.dcs.etcd3 import messages as etcd_messages
 from pgctl.model.event_history.events import Event, EventHistory, Reported
@@ -79,17 +80,16 @@ def host(**fields) -> Reading:
     return read(host=LocalAgent("/etc/pgctl/pgctl.yaml", "prod", "db1", **fields))
 
 
-def consul(*names, lost="") -> Reading:
-    servers = (
-        DcsServer(
-            name,
-            f"{HOSTS[name]}:8300",
-            Health.DOWN if name == lost else Health.UP,
-            "Consul says that it has failed",
-            members=(name,),
-        )
-        for name in names
-    )
+_CONSUL_OF_FIVE = consul_health.judge(
+    peers=[f"{HOSTS[name]}:8300" for name in NAMES],
+    autopilot_rows=None,
+    gossip_rows=[{"Addr": HOSTS["db1"], "Status": 1, "Tags": {"role": "consul", "port": "8300", "expect": "5"}}],
+)
+
+
+def consul(*names, lost="", health=Health.DOWN, why="Consul says that it has failed") -> Reading:
+    servers = [DcsServer(name, f"{HOSTS[name]}:8300", Health.UP, members=(name,)) for name in names]
+    servers = [server._replace(health=health, why=why) if server.name == lost else server for server in servers]
     return read(dcs=DcsServers("Consul", tuple(servers)))
 
 
@@ -219,8 +219,10 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
         etcd("db1", "db2"),
         etcd(*NAMES, size=1700 * 1024**2),
         consul(*NAMES, lost="db3"),
+        consul(*NAMES, lost="db3", health=Health.IN_DOUBT, why="Consul's autopilot calls it unhealthy"),
     ),
-    "quorum": (consul("db1"),),
+    "quorum": (consul("db1"), consul("db2", "db3"), consul("db2")),
+    "store-mismatch": (read(dcs=_CONSUL_OF_FIVE),),
     "local-commits": (
         read(
             cluster(

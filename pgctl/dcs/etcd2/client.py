@@ -21,7 +21,7 @@ from urllib.parse import quote, urlencode
 
 import etcd
 
-from pgctl.dcs import client_errors, etcd_health, etcd_options, etcd_tls, store
+from pgctl.dcs import client_errors, etcd_health, etcd_options, etcd_tls
 from pgctl.dcs.client_errors import RequestOutcome
 from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd_options import EtcdOptions
@@ -172,9 +172,7 @@ class Etcd2Client:
         text = self._endpoints.until_answered(fetch_members, end, repeatable=True)
         member_rows = rows(fields(load(text)).get("members"))
         members = [etcd_health.listed_member(str(row.get("id")), row) for row in member_rows]
-        return etcd_health.poll(
-            members, self._endpoints.urls, self._options, self._http, store.health_check_timeout(end, self._clock)
-        )
+        return etcd_health.poll(members, self._endpoints.urls, self._options, self._http, self._clock, end)
 
     def ask_last(self, url: str) -> None:
         """Asks this server last from now on."""

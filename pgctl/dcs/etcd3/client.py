@@ -11,7 +11,7 @@ import logging
 from collections.abc import Mapping
 from functools import partial
 
-from pgctl.dcs import etcd_health, etcd_options, etcd_tls, store
+from pgctl.dcs import etcd_health, etcd_options, etcd_tls
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.endpoints import Endpoints, Finder
 from pgctl.dcs.etcd3 import messages
@@ -97,12 +97,8 @@ class Etcd3Client:
     def poll_members(self, end: Instant) -> DcsServers:
         """Returns the members that vote, with their health. Raises StoreUnreachable."""
         member_rows = rows(self.call("/cluster/member/list", {}, end=end, repeatable=True).get("members"))
-        voters = [
-            etcd_health.listed_member(f"{number(row.get('ID')):x}", row) for row in member_rows if not row.get("isLearner")
-        ]
-        return etcd_health.poll(
-            voters, self._endpoints.urls, self._options, self._http, store.health_check_timeout(end, self._clock)
-        )
+        members = [etcd_health.listed_member(f"{number(row.get('ID')):x}", row) for row in member_rows]
+        return etcd_health.poll(members, self._endpoints.urls, self._options, self._http, self._clock, end)
 
     def quorum_confirmed_at(self, member: str | None = None) -> Instant:
         """Returns when the latest answered request that needs a quorum was sent, or 0 if there was none.

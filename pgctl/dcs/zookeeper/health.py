@@ -7,24 +7,25 @@ Source: ZooKeeper Dynamic Reconfiguration, "Specifying the client port".
 """
 
 import re
+import ssl
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
 from pgctl.dcs import placement, store
 from pgctl.dcs.zookeeper.session import ZookeeperSession
-from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.reports.dcs_servers import Contradiction, DcsServer, DcsServers, Health
 from pgctl.model.values import addresses
 from pgctl.primitives import net, threads
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.errors import NoReply
+from pgctl.primitives.errors import NoReply, NotSent
 from pgctl.primitives.net import Tls
-from pgctl.primitives.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds, show_list
 
 PRODUCT = "ZooKeeper"
 _SERVER_LINE = r"(?m)^(server\.\d+)=(\[[^\]]+\]|[^:]+):[^;\n]*?(:observer)?(?:;(?:.*:)?(\d+))?$"
 """Matches `server.1=zk1:2888:3888:participant;0.0.0.0:2181`. It captures the name, host, `:observer` and client port."""
-_SERVING_VOTER_LINE = r"Mode: (leader|follower|standalone)"
+_SERVING_VOTER_LINE = r"Mode: (leader|follower)"
 """Matches the line by which a voting server says, in its answer to `srvr`, that it serves clients."""
 
 Address = tuple[str, int]
@@ -43,6 +44,8 @@ class Answer(NamedTuple):
 
     text: str = ""
     problem: str = ""
+    health: Health = Health.UNCHECKED
+    """What the `problem` means, if other servers do answer."""
 
 
 def poll(session: ZookeeperSession, options: Mapping[str, Any], clock: Clock, end: Instant) -> DcsServers:
@@ -53,16 +56,32 @@ def poll(session: ZookeeperSession, options: Mapping[str, Any], clock: Clock, en
     configured_addresses = _parse_hosts(options["hosts"])
     config_bytes, _ = config_node
     voters = read_voters((config_bytes or b"").decode(errors="replace"))
-    if not voters:  # a standalone server, which has just answered
-        address = addresses.join(*configured_addresses[0])
-        hosts = tuple(host for host, _ in configured_addresses)
-        return DcsServers(PRODUCT, (DcsServer(name=address, address=address, health=Health.UP, hosts=hosts),))
+    if not voters:
+        return _standalone(configured_addresses)
     address_by_voter = _client_addresses(voters, configured_addresses)
-    send_srvr = partial(_send_srvr, _tls_settings(options), store.health_check_timeout(end, clock))
+    send_srvr = partial(
+        _send_srvr, _tls_settings(options), store.health_check_timeout(end, clock), Seconds(end - clock.now())
+    )
     targets = set(address_by_voter.values())
     answers = dict(threads.as_completed(send_srvr, targets, "zookeeper server", max_parallel=len(address_by_voter) + 1))
     answers_by_voter = {voter: (target, answers[target]) for voter, target in address_by_voter.items()}
     return judge(voters, answers_by_voter)
+
+
+def _standalone(configured_addresses: Sequence[Address]) -> DcsServers:
+    """Returns the server that has just answered, and has no ensemble. Any other server in `hosts` then has other data."""
+    first_host, first_port = configured_addresses[0]
+    address = addresses.join(first_host, first_port)
+    server = DcsServer(address, address, Health.UP, hosts=tuple(host for host, _ in configured_addresses))
+    aliases = placement.addresses_of(first_host)
+    if all(port == first_port and placement.addresses_of(host) & aliases for host, port in configured_addresses):
+        return DcsServers(PRODUCT, (server,))
+    contradiction = Contradiction(
+        "the servers in zookeeper.hosts are not one ensemble",
+        f"it names {show_list([addresses.join(*each) for each in configured_addresses])}, and one of them runs standalone",
+        "list all servers in the zoo.cfg of each, or name only one in zookeeper.hosts",
+    )
+    return DcsServers(PRODUCT, (server,), contradictions=(contradiction,))
 
 
 def _parse_hosts(hosts: str) -> list[Address]:
@@ -109,17 +128,24 @@ def _tls_settings(options: Mapping[str, Any]) -> Tls | None:
     )
 
 
-def _send_srvr(tls: Tls | None, timeout: Seconds, address: Address) -> tuple[Address, Answer]:
+def _send_srvr(tls: Tls | None, connect_timeout: Seconds, timeout: Seconds, address: Address) -> tuple[Address, Answer]:
+    """Asks one server. One that accepts the connection may only be slow, so it gets all of the time."""
     try:
-        return address, Answer(net.read_reply(*address, b"srvr", tls, timeout).decode(errors="replace"))
+        reply = net.read_reply(*address, b"srvr", tls, timeout, connect_timeout=connect_timeout)
+    except NotSent as error:
+        return address, Answer(problem=error.detail, health=Health.DOWN)
     except NoReply as error:
-        return address, Answer(problem=error.detail)
+        if isinstance(error.__cause__, ssl.SSLError):
+            return address, Answer(problem=f"TLS with {addresses.join(*address)} fails: {error.detail}")
+        problem = f"it accepts a connection, and gives no answer: {error.detail}"
+        return address, Answer(problem=problem, health=Health.IN_DOUBT)
+    return address, Answer(reply.decode(errors="replace"))
 
 
 def judge(voters: Sequence[Voter], answers: Mapping[Voter, tuple[Address, Answer]]) -> DcsServers:
     """Returns the voting servers with their health. Pure.
 
-    A server without an answer counts as down only if another one has answered, because `srvr` may be blocked for all.
+    A missing answer counts only if another server has answered, because `srvr` may be blocked for all.
     """
     is_srvr_allowed = any(re.search(_SERVING_VOTER_LINE, answer.text) for _, answer in answers.values())
     servers = []
@@ -131,7 +157,15 @@ def judge(voters: Sequence[Voter], answers: Mapping[Voter, tuple[Address, Answer
         else:
             why = f"zookeeper.hosts does not name {voter.host}"
             servers.append(DcsServer(voter.host, voter.host, Health.UNCHECKED, why, hosts=(voter.host,)))
-    return DcsServers(PRODUCT, tuple(servers))
+    leaders = [addresses.join(*address) for address, answer in answers.values() if "Mode: leader" in answer.text]
+    if len(leaders) < 2:
+        return DcsServers(PRODUCT, tuple(servers))
+    contradiction = Contradiction(
+        "ZooKeeper has more than one leader",
+        f"each of {show_list(leaders)} says that it is the leader",
+        "if that lasts, compare the lists of servers in their zoo.cfg",
+    )
+    return DcsServers(PRODUCT, tuple(servers), contradictions=(contradiction,))
 
 
 def _judge_answer(answer: Answer, is_srvr_allowed: bool) -> tuple[Health, str]:
@@ -139,6 +173,8 @@ def _judge_answer(answer: Answer, is_srvr_allowed: bool) -> tuple[Health, str]:
         return Health.UP, ""
     if "not currently serving" in answer.text or "Mode: read-only" in answer.text:
         return Health.DOWN, "it is not part of a quorum"
-    if answer.problem and is_srvr_allowed:
-        return Health.DOWN, answer.problem
+    if "Mode: standalone" in answer.text:
+        return Health.DOWN, "it runs standalone, outside the ensemble"
+    if answer.problem and (is_srvr_allowed or answer.health is Health.UNCHECKED):
+        return answer.health, answer.problem
     return Health.UNCHECKED, "ZooKeeper does not answer the four-letter word srvr"

@@ -10,12 +10,12 @@ class Health(StrEnum):
 
     UP = "up"
     DOWN = "down"
-    IN_DOUBT = "in doubt"  # it seemed to be up a moment ago, and gives no sign of that now
+    IN_DOUBT = "in doubt"  # it is slow or lost: it should show that it works, and does not
     UNCHECKED = "unchecked"  # the caller has no way to ask
 
 
 class DcsServer(NamedTuple):
-    """One server that counts for the quorum. `why` explains any health but UP."""
+    """One server that counts for the quorum. `why` explains any health but UP, or what is wrong although it is up."""
 
     name: str
     address: str
@@ -36,6 +36,14 @@ class DcsServer(NamedTuple):
         return any(name in names for name in (self.name, *self.members))
 
 
+class Contradiction(NamedTuple):
+    """Something that a poll has seen, and that does not fit the DCS's own list of its servers."""
+
+    problem: str
+    evidence: str
+    remedy: str
+
+
 class DcsServers(NamedTuple):
     """The servers of a DCS. There are none if they are `unknown`, and for a DCS that is a file."""
 
@@ -43,14 +51,34 @@ class DcsServers(NamedTuple):
     servers: tuple[DcsServer, ...] = ()
     unknown: str | None = None
     """Why the servers could not be listed."""
+    removed: tuple[DcsServer, ...] = ()
+    """Servers that are down, and that the DCS has taken off its list by itself. They no longer count for the quorum."""
+    contradictions: tuple[Contradiction, ...] = ()
 
     @property
     def quorum(self) -> int:
         return len(self.servers) // 2 + 1
 
+    @property
+    def tolerated_failures(self) -> int:
+        """How many more servers may certainly fail without a loss of the quorum. It is negative if that is not proven."""
+        return len(self.with_health(Health.UP)) - self.quorum
+
+    @property
+    def tolerated_failures_at_best(self) -> int:
+        """The same, if every server works that is not known to be down."""
+        return len(self.servers) - len(self.with_health(Health.DOWN)) - self.quorum
+
     def with_health(self, *healths: Health, without: Collection[str] = ()) -> tuple[DcsServer, ...]:
         """Returns the servers of these healths, except those on the named hosts."""
         return tuple(server for server in self.servers if server.health in healths and not server.is_lost_with(without))
+
+
+def show_tolerated_failures(count: int, *, has_lost_one: bool) -> str:
+    """Returns the words that say how many more servers may fail."""
+    if count < 1:
+        return "no other may fail" if has_lost_one else "none may fail"
+    return "any one may fail" if count == 1 else f"any {count} may fail"
 
 
 NOT_REPLICATED = DcsServers()

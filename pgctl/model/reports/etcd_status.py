@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from pgctl.model.reports.dcs_servers import show_tolerated_failures
 from pgctl.primitives.units import show_bytes
 
 _CANNOT_FOLLOW = "{member.version} runs on {member.name}, and etcd {installed} cannot follow it: install {needed} first"
@@ -48,10 +49,7 @@ def describe_tolerance(members: Sequence[EtcdStatus]) -> str:
     """Says how many more etcd members may fail without a loss of quorum, and which do not answer."""
     unreachable = [member.name for member in members if member.problem]
     tolerated_failures = (len(members) - 1) // 2 - len(unreachable)
-    if tolerated_failures < 1:
-        may_fail = "no other may fail" if unreachable else "none may fail"
-    else:
-        may_fail = "any one may fail" if tolerated_failures == 1 else f"any {tolerated_failures} may fail"
+    may_fail = show_tolerated_failures(tolerated_failures, has_lost_one=bool(unreachable))
     verb = "is" if len(unreachable) == 1 else "are"
     unreachable_note = f"{', '.join(unreachable)} {verb} unreachable, " if unreachable else ""
     noun = "member" if len(members) == 1 else "members"

@@ -92,7 +92,13 @@ def test_a_refused_connection_may_be_an_agent_that_has_ended():
     assert [finding.check for finding in verdict.needs_person] == ["agent"]
 
 
-@pytest.mark.parametrize(("age", "line"), [(0, "3 of 3 members"), (20, "2 of 3 members, 20 s ago; unknown on c")])
+@pytest.mark.parametrize(
+    ("age", "line"),
+    [
+        (0, "3 of 3 members; any one may fail"),
+        (20, "2 of 3 members, 20 s ago; unknown on c; not checked whether one may fail"),
+    ],
+)
 def test_an_old_poll_of_etcd_does_not_vouch_for_a_silent_host(age, line):
     verdict = judge.judge(
         read(healthy(), lost="c", etcd_members=tuple(EtcdStatus(name, "") for name in "abc"), dcs_poll_age=age)

@@ -26,7 +26,13 @@ SYNCHRONOUS = {"settings": Settings(synchronous_mode=SyncMode.ON), "sync": SyncS
 def consul(hosts, healths):
     """A server on each of the hosts, of which a, b and c are those of the members."""
     servers = (
-        DcsServer(f"consul-{host}", host, HEALTHS[health], "it is so", members=(host,) if host in "abc" else ())
+        DcsServer(
+            f"consul-{host}",
+            host,
+            HEALTHS[health],
+            "" if health == "+" else "it is so",
+            members=(host,) if host in "abc" else (),
+        )
         for host, health in zip(hosts, healths, strict=True)
     )
     return DcsServers("Consul", tuple(servers))
@@ -54,12 +60,14 @@ def checks(verdict):
         ("abc", "++-", "not possible if the host of a is lost: Consul would lose its quorum: 1 of its 3", False, ["vote"]),
         ("abc", "-++", "ready", False, ["vote"]),
         ("abcxy", "++++-", "ready", False, ["vote"]),
-        ("abc", "++?", "unknown: it needs Consul on c", False, []),
+        ("abc", "++?", "unknown: it needs Consul on c", False, ["vote"]),
         ("abc", "   ", "ready", True, []),
         ("ab", "  ", "not possible if the host of a is lost", False, ["quorum"]),
         ("a", "+", "not possible if the host of a is lost", False, ["quorum"]),
         ("x", "+", "ready", False, []),
+        ("xy", "++", "ready", False, ["quorum"]),
         ("xyz", "+++", "ready", False, []),
+        ("xyz", "++?", "ready", True, ["vote"]),
         ("xyz", "++-", "ready", True, ["vote"]),
     ],
 )
@@ -78,6 +86,47 @@ def test_a_host_stays_up_if_the_dcs_needs_it(healths, name, may):
     reading = read(healthy(), dcs=consul("abc", healths))
     assert (not reboot.blockers(reading, name)) is may
     assert not reboot.unchecked_blockers(reading, name)
+
+
+@pytest.mark.parametrize(
+    ("healths", "text"),
+    [
+        ("+", "1 of 1 members; none may fail"),
+        ("++", "2 of 2 members; none may fail"),
+        ("++++", "4 of 4 members; any one may fail"),
+        ("+++++", "5 of 5 members; any 2 may fail"),
+        ("+++--", "3 of 5 members; no other may fail"),
+        ("++++ ", "4 of 5 members; not checked on consul-z; any one may fail"),
+        ("++ ", "2 of 3 members; not checked on consul-x; not checked whether one may fail"),
+    ],
+)
+def test_status_says_how_many_failures_the_dcs_is_proven_to_survive(healths, text):
+    assert ("Consul", text) in judge.judge(read(healthy(), dcs=consul("vwxyz"[: len(healths)], healths))).lines
+
+
+def test_a_single_server_of_the_dcs_is_a_warning_unless_all_runs_on_one_host():
+    cluster = healthy()
+    verdict = judge.judge(read(cluster, dcs=consul("x", "+")))
+    assert [finding.problem for finding in verdict.advice] == ["Consul has only one member"]
+    on_one_host = tuple(member._replace(conn_url=f"postgres://h:{port}") for port, member in enumerate(cluster.members, 1))
+    assert not judge.judge(read(cluster._replace(members=on_one_host), dcs=consul("x", "+"))).advice
+
+
+def test_a_server_that_the_dcs_has_removed_is_still_reported():
+    dcs = consul("abc", "++-")
+    reading = read(healthy(), dcs=dcs._replace(servers=dcs.servers[:2], removed=dcs.servers[2:]))
+    verdict = judge.judge(reading)
+    assert [finding.problem for finding in verdict.needs_person] == ["Consul on c is down"]
+    assert ("Consul", "2 of 2 members; no other may fail") in verdict.lines
+    assert reboot.blockers(reading, "b") and not reboot.blockers(reading, "c")
+
+
+def test_a_working_server_that_does_not_answer_here_is_a_warning():
+    dcs = consul("abc", "+++")
+    verdict = judge.judge(read(healthy(), dcs=dcs._replace(servers=(*dcs.servers[:2], dcs.servers[2]._replace(why="slow")))))
+    assert verdict.level is Level.HEALTHY and [finding.problem for finding in verdict.advice] == [
+        "Consul on c does not answer"
+    ]
 
 
 def test_an_unchecked_quorum_is_named_everywhere_and_is_no_alarm():

@@ -87,7 +87,7 @@ def test_a_primary_that_commits_nothing_is_down(own, why):
 def test_a_lost_etcd_member_is_a_problem_and_too_few_are_a_risk():
     votes = (EtcdStatus("a", ""), EtcdStatus("b", ""), EtcdStatus("c", "", "timed out"))
     verdict = judge.judge(read(healthy(), etcd_members=votes))
-    assert checks(verdict.problems) == ["vote c"] and ("etcd", "2 of 3 members") in verdict.lines
+    assert checks(verdict.problems) == ["vote c"] and ("etcd", "2 of 3 members; no other may fail") in verdict.lines
     verdict = judge.judge(read(healthy(), etcd_members=votes[:2]))
     assert (verdict.problems, checks(verdict.risks)) == ((), ["vote"])
 
