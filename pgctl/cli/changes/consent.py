@@ -43,11 +43,19 @@ def ask_with_members(context: CommandContext, announcement: Announcement) -> Non
     ask_with_steps(context, announcement)
 
 
-def obtain(context: CommandContext, propose: Callable[[], Proposal[P]], *, force: bool, ask: Ask = ask_with_members) -> P:
+def obtain(
+    context: CommandContext,
+    propose: Callable[[], Proposal[P]],
+    *,
+    force: bool,
+    ask: Ask = ask_with_members,
+    always_shows_steps: bool = False,
+) -> P:
     """Returns the plan to which the user has consented, made from a reading that is younger than the answer.
 
-    Nobody is asked with `force`, or if the announcement has no question. Raises what `propose` and `ask` raise, and
-    RequestRefused if the answer no longer covers the change and nobody can be asked again.
+    Nobody is asked with `force`, or if the announcement has no question. With `always_shows_steps` its steps are printed
+    even then. Raises what `propose` and `ask` raise, and RequestRefused if the answer no longer covers the change and
+    nobody can be asked again.
     """
     proposal = propose()
     while not force and proposal.announcement.question:
@@ -66,6 +74,8 @@ def obtain(context: CommandContext, propose: Callable[[], Proposal[P]], *, force
                 hint="Run the command again.",
             )
         context.warn(f"the cluster has changed while the question waited: {reasons}")
+    if always_shows_steps:
+        context.print_message(*proposal.announcement.lines)
     context.warn(*proposal.announcement.warnings)
     return _proceed(context, proposal)
 

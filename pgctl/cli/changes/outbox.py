@@ -45,6 +45,11 @@ class Outbox:
         self._current = Entry(change)
         self.entries.append(self._current)
 
+    def follow(self, change: Change) -> None:
+        """Says that the command waits for a change that is under way without a request of its own, until it is settled."""
+        self.begin(change)
+        self.entries[-1].requests.append(Request("the cluster", Outcome.UNDER_WAY))
+
     def advise(self, advice: str) -> None:
         """Replaces the advice of the present change, as when it is too late to withdraw it."""
         if self._current is not None:
