@@ -21,8 +21,9 @@ from pgctl.model.stored.membership import is_streaming
 from pgctl.model.wal import lsns, replay
 from pgctl.primitives.units import show_bytes, show_duration, show_list
 
-NOTABLE_WAL = 1024**2
+_NOTABLE_WAL = 1024**2
 """A candidate's replay is listed as a step of its own from this many bytes on."""
+_WAL_PAGE = 8192
 _MAX_UNCERTAINTY_S = 5.0
 """A measured downtime predicts the next one only if its bounds are at most so many seconds apart."""
 
@@ -96,13 +97,14 @@ def _loss_of_switchover(cluster: Cluster, statuses: Mapping[str, PeerStatus], lo
 
 
 def _wal_costs_of_failover(cluster: Cluster, statuses: Mapping[str, PeerStatus], candidate: str) -> tuple[Cost, ...]:
-    """Returns the WAL that a failover would lose. Under load that figure always moves, so it may double."""
+    """Returns the WAL that a failover would lose. While a leader runs that figure always moves, so it may double."""
     status = statuses.get(candidate)
     if status is None or not status.reachable or status.lsn is None:
         return (Cost("the loss of an unknown amount of WAL"),)
     lag = _lag(cluster, statuses, candidate)
     lost_bytes = lag.receive or lag.at_least or 0
-    return (Cost(f"the loss of the WAL that {candidate} lacks", lost_bytes, margin=max(lost_bytes, NOTABLE_WAL)),)
+    margin = lost_bytes + _WAL_PAGE if cluster.leader is not None else 0
+    return (Cost(f"the loss of the WAL that {candidate} lacks", lost_bytes, margin),)
 
 
 def _wal_loss_of_failover(cluster: Cluster, statuses: Mapping[str, PeerStatus], candidate: str) -> str:
@@ -184,7 +186,7 @@ def _replays_beforehand(
 def backlogs(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> dict[str, int]:
     """Returns the bytes that each possible new leader has yet to replay, if they are worth a mention."""
     sizes = {status.name: replay.backlog(status.lsn, status.replayed) for status in _candidates(cluster, request, statuses)}
-    return {name: size for name, size in sizes.items() if size >= NOTABLE_WAL}
+    return {name: size for name, size in sizes.items() if size >= _NOTABLE_WAL}
 
 
 def of_restart(
@@ -285,7 +287,7 @@ def describe_new_leader(cluster: Cluster, request: FailoverRequest, statuses: Ma
 def _replay_step(candidate: PeerStatus) -> tuple[str, ...]:
     """Returns the step in which the candidate replays its backlog before a switchover, if that is worth a mention."""
     backlog_bytes = replay.backlog(candidate.lsn, candidate.replayed)
-    if backlog_bytes < NOTABLE_WAL:
+    if backlog_bytes < _NOTABLE_WAL:
         return ()
     return (f"{candidate.name} will first replay {show_bytes(backlog_bytes)} of WAL, while writes continue.",)
 

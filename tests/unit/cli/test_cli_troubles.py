@@ -186,7 +186,7 @@ CHANGES_THAT_MATTER = (
     ("switchover b", (), b_takes_over, "is not possible"),
     ("switchover b", (), primary_is_lost, "there is no leader to switch over from"),
     ("failover b", (primary_is_lost,), a_returns, "the leader of prod has changed from none to a"),
-    ("failover c", (), lambda prod: prod.member("c", lag=8 * 1024**2), "the loss of the WAL that c lacks has grown"),
+    ("failover c", (), c_falls_behind, "the loss of the WAL that c lacks has grown"),
     ("restart b", (), b_takes_over, "the restart of the leader b"),
     ("restart b", (), c_is_lost, "a restart while c is out of service"),
     ("reinit b", (), b_takes_over, "b is the leader"),

@@ -7,7 +7,6 @@ import click
 from pgctl.cli import options, patronictl, watch
 from pgctl.cli.changes import consent
 from pgctl.cli.changes.consent import Proposal
-from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
@@ -53,16 +52,15 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
             "removal",
             question="" if confirm is not None else _QUESTIONS[0],
             costs=(Cost(f"the removal of a cluster that {current.leader_name} leads"),) if current.leader else (),
-            changes=("the removal of its other keys",),
             if_unfinished="The same command removes the rest.",
             cluster=current,
         )
         return Proposal(announcement, current)
 
     current = consent.obtain(context, propose, force=False, ask=_ask_to_remove)
-    # The keys are deleted one at a time, and these titles are printed only if the command ends halfway.
-    context.outbox.begin(Change(f"the removal of some keys of {current.scope}"))
-    return render(current, context.store(current.scope).remove_cluster(budget=context.budget()))
+    with context.outbox.carrying_out(f"the removal of {current.scope}"):
+        key_count = context.store(current.scope).remove_cluster(budget=context.budget())
+    return render(current, key_count)
 
 
 def _show_members(context: CommandContext, cluster: Cluster) -> None:
