@@ -11,6 +11,7 @@ from pgctl.ha import irreversible, superseded
 from pgctl.ha.actions import data, standby_cluster
 from pgctl.ha.failover import crash_recovery
 from pgctl.ha.failover.failsafe import Topology
+from pgctl.ha.irreversible import Withheld
 from pgctl.ha.reporting import callbacks, own_events
 from pgctl.ha.rules.job import INTERRUPTION, KEEPING_CLOSED, WITHHOLDING
 from pgctl.ha.rules.tables import Rulebook
@@ -30,6 +31,7 @@ from pgctl.ha.types.effects import (
     WriteConf,
     WriteFailsafe,
 )
+from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan, Rule
 from pgctl.ha.types.view import Decision, MemberRequest, View
@@ -50,9 +52,9 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
     rule, passed_over = rules.match(rulebook.rows_for(view), view)
     plan = rule.then(view)
     # A plan is held back if it could lose data, or would accept writes while the cluster at a second site may do so.
-    if objection := _first_objection(view, plan):
+    if withheld := _first_objection(view, plan, rulebook):
         rule = WITHHOLDING
-        plan = data.withhold(view, objection)
+        plan = data.withhold(view, withheld)
     elif objection := superseded.objection(view, plan.effects):
         rule = KEEPING_CLOSED
         plan = standby_cluster.keep_closed(view, plan, objection)
@@ -64,7 +66,7 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
     memory = _remember_effects(plan.memory or view.memory, plan.effects)
     memory = memory.put(own_events.record_effects(view, rule.id, plan.effects, plan.reason or rule.sentence))
     callback_effects, memory = callbacks.changes(view, memory, plan.effects)
-    permitted_effects = (irreversible.permit(view, effect) for effect in plan.effects)
+    permitted_effects = (irreversible.permit(view, effect, rulebook.cases) for effect in plan.effects)
     rule_effects = (_with_origin(effect, rule.id, view.member_request) for effect in permitted_effects)
     return Decision(
         rule=rule.id,
@@ -81,11 +83,12 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
     )
 
 
-def _first_objection(view: View, plan: Plan) -> str | None:
+def _first_objection(view: View, plan: Plan, rulebook: Rulebook) -> Withheld | None:
     """Returns why an effect of the plan that cannot be undone must wait, or None if none must."""
     for effect in plan.effects:
-        if objection := irreversible.objection(view, effect):
-            return objection
+        if objection := irreversible.objection(view, effect, rulebook.cases):
+            is_repair = isinstance(effect, StartJob) and isinstance(effect.job, Rebuild | Rewind)
+            return Withheld(view.began(view.recall(Withheld).since), objection, is_repair)
     return None
 
 

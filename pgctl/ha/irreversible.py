@@ -1,8 +1,11 @@
-"""This is the gate for every effect that cannot be undone: replacing, rewinding or removing data, and dropping a slot.
+"""This is the gate for every effect that cannot be undone: giving up data, dropping a slot, and accepting writes.
 
 `decide` passes every effect of every rule through `objection`, so no rule can bypass the gate. A decision that the gate
 holds back is reported as rule job.45. The functions that remove data take a `Permission`, which only `permit` issues, so no
 job can bypass the gate either.
+
+Each kind of job has its own *case*, which says when it may begin. The core's are in `CASES`, and a feature's in its
+`Extension`. A job without one is held back, even if it is derived from a job that has one.
 
 The gate opens only on evidence that nothing is lost. As long as something is unknown it stays closed, and no timeout opens
 it. An operator can override it for a reinitialization, by accepting the loss.
@@ -25,47 +28,56 @@ instead. These conditions ensure that:
 * The data that a clone has replaced is kept until the clone has as much WAL as that data had.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
-from typing import NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from pgctl.ha.replication import divergence, own_data, upstreams
 from pgctl.ha.slots import droppable
 from pgctl.ha.sync import release as sync_release
+from pgctl.ha.types import jobs
 from pgctl.ha.types.effects import Answer, RemoveReplacedData, Request, SetSlots, StartJob
-from pgctl.ha.types.jobs import Owns, Rebuild, Rewind
-from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
+from pgctl.ha.types.jobs import Job, Owns, Rebuild, Rewind
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.server.permissions import Permission, Removal
 from pgctl.model.server.server_config import SlotPlan
-from pgctl.model.server.server_state import KeptData, ReplacedData, WalEnd
+from pgctl.model.server.server_state import KeptData, Phase, ReplacedData, WalEnd
 from pgctl.model.stored.sync import parse_sync_names, truncated_name
 from pgctl.model.wal import timelines
 from pgctl.primitives.units import Instant
 
+_UNREAD = "the DCS cannot be read"
 _BASE_BACKUP = ("basebackup",)
 REPORTED_AFTER = 3.0
 """A wait for evidence is reported after this many seconds. A leader that is alive releases a standby sooner."""
 
 
+J = TypeVar("J", bound=Job)
+Case = Callable[[View, J], str | None]
+"""Returns why a job must not begin now, or None if it may."""
+Cases = Mapping[type[Job], Case[Any]]
+
+
 class Withheld(NamedTuple):
-    """The agent remembers since when the gate has held back a job that gives up the data here, and the latest reason."""
+    """The agent remembers since when the gate has held back a job, and the latest reason."""
 
     since: Instant | None = None
     """`actions.data.withhold` sets this when the gate first objects, and `observe_withheld` clears it."""
     objection: str = ""
+    is_repair: bool = True
+    """The job is a clone or a rewind, which waits for as long as it takes. A reinitialization can override the gate."""
 
 
-def objection(view: View, effect: Request[Answer]) -> str | None:
+def objection(view: View, effect: Request[Answer], cases: Cases) -> str | None:
     """Returns why the effect must not be carried out now. Returns None if it is safe, or if it destroys nothing."""
     match effect:
-        case StartJob(Rebuild(loss_accepted=True)):
-            return None
-        case StartJob(Rebuild() | Rewind() as job):
-            return _why_keep_data(view, job) if was_read(view) else "the DCS cannot be read"
+        case StartJob(job):
+            case = cases.get(type(job))
+            return case(view, job) if case is not None else f'nothing says when the job "{job.name}" is safe'
         case RemoveReplacedData():
-            return _why_keep_replaced_data(view)
+            return why_keep_replaced_data(view)
         case SetSlots(SlotPlan(drop=names)) if names:
-            return _why_keep_slots(view, names) if was_read(view) else "the DCS cannot be read"
+            return _why_keep_slots(view, names) if was_read(view) else _UNREAD
     return None
 
 
@@ -79,12 +91,12 @@ class _Granted(Permission):
         return removal is self.removal
 
 
-def permit(view: View, effect: Request[Answer]) -> Request[Answer]:
+def permit(view: View, effect: Request[Answer], cases: Cases) -> Request[Answer]:
     """Returns the effect with the permission to remove data, if it needs one and the gate has no objection."""
     match effect:
-        case StartJob(job) if job.may_delete_first and objection(view, effect) is None:
+        case StartJob(job) if job.may_delete_first and objection(view, effect, cases) is None:
             return StartJob(replace(job, permission=_Granted(Removal.PRESENT_DATA)))
-        case RemoveReplacedData() if objection(view, effect) is None:
+        case RemoveReplacedData() if objection(view, effect, cases) is None:
             return RemoveReplacedData(_Granted(Removal.REPLACED_DATA))
     return effect
 
@@ -97,14 +109,54 @@ def _why_keep_slots(view: ReadView, names: Collection[str]) -> str | None:
     return None
 
 
+# --- the cases of jobs ------------------------------------------------------------------------------------------------
+
+
+def harmless(_view: View, _job: Job) -> None:
+    """This is the case of a job that gives up no data, and opens no server for writes."""
+
+
+def after_reading(case: Callable[[ReadView, J], str | None]) -> Case[J]:
+    """Returns the case with the further condition that this cycle has read the DCS."""
+    return lambda view, job: case(view, job) if was_read(view) else _UNREAD
+
+
+def _why_not_bootstrap(view: ReadView, _job: jobs.Bootstrap) -> str | None:
+    """An unfinished bootstrap is begun again, which is safe as long as the DCS knows no cluster."""
+    if view.cluster.known_identifier or view.another_leads:
+        return "the cluster exists already"
+    return None if view.server.phase is Phase.EMPTY or view.server.unfinished else "the data directory is not empty"
+
+
+def _why_not_clone(view: View, _job: jobs.Clone) -> str | None:
+    return None if view.server.phase is Phase.EMPTY else "the data directory is not empty"
+
+
+def _why_not_rebuild(view: View, job: Rebuild) -> str | None:
+    return None if job.loss_accepted else after_reading(_why_keep_data)(view, job)
+
+
+def _why_not_open_for_writes(view: View, _job: Job) -> str | None:
+    """The lease is checked later, by the driver and by the job, because the same decision may first acquire the lock."""
+    return f"{view.cluster.leader_name} is the leader" if was_read(view) and view.another_leads else None
+
+
+def _why_not_restart(view: View, job: jobs.Restart) -> str | None:
+    """A server that accepts writes already is not opened by its restart. In a pause it need not be the leader's."""
+    opens_for_writes = job.primary and view.server.phase is not Phase.PRIMARY
+    return _why_not_open_for_writes(view, job) if opens_for_writes else None
+
+
+def _why_not_run_standby(_view: View, job: jobs.StartStandby | jobs.CopySlots | jobs.ReplayRepositories) -> str | None:
+    return None if job.conf.standby else "its configuration is that of a primary"
+
+
 # --- the data of this member ------------------------------------------------------------------------------------------
 
 
 def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
     """Returns why the job must not replace or rewind the data here, or None if it may."""
     leader = view.cluster.leader_name
-    if leader is None:
-        return "there is no leader, so no other member is known to have its commits"
     # After pg_resetwal on the leader this data may be the only copy of some commits. A job that is marked `only_copy` keeps
     # the old data directory instead of deleting it. Such a job may proceed, if an operator has requested it.
     keeps_old_data_on_request = isinstance(job, Rebuild) and job.requested and job.only_copy
@@ -115,26 +167,32 @@ def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
         return None if job.source is None or job.source.remote else "it is the leader"
 
     copies_from_leader = job.source is not None and (job.source.name == leader or job.source.remote)
-    if _is_listed_in_sync(view) and not _may_replace_listed_data(view, job, copies_from_leader=copies_from_leader):
-        return f"{leader} has not released it from synchronous replication, so it may be the only other copy"
-    if view.may_join_sync:
-        return f"{leader} may be making it a synchronous standby"
-    leader_has_answered = view.upstream_history is not None
-    if not copies_from_leader and not leader_has_answered:
-        return f"{leader} does not answer, so no other member is known to have its commits"
-    return None
-
-
-def _may_replace_listed_data(view: ReadView, job: Rebuild | Rewind, *, copies_from_leader: bool) -> bool:
-    """Returns whether the job may replace or rewind the data although `/sync` lists this member.
-
-    That is allowed only in strict mode, if the leader has no other standby to list instead. The job must then copy the
-    leader's live data, because another replica method may restore an old backup that lacks WAL which this member confirmed.
-    """
+    # Another replica method may restore an old backup, which lacks WAL that this member has confirmed.
     copies_live_data = isinstance(job, Rewind) or job.conf.create_replica_methods == _BASE_BACKUP
-    keeps_confirmed_wal = copies_from_leader and copies_live_data
+    if (reason := why_needed_as_copy(view, may_stay_listed=copies_from_leader and copies_live_data)) is not None:
+        return reason
+    leader_has_answered = view.upstream_history is not None
+    return None if copies_from_leader or leader_has_answered else why_leader_is_no_evidence(view)
+
+
+def why_needed_as_copy(view: ReadView, *, may_stay_listed: bool) -> str | None:
+    """Returns why the cluster relies on the commits that this member has, by the DCS and the leader's settings, or None.
+
+    In strict mode, a leader without another standby never releases this one. With `may_stay_listed` that is no objection.
+    """
+    leader = view.cluster.leader_name
+    if leader is None:
+        return "there is no leader, so no other member is known to have its commits"
+    if view.leads:
+        return "it is the leader"
     is_never_released = sync_release.irreplaceable(view.cluster, view.me)
-    return is_never_released and keeps_confirmed_wal
+    if _is_listed_in_sync(view) and not (may_stay_listed and is_never_released):
+        return f"{leader} has not released it from synchronous replication, so it may be the only other copy"
+    return f"{leader} may be making it a synchronous standby" if view.may_join_sync else None
+
+
+def why_leader_is_no_evidence(view: ReadView) -> str:
+    return f"{view.cluster.leader_name} does not answer, so no other member is known to have its commits"
 
 
 def may_be_in_sync_names(sync_names: str | None, member: str) -> bool:
@@ -172,16 +230,16 @@ def wal_to_replace(view: View) -> WalEnd | None:
 
 def observe_withheld(view: View) -> Withheld:
     """Returns the memory of a job that the gate holds back. It is cleared when a job begins, or when none is needed."""
-    reinit_requested = isinstance(view.member_request, ReinitRequest)
-    data_is_in_use = view.follows or view.leads
-    needs_no_job = data_is_in_use and not reinit_requested
-    return Withheld() if view.job is not None or needs_no_job else view.recall(Withheld)
+    withheld = view.recall(Withheld)
+    is_requested = view.member_request is not None and view.member_request.replaces_data
+    needs_repair = withheld.is_repair and not (view.follows or view.leads)
+    return withheld if view.job is None and (is_requested or needs_repair) else Withheld()
 
 
 def long_wait_message(view: View) -> str | None:
-    """Returns a message for the operator if the gate has held back a job for longer than usual, or else None."""
+    """Returns a message for the operator if the gate has held back a clone or rewind for longer than usual, or else None."""
     withheld = view.recall(Withheld)
-    if withheld.since is None or view.since(withheld.since) < REPORTED_AFTER:
+    if not withheld.is_repair or withheld.since is None or view.since(withheld.since) < REPORTED_AFTER:
         return None
     scope = "CLUSTER" if view.last_read is None else view.last_read.scope
     override = f"pgctl reinit {scope} {view.me} --accept-data-loss"
@@ -191,7 +249,7 @@ def long_wait_message(view: View) -> str | None:
 # --- data that a clone has replaced -----------------------------------------------------------------------------------
 
 
-def _why_keep_replaced_data(view: View) -> str | None:
+def why_keep_replaced_data(view: View) -> str | None:
     """Returns why the data that a clone has replaced must not be removed yet, or None if it may."""
     server = view.server
     replaced = server.replaced_data
@@ -230,3 +288,20 @@ def copies_left_to_operator(view: View) -> list[KeptData]:
     if replaced is None or abandoned_data(view) is not None:
         return list(view.server.kept_data)
     return [copy for copy in view.server.kept_data if not replaced.matches(copy)]
+
+
+CASES: Cases = {
+    jobs.Bootstrap: after_reading(_why_not_bootstrap),
+    jobs.Clone: _why_not_clone,
+    jobs.Rebuild: _why_not_rebuild,
+    jobs.Rewind: after_reading(_why_keep_data),
+    jobs.RecoverBackup: after_reading(_why_not_open_for_writes),
+    jobs.Promote: after_reading(_why_not_open_for_writes),
+    jobs.StartPrimary: _why_not_open_for_writes,  # a leader in failsafe mode starts its server without the DCS
+    jobs.Restart: _why_not_restart,
+    jobs.StartStandby: _why_not_run_standby,
+    jobs.CopySlots: _why_not_run_standby,
+    jobs.ReplayRepositories: _why_not_run_standby,
+    jobs.Stop: harmless,
+}
+"""The cases of the core's jobs."""

@@ -183,7 +183,7 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
 def _awaits_start_or_reinit(view: ReadView, situation_now: Situation) -> bool:
     """Returns whether the server is down, is starting as a standby, or is about to be started or reinitialized."""
     may_be_reinitialized = situation_now in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING, Situation.RESTORED)
-    awaits_reinit = may_be_reinitialized and job_facts.reinit_requested(view)
+    awaits_reinit = may_be_reinitialized and job_facts.replacement_requested(view)
     restarts_in_pause = situation_now is Situation.RESTING and job_facts.restart_requested(view)
     awaits_start = restarts_in_pause and view.server.phase is Phase.DOWN
     is_recovering = situation_now is Situation.FOLLOW and _recovers_as_standby(view)
@@ -236,12 +236,12 @@ def _recovers_as_standby(view: ReadView) -> bool:
 
 
 def leader_sync_names(view: View) -> ReadLeaderSyncNames | None:
-    """Returns the question for the leader's synchronous_standby_names, if this standby is to be reinitialized.
+    """Returns the question for the leader's synchronous_standby_names, if the data of this standby are to be replaced.
 
     The leader may be about to list a standby in `/sync` as long as that standby streams. It first adds the name to
     synchronous_standby_names, and a standby that is named there must not give up its data.
     """
-    if not was_read(view) or not view.settings.synchronous or not job_facts.reinit_requested(view):
+    if not was_read(view) or not view.settings.synchronous or not job_facts.replacement_requested(view):
         return None
     streams_unlisted = view.server.replication_state == "streaming" and not view.cluster.sync.lists(view.me)
     leader = upstreams.leader_upstream(view) if streams_unlisted and view.another_leads else None

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.agent.rulebook import RULES
+from pgctl.backup.rules.jobs import Recover, RecoverRequest
 from pgctl.ha import decide, irreversible, readings
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import RETIRED
@@ -16,6 +17,7 @@ from pgctl.model.event_history import event_text, leader_change
 from pgctl.model.event_history.events import STOPS, EventHistory
 from pgctl.model.server.server_config import LogicalPlan, ServerConfig, SlotPlan
 from pgctl.model.wal import lsns
+from pgctl.model.wal.timelines import TimelineHistory
 from tests.scenarios import play, reader
 
 
@@ -183,7 +185,9 @@ def test_the_gate_permits_only_the_removals_that_were_asked_for_and_are_safe() -
             promised = replace(view, member_request=replace(view.member_request, keep_data=True))
             assert not permitted(decide.decide(promised, RULES))
         if decision.rule == "job.45":
-            assert irreversible.permit(view, e.StartJob(jobs.Rebuild())).job.permission is None
+            is_recovery = isinstance(view.member_request, RecoverRequest)
+            job = Recover(to=reader.MOMENT, line=TimelineHistory(1)) if is_recovery else jobs.Rebuild()
+            assert irreversible.permit(view, e.StartJob(job), RULES.cases).job.permission is None
     assert kinds == {"Rebuild", "Recover", "RemoveReplacedData"}
 
 

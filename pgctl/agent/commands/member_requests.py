@@ -124,9 +124,24 @@ class MemberRequests:
     def note_cycle(self, view: View, decision: Decision, job: JobState | None) -> None:
         """Remembers the job's state after a cycle, and whether that cycle has refused the current request."""
         self._job_after_cycle = job
-        self._refusal = next((effect.reason for effect in decision.effects if isinstance(effect, RefuseRequest)), None)
+        refusals = (effect.reason for effect in decision.effects if isinstance(effect, RefuseRequest))
+        self._refusal = next(refusals, None) or self._refusal_by_gate(view, decision.memory.of(Withheld))
         # A request may wait for the DCS to come back.
         self._contradiction = premises.against_request(self.current, view) if self.current and was_read(view) else None
+
+    def _refusal_by_gate(self, view: View, withheld: Withheld) -> str | None:
+        """Returns the gate's objection to a request that detaches this member, once that has waited long enough.
+
+        Such a member takes no part in an election, so it does not wait for a leader.
+        """
+        if self.current is None or not self.current.detaches or withheld.since is None:
+            return None
+        has_waited_enough = view.since(withheld.since) > view.settings.loop_wait + irreversible.REPORTED_AFTER
+        return (
+            f"{view.me} keeps its data, because {withheld.objection}"
+            if has_waited_enough or not view.another_leads
+            else None
+        )
 
     def find_reply(self, view: View, request_id: int, reply_for_job: Callable[[JobState], Reply | None]) -> Reply | None:
         """Returns the reply to a request, or None while it is not known. Once there is a job, `reply_for_job` decides.

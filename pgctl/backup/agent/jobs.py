@@ -154,6 +154,7 @@ def _restore_in_place(steps: Steps, job: Recover, restore: Restore) -> None:
     server = steps.server
     # Both the check of the archive and the restore take long, and the leader may be lost during either.
     _require_other_copy(steps, job, within=0.0)
+    steps.pass_point_of_no_return()
     steps.tell_state(State.CREATING_REPLICA)
     steps.stop_at_once()
     if steps.cancelled():

@@ -52,3 +52,4 @@ class RecoverRequest(MemberRequest):
     """The member has accepted it as the leader and only member, so it is for the whole cluster."""
     fulfilled_by = (Recover,)
     detaches = True
+    replaces_data = True

@@ -9,7 +9,7 @@ A recovery ends by beginning a new timeline. So the member first *claims* a free
 from dataclasses import replace
 from datetime import datetime
 
-from pgctl.backup.rules import catalog, served
+from pgctl.backup.rules import catalog, gate, served
 from pgctl.backup.rules.jobs import Recover, RecoverBeside, RecoverRequest
 from pgctl.ha.actions import lead as lead_actions
 from pgctl.ha.actions import reconcile, server_jobs, timeline_claim, waiting
@@ -21,7 +21,6 @@ from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.effects import RefuseRequest, StartJob
 from pgctl.ha.types.rule import Plan, fact, local_rule, rule
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.server.server_state import Phase
 
 
 @fact("point-in-time recovery is requested", "no point-in-time recovery is requested")
@@ -65,14 +64,9 @@ def recover(view: ReadView) -> Plan:
         timeline=timeline,
         leader=served.leader_upstream(view),
         conf=restored.conf(view),
-        other_members=_other_members(view) if _has_commits(view) else (),
+        other_members=_other_members(view) if gate.has_commits(view) else None,
     )
     return replace(_claim_timeline_and_start(view, job), reason=f"to {request.to.isoformat()}")
-
-
-def _has_commits(view: View) -> bool:
-    """Returns whether the data here may have commits that are in no archive. Data at a recovery target have none."""
-    return view.server.phase is not Phase.EMPTY and not view.server.restored_to
 
 
 def _other_members(view: ReadView) -> tuple[str, ...]:
@@ -167,4 +161,4 @@ RULES = (
     ),
 )
 
-EXTENSION = Extension(RULES)
+EXTENSION = Extension(RULES, cases=gate.CASES)

@@ -80,17 +80,16 @@ def with_request_options(view: View, job: Rebuild) -> Rebuild:
     return replace(job, requested=True, keep_data=request.keep_data, loss_accepted=request.loss_accepted)
 
 
-def withhold(view: View, objection: str) -> Plan:
+def withhold(view: View, withheld: Withheld) -> Plan:
     """Waits in place of a plan to which `irreversible` objects, and remembers since when.
 
     Meanwhile the member key asks the leader to remove this member from `/sync`.
     """
-    since = view.began(view.recall(Withheld).since)
-    view = replace(view, memory=view.memory.put(Withheld(since, objection)))
+    view = replace(view, memory=view.memory.put(withheld))
     may_follow = view.follows and not server_facts.diverged(view)
     plan = reconcile.standby_routine(view) if was_read(view) and may_follow else reconcile.publish_only(view)
     alarm = irreversible.long_wait_message(view) is not None
-    return replace(plan, wake_in=waiting.SOON, wake_on_members=True, reason=objection, alarm=alarm)
+    return replace(plan, wake_in=waiting.SOON, wake_on_members=True, reason=withheld.objection, alarm=alarm)
 
 
 def recover_alone(view: View) -> Plan:

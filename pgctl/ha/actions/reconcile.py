@@ -190,7 +190,7 @@ def report_as_leader(view: ReadView, role: str) -> tuple[Effects, Memory]:
 def remove_replaced_data(view: View) -> Effects:
     """Removes the data that a clone has replaced, once `irreversible` has no objection."""
     removal = RemoveReplacedData()
-    return (removal,) if view.server.replaced_data and irreversible.objection(view, removal) is None else ()
+    return (removal,) if view.server.replaced_data and irreversible.why_keep_replaced_data(view) is None else ()
 
 
 def writes_only_positions(effects: tuple[Request[Answer], ...]) -> bool:

@@ -60,6 +60,11 @@ def reinit_requested(view: View) -> bool:
     return isinstance(view.member_request, ReinitRequest)
 
 
+def replacement_requested(view: View) -> bool:
+    """Returns whether an operator has requested other data for this member, by a clone or from a backup."""
+    return view.member_request is not None and view.member_request.replaces_data
+
+
 @fact("a restart is requested", "no restart is requested")
 def restart_requested(view: View) -> bool:
     return isinstance(view.member_request, RestartRequest)

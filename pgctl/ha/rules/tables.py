@@ -6,8 +6,11 @@
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from functools import cached_property
+from types import MappingProxyType
 from typing import NamedTuple
 
+from pgctl.ha import irreversible
+from pgctl.ha.irreversible import Cases
 from pgctl.ha.rules.alien import ALIEN
 from pgctl.ha.rules.backup import BACKUP
 from pgctl.ha.rules.cut import CUT
@@ -46,6 +49,8 @@ class Extension(NamedTuple):
     """These functions update the feature's parts of the memory."""
     guards: Table = ()
     """These guards are tried before those of the core."""
+    cases: Cases = MappingProxyType({})
+    """The gate's case for each of the feature's jobs."""
 
 
 @dataclass(frozen=True)
@@ -55,6 +60,8 @@ class Rulebook:
     guards: Table
     tables: Mapping[Situation, Table]
     observers: tuple[Observer, ...]
+    cases: Cases
+    """The gate `ha.irreversible` lets a job begin only by its case here."""
 
     def extended(self, extensions: Collection[Extension]) -> "Rulebook":
         """Returns the rulebook with the features' rules, guards and observers."""
@@ -65,7 +72,8 @@ class Rulebook:
             tables[table_situation] = tuple(sorted((*table, *added_to_table), key=lambda rule: rule.id))
         observers = (observer for extension in extensions for observer in extension.observers)
         guards = (guard for extension in extensions for guard in extension.guards)
-        return Rulebook((*guards, *self.guards), tables, (*self.observers, *observers))
+        cases = {kind: case for extension in extensions for kind, case in extension.cases.items()}
+        return Rulebook((*guards, *self.guards), tables, (*self.observers, *observers), {**cases, **self.cases})
 
     def rows_for(self, view: View) -> Table:
         """Returns the rules to try for this view, in order. The last one always holds."""
@@ -117,5 +125,5 @@ _IN_ORDER = (
     JOB, RESTORED, RESIGNING, CUT, PAUSED, RESTING, UPGRADE, ALIEN, BACKUP, EMPTY,
     LAME, DOWN, UNRECORDED, RACE, LEAD, STANDBY_LEAD, FOLLOW,
 )  # fmt: skip
-CORE = Rulebook(GUARDS, {_situation_of(rows[0]): rows for rows in _IN_ORDER}, OBSERVERS)
+CORE = Rulebook(GUARDS, {_situation_of(rows[0]): rows for rows in _IN_ORDER}, OBSERVERS, irreversible.CASES)
 """This is the rulebook without any feature."""

@@ -113,6 +113,7 @@ class MemberRequest:
     fulfilled_by: ClassVar[tuple[type[Job], ...]]
     detaches: ClassVar[bool] = False
     """To fulfil this kind of request, the member stops following the leader, as for a point-in-time recovery."""
+    replaces_data: ClassVar[bool] = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +137,7 @@ class ReinitRequest(MemberRequest):
     keep_data: bool = False
     """The old data are kept until the clone works."""
     fulfilled_by = (Rebuild, Clone)
+    replaces_data = True
 
 
 @dataclass(frozen=True, slots=True)

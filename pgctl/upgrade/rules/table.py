@@ -13,7 +13,7 @@ from pgctl.ha.rules import common
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.rule import Fact, Plan, Rule, rule
 from pgctl.ha.types.view import ReadView
-from pgctl.upgrade.rules import facts, fallback, in_place, live, rollback
+from pgctl.upgrade.rules import facts, fallback, gate, in_place, live, rollback
 
 
 def _give_up_rule(id: str) -> Rule:
@@ -163,4 +163,4 @@ GUARDS = (_claim_rule("race.05 resting.05", facts.may_acquire_lock),)
 The new primary thus notes in the plan that it may accept writes, before it can accept any.
 """
 
-EXTENSION = Extension(RULES, (rollback.observe,), GUARDS)
+EXTENSION = Extension(RULES, (rollback.observe,), GUARDS, gate.CASES)

@@ -36,7 +36,7 @@ def test_after_a_reset_the_agent_leaves_the_choice_to_an_operator():
     view = after_reset()
     assert not (server.rebuild_allowed(view) or server.rewindable(view) or server.rewind_due(view))
     for job in (data.rebuild_job(view), Rewind(source=upstreams.clone_source(view))):
-        assert "pg_resetwal" in irreversible.objection(view, StartJob(job))
+        assert "pg_resetwal" in irreversible.objection(view, StartJob(job), irreversible.CASES)
     (published,) = (each for each in data.wait_for_operator(view).effects if isinstance(each, PublishMember))
     (problem,) = published.member.problems
     message, _, hint = Failure.parse(problem)
@@ -46,7 +46,7 @@ def test_after_a_reset_the_agent_leaves_the_choice_to_an_operator():
 def test_after_a_reset_a_requested_clone_sets_the_data_aside_unless_their_loss_is_accepted():
     view = after_reset("order reinit")
     job = data.rebuild_job(view)
-    assert irreversible.objection(view, StartJob(job)) is None
+    assert irreversible.objection(view, StartJob(job), irreversible.CASES) is None
     assert job.must_set_aside and not job.may_delete_first and job.conf.create_replica_methods == ("basebackup",)
     assert job.conf.upstream is not None and not job.conf.held_back
     assert replace(job, loss_accepted=True).may_delete_first
