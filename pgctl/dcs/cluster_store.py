@@ -32,7 +32,7 @@ from pgctl.model.stored.join_tokens import JoinToken
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.values import json_values
 from pgctl.model.wal.history import History, TimelineClaim
-from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds, show_bytes
 
 _RETRY_PAUSE = Seconds(0.05)
@@ -311,14 +311,22 @@ class ClusterStore:
 
         `initialize` is deleted last, so that an interrupted removal never looks like a cluster that never existed. Each
         deletion may take the whole budget. The keys of another cluster, such as `team/shop` below `team`, stay.
+
+        Raises StoreUnreachable only if no key was deleted, and otherwise OutcomeUnknown.
         """
         items = self._store.snapshot(budget=budget).items
         nested_clusters = namespace.split(items)
         nested_keys = {f"{scope}/{key}" for scope, nested_items in nested_clusters.items() for key in nested_items}
         cluster_keys = items.keys() - nested_keys
         keys_with_initialize_last = sorted(cluster_keys, key=lambda key: (key == keys.INITIALIZE, key))
-        for key in keys_with_initialize_last:
-            self._store.delete(key, budget=budget)
+        for deleted_count, key in enumerate(keys_with_initialize_last):
+            try:
+                self._store.delete(key, budget=budget)
+            except StoreUnreachable as error:
+                if not deleted_count:
+                    raise
+                message = f"only {deleted_count} of the {len(cluster_keys)} keys of {self.scope} were deleted"
+                raise OutcomeUnknown(message, detail=str(error), hint="Run the same command again.") from error
         return len(cluster_keys)
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:

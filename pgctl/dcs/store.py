@@ -182,7 +182,7 @@ class Store(ABC):
         """Extends the lease and its keys to `ttl` from now; `ttl` may differ from before. Rejected if there is no lease.
 
         The result's deadline may be earlier, where a DCS cannot promise all of that time. This is the only write that may
-        be repeated within a budget.
+        be repeated within a budget. So it may have reached the DCS despite StoreUnreachable, which only prolongs the lease.
         """
 
     @abstractmethod

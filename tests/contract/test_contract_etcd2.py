@@ -16,12 +16,13 @@ from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Rejected, Store
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from tests.contract import services, services_consul
 from tests.contract.conftest import Servers
 from tests.contract.proxy import proxy
 from tests.contract.services import Etcd, wait_for
+from tests.contract.spoiling_proxy import complete_answer, spoiling_proxy
 
 pytestmark = pytest.mark.contract
 
@@ -191,6 +192,20 @@ def test_an_answer_of_something_else_is_no_empty_cluster() -> None:
             with pytest.raises(StoreUnreachable):
                 call()
         store.close()
+
+
+def test_a_write_that_a_proxy_before_a_learnt_member_has_passed_on_is_not_sent_again(node: Etcd, opened: Open) -> None:
+    """The second attempt would be rejected, because the first one has created the key."""
+    with spoiling_proxy(node.url) as between:
+        store = opened([node])
+        store.snapshot(budget=SOON)
+        endpoints = store._client._endpoints
+        endpoints.learn([f"http://127.0.0.1:{between.port}"])
+        endpoints.ask_last(endpoints.urls[0])
+        between.spoil_with(complete_answer(504, "Gateway Timeout"))
+        with pytest.raises(OutcomeUnknown):
+            store.put("config", "1", expect=Revision(0), budget=SOON)
+        assert store.snapshot(budget=SOON).items["config"].value == "1"
 
 
 def test_one_dead_node_of_three_is_got_round_and_the_others_are_learnt(tmp_path: Path, opened: Open) -> None:

@@ -7,7 +7,9 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -17,7 +19,9 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Applied, Rejected, Store
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.net import Http, Response
 from pgctl.primitives.units import Seconds
+from pgctl.setup.etcd_members import EtcdMembers
 from tests.contract import services
 from tests.contract.certificates import Authority
 from tests.contract.services import Etcd, settled, text, wait_for
@@ -194,7 +198,38 @@ def test_space_that_ran_out_is_told_and_nothing_was_written(tmp_path: Path, open
         assert store.alarms(budget=SOON) == () and not store.may_have_alarms
 
 
+@pytest.mark.parametrize("value", ["new", None])
+def test_a_write_that_fills_etcd_is_applied_despite_its_error_and_so_is_unknown(
+    etcd_node: Etcd, opened: Open, monkeypatch: pytest.MonkeyPatch, value: str | None
+) -> None:
+    """etcd does that to the writes that are under way when it reaches its quota, which no test can time."""
+    store = opened([etcd_node])
+    revision = store.put("config", "old", budget=SOON).revision
+    request = Http.request
+
+    def request_and_run_out(http: Http, method: str, url: str, **arguments: Any) -> Response:
+        response = request(http, method, url, **arguments)
+        error = b'{"error":"etcdserver: mvcc: database space exceeded","code":8}'
+        return Response(429, {}, error) if url.endswith("/kv/txn") else response
+
+    def write(expect: int) -> object:
+        if value is None:
+            return store.delete("config", expect=expect, budget=SOON)
+        return store.put("config", value, expect=expect, budget=SOON)
+
+    monkeypatch.setattr(Http, "request", request_and_run_out)
+    assert "space exceeded" in fails(lambda: write(revision + 1), StoreUnreachable)
+    assert "space exceeded" in fails(lambda: write(revision), OutcomeUnknown)
+
+
 # --- three nodes ---
+
+
+def test_a_move_of_the_leader_that_works_is_no_error(three: Sequence[Etcd]) -> None:
+    follower, _, leader = sorted(three, key=Etcd.leads)
+    with closing(EtcdMembers({"hosts": [leader.url]}, SystemClock())) as members:
+        members.hand_over(next(member for member in members.list() if follower.url in member.client_urls))
+    wait_for(follower.leads, what="the follower to be the leader")
 
 
 def test_one_dead_node_of_three_costs_nobody_anything(three: Sequence[Etcd], opened: Open) -> None:

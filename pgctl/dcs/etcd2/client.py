@@ -208,10 +208,14 @@ class Etcd2Client:
         return self._endpoints.until_answered(attempt, end, repeatable=repeatable)
 
     def _require_same_cluster(self, url: str, cluster_id: str) -> None:
-        """Raises NotSent if a server that was learnt, not configured, is of another cluster than the first to answer."""
+        """Raises NotSent if a server that was learnt, not configured, is of another cluster than the first to answer.
+
+        Raises NoReply if its answer names no cluster: that is a proxy's, which may have passed the request on.
+        """
         self._cluster_id = self._cluster_id or cluster_id
         if url not in self._options.urls and cluster_id != self._cluster_id:
-            raise NotSent(f"{url} is not known to be of the same etcd cluster")
+            error_class = NotSent if cluster_id else NoReply
+            raise error_class(f"{url} is not known to be of the same etcd cluster")
 
     def _learn_members(self, url: str, timeout: Seconds) -> None:
         """Asks `url` for the cluster's other servers, if that is due, and adds them to the endpoints. Ignores a failure."""

@@ -20,7 +20,7 @@ Document = Mapping[str, object]
 
 
 _REFUSED_CODES = frozenset({3, 5, 6, 7, 8, 9, 11, 12, 16})
-"""gRPC codes that etcd returns before it proposes a write to its Raft log. After any other, the write may be applied."""
+"""gRPC codes that etcd returns for a write that it has not applied, except with NO_SPACE. After any other, it may have."""
 _NOT_DONE_TEXTS = (
     "etcdserver: no leader",
     "not a primary lessor",
@@ -30,12 +30,11 @@ _NOT_DONE_TEXTS = (
 )
 """Errors with which a member says that it has not acted, so that another one may be asked."""
 ALARM = "/maintenance/alarm"
-"""The call that lists alarms. Its answer has no header before etcd 3.5.
-
-`/maintenance/status` has the alarms too, but may need the root user.
-"""
+"""The call that lists alarms. `/maintenance/status` has them too, but may need the root user."""
+_PATHS_WITHOUT_HEADER = (ALARM, "/maintenance/transfer-leadership")
+"""The answer about alarms has no header before etcd 3.5, and that to a move of the leader has none in any version."""
 NO_SPACE = "space exceeded"
-"""Part of the error with which etcd refuses a write when its database has reached its quota."""
+"""Part of the error for a write when etcd's database has reached its quota. The writes that reach it are still applied."""
 _TOKEN_REFUSED_TEXTS = ("user name is empty", "invalid auth token", "revision of auth store is old", "permission denied")
 """Errors that a new token may cure."""
 _DENIAL_TEXTS = ("user name is empty", "authentication failed", "permission denied")
@@ -165,7 +164,7 @@ def read_answer(status: int, body: bytes, path: str = "") -> Document:
     if status != 200 or document.get("error") is not None:  # a stream carries its error with status 200
         raise _grpc_error(status, document)
     result = fields(document["result"]) if "result" in document else document
-    if not fields(result.get("header")) and path != ALARM:
+    if not fields(result.get("header")) and path not in _PATHS_WITHOUT_HEADER:
         raise client_errors.error_for("etcd", f"status {status}, not an answer of etcd", RequestOutcome.UNKNOWN)
     return result
 

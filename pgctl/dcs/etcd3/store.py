@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import etcd_options, keys, store
-from pgctl.dcs.client_errors import LeaseGone
+from pgctl.dcs.client_errors import LeaseGone, Refusal
 from pgctl.dcs.endpoints import Finder
 from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
@@ -23,7 +23,7 @@ from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.model.stored.cluster import Alarm, Revision
 from pgctl.model.values.json_values import number
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.errors import NoReply, PgctlError
+from pgctl.primitives.errors import NoReply, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
 _REVOKE_WITHIN = Seconds(1.0)
@@ -162,8 +162,25 @@ class Etcd3Store(LeasedStore[int]):
         else:
             change = {"request_put": messages.put_body(path, value, grant.id if grant else 0)}
         compare = [messages.revision_check(self._base + name, revision) for name, revision in expected.items()]
-        reply = self._client.call("/kv/txn", {"compare": compare, "success": [change]}, end=end, repeatable=False)
+        try:
+            reply = self._client.call("/kv/txn", {"compare": compare, "success": [change]}, end=end, repeatable=False)
+        except Refusal as error:
+            if messages.NO_SPACE in error.detail and self._may_have_written(key, value, expected.get(key), end):
+                message = "etcd reported an error for a write that it may have applied"
+                raise OutcomeUnknown(message, detail=error.detail, hint=error.hint) from error
+            raise
         return Applied(messages.header_revision(reply)) if reply.get("succeeded") else store.COMPARISON_FAILED
+
+    def _may_have_written(self, key: str, value: str | None, expect: Revision | None, end: Instant) -> bool:
+        """Returns False if a reading proves that a write, which etcd has answered, was not applied."""
+        try:
+            reply = self._client.call("/kv/range", {"key": messages.b64(self._base + key)}, end=end, repeatable=True)
+        except StoreUnreachable:
+            return True
+        item = messages.read_snapshot(reply, self._base, leases=()).items.get(key)
+        if item is None:
+            return value is None
+        return item.value == value and item.revision != expect
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
         """Follows etcd's watch streams. The first message of each is marked `created`, and has etcd's current revision."""

@@ -16,7 +16,7 @@ from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.history import History, HistoryLine
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore, SharedStore
 
@@ -241,6 +241,21 @@ def test_removal_ends_with_initialize(shared_store: SharedStore) -> None:
     assert store.remove_cluster(budget=SOON) == 4
     assert shared_store.values() == {} and gone[-1] == "initialize"
     assert store.remove_cluster(budget=SOON) == 0
+
+
+@pytest.mark.parametrize(("answered", "error"), [(0, StoreUnreachable), (1, OutcomeUnknown)])
+def test_a_removal_that_has_deleted_a_key_is_never_said_to_have_changed_nothing(shared_store, monkeypatch, answered, error):
+    store = filled(shared_store, {"initialize": "1", "leader": "a"})
+    delete = InprocStore.delete
+
+    def delete_or_fail(self, key, **arguments):
+        if len(shared_store.values()) == 2 - answered:
+            raise StoreUnreachable("could not reach the DCS")
+        return delete(self, key, **arguments)
+
+    monkeypatch.setattr(InprocStore, "delete", delete_or_fail)
+    with pytest.raises(error):
+        store.remove_cluster(budget=SOON)
 
 
 def test_a_watch_continues_from_the_last_reading(shared_store: SharedStore) -> None:
