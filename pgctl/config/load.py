@@ -197,6 +197,25 @@ def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str
     return merged, path or "environment", tuple(problems)
 
 
+def overridden_values(path: str | None, environment: Mapping[str, str]) -> list[Problem]:
+    """Returns a warning for each value in the file for which a variable has another. Raises ConfigError."""
+    variables_document, _ = variables.document(environment)
+    if not variables_document or path is None or not os.path.exists(path):
+        return []
+    in_file = Reader(_read_file_or_directory(path, []))
+    in_variables = Reader(variables_document)
+    problems = []
+    for key in table.TABLE:
+        is_in_both = in_file.raw(key.key_path) not in (None, "") and in_variables.raw(key.key_path) is not None
+        # Mappings are merged, so each keeps its own names.
+        if not is_in_both or key.shape == "mapping":
+            continue
+        if in_file.by_shape(key.key_path, key.shape) != in_variables.by_shape(key.key_path, key.shape):
+            message = "has no effect in the file: a variable of the agent's environment overrides it"
+            problems.append(Problem(key.key_path, message, error=False))
+    return problems
+
+
 def _require_file(path: str | None) -> None:
     if path is not None and not os.path.exists(path):
         raise ConfigError(

@@ -26,6 +26,7 @@ def read(path: str | None, environment: Mapping[str, str], *, only_for_dcs: bool
         )
     # The agent ignores such values, so even one that `check` calls an error does not keep it from starting.
     unused = [problem._replace(error=False) for problem in unused_values.problems(document)]
+    unused += load.overridden_values(path, environment)
     document = load.with_platform_settings(document, environment, agent=True)
     load.act_for_files(document, agent=True)
     with_secrets, secret_problems = secret_files.read(document)

@@ -15,7 +15,8 @@ HEAD = """# The agent's configuration file
 [refuses Raft, Exhibitor and Citus](compatibility.md#what-is-not-supported).
 
 `pgctl-agent --generate-sample-config` prints a sample file, and `--validate-config` checks a file. After you have changed
-the file, run `pgctl reload`. Values that all members share belong in the [cluster-wide settings](settings.md) instead.
+the file, run `pgctl reload`, which names each value that has no effect. Values that all members share belong in the
+[cluster-wide settings](settings.md) instead.
 
 An environment variable overrides its key in the file. Each variable also works with the prefix `PATRONI_` instead of
 `PGCTL_`. Each key whose value is a `secret`, and each password or token of a DCS, can instead be

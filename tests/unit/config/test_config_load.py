@@ -69,6 +69,12 @@ def test_the_agent_starts_with_a_value_that_has_no_effect_and_names_it(tmp_path:
     }  # fmt: skip
 
 
+def test_a_value_for_which_a_variable_has_another_is_named_without_either(tmp_path: Path) -> None:
+    same = {"PATRONI_NAME": "a", "PGCTL_ETCD3_HOSTS": "h:2379", "PGCTL_SITE": "east"}
+    (warning,) = loaded(tmp_path, {}, {**same, "PATRONI_REPLICATION_PASSWORD": "hush"}).warnings
+    assert warning.startswith("postgresql.authentication.replication.password has no effect") and "hush" not in warning
+
+
 def test_the_environment_wins_over_the_file_and_pgctl_over_patroni(tmp_path: Path) -> None:
     environment = {"PATRONI_NAME": "b", "PATRONI_SCOPE": "other", "PGCTL_SCOPE": "mine", "PATRONI_RESTAPI_LISTEN": "*:1"}
     found = loaded(tmp_path, {}, environment)
