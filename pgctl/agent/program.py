@@ -155,6 +155,8 @@ def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: 
     except PgctlError as error:
         refusal_to_read = error
     else:
+        trial_problems.extend(start_trial.failure_of("log", partial(logs.check, configuration.log)))
+        trial_problems.extend(start_trial.failure_of("log.dir", partial(logs.check_file, configuration.log)))
         trial_problems.extend(start_trial.problems(configuration, environment, is_host_ready=unit is not None))
     document, secret_problems = secret_files.read(document)
     static_problems = check.problems(

@@ -12,7 +12,7 @@ from functools import partial
 
 from pgctl.agent import name_check
 from pgctl.agent.api import listener
-from pgctl.agent.system import logs, run_directory
+from pgctl.agent.system import run_directory
 from pgctl.config import privileges, table, units
 from pgctl.config.reader import Problem
 from pgctl.config.sections import Configuration, RestSection, StoreSection
@@ -48,8 +48,6 @@ def problems(configuration: Configuration, environment: Mapping[str, str], *, is
     """Yields the problems. Without `is_host_ready`, a file that may still be provided is only a warning."""
     server = Server(configuration.postgres, "", SystemClock(), name="", environment=environment)
     steps: Mapping[str, Callable[[], object]] = {
-        "log": partial(logs.check, configuration.log),
-        "log.dir": partial(logs.check_file, configuration.log),
         "ctl": partial(MemberClient.of_member, configuration.ctl),
         "restapi.certfile": partial(_load_certificates, configuration.rest),
         "restapi.listen": partial(_listen_on_any_port, configuration.rest),
@@ -60,13 +58,14 @@ def problems(configuration: Configuration, environment: Mapping[str, str], *, is
         "postgresql.bin_dir": partial(_check_version_of_binaries, server.instance),
     }
     for key_path, step in steps.items():
-        yield from _failure_of(key_path, step)
+        yield from failure_of(key_path, step)
     yield from _unreadable_source(configuration.source, is_error=is_host_ready)
     yield from _try_dcs(configuration, server.instance, is_host_ready)
     yield from _try_parameters(configuration, server)
 
 
-def _failure_of(key_path: str, step: Callable[[], object]) -> Iterator[Problem]:
+def failure_of(key_path: str, step: Callable[[], object]) -> Iterator[Problem]:
+    """Runs the step, and yields its error as a problem of that key."""
     try:
         step()
     except PgctlError as error:
@@ -133,7 +132,7 @@ def _try_dcs(configuration: Configuration, instance: Instance, is_host_ready: bo
     except ConfigError as error:
         yield Problem(section.kind, f"cannot be used: {error}")
     else:
-        yield from _failure_of("name", partial(name_check.refuse_collision, configuration.agent.name, cluster))
+        yield from failure_of("name", partial(name_check.refuse_collision, configuration.agent.name, cluster))
         yield from _foreign_data(instance, cluster)
 
 

@@ -106,6 +106,7 @@ def test_data_of_another_cluster_are_an_error(errors, tmp_path, identifier, is_f
     [
         ({"restapi": {"certfile": "PLACE/nonsense"}}, "cannot set up TLS for the REST API"),
         ({"restapi": {"listen": "192.0.2.77:8008"}}, 'cannot listen on "192.0.2.77"'),
+        ({"log": {"level": "LOUD"}}, "error: log: log.level must be"),
         ({"ctl": {"cacert": "PLACE/nonsense"}}, "error: ctl: "),
         ({"pgctl": {"run_dir": "PLACE/nonsense/run"}}, "could not make the run directory"),
         ({"pgctl": {"run_dir": "PLACE/open"}}, "can be replaced by other users"),
