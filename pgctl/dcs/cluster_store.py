@@ -110,6 +110,14 @@ class ClusterStore:
         except StoreUnreachable as error:
             return DcsServers(unknown=str(error))
 
+    def ttl_warning(self, ttl: Seconds, *, budget: Seconds) -> str | None:
+        """Returns a sentence if the DCS would not keep to that `ttl`, or if that could not be found out."""
+        try:
+            why = self._store.why_ttl_differs(ttl, budget=budget)
+        except StoreUnreachable as error:
+            return f"it was not checked whether the DCS allows ttl = {ttl:g}: {error}"
+        return why and f"ttl = {ttl:g} does not take full effect: {why}"
+
     def leader_lease_until(self, *, budget: Seconds) -> Instant | None:
         """Returns the earliest time at which the leader's lease can expire; None if the DCS cannot say or is unreachable."""
         with suppress(StoreUnreachable):

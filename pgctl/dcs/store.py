@@ -211,7 +211,11 @@ class Store(ABC):
         """Returns the DCS's voting servers, with their health as far as this login may read it. Raises StoreUnreachable."""
         return NOT_REPLICATED
 
-    def failover_delay(self, *, has_members_login: bool, budget: Seconds) -> FailoverDelay | None:
+    def why_ttl_differs(self, ttl: Seconds, *, budget: Seconds) -> str | None:
+        """Returns why a lease in this DCS would not last for `ttl`, or None. Changes no key. Raises StoreUnreachable."""
+        return None
+
+    def failover_delay(self, ttl: Seconds, *, has_members_login: bool, budget: Seconds) -> FailoverDelay | None:
         """Returns the misconfiguration that would make a lost leader's lock outlast its `ttl`, or None if there is none.
 
         `has_members_login` says that this process has the same credentials as the members. Raises StoreUnreachable.

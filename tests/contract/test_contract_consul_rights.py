@@ -44,10 +44,11 @@ def test_doctor_names_the_right_for_as_long_as_it_delays_a_failover(tmp_path):
                 assert isinstance(store.hold("a", ttl=TTL, budget=SOON), Applied)
 
         consul.ask("PUT", "/v1/kv/service/prod/initialize", b"1")
+        consul.ask("PUT", "/v1/kv/service/prod/config", json.dumps({"ttl": TTL}).encode())
         assert [doctor(token) for token in (of_patroni, complete, read_only)] == [[TOKEN_LACKS_RIGHT.problem], [], []]
         assert not consul.ask("GET", "/v1/catalog/node/pgctl-sessions")
         with opened(read_only) as store:
-            assert store.failover_delay(has_members_login=True, budget=SOON) == TOKEN_LACKS_RIGHT
+            assert store.failover_delay(TTL, has_members_login=True, budget=SOON) == TOKEN_LACKS_RIGHT
 
         lead(of_patroni)
         assert doctor(complete) == [LEADER_HAS_DELAY.problem]

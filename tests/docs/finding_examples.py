@@ -8,6 +8,7 @@ from pgctl.config.reader import Problem
 from pgctl.config.sections import RestSection
 from pgctl.config.units import Unit
 from pgctl.dcs.consul import health as consul_health
+from pgctl.dcs.consul import lease as consul_lease
 from pgctl.dcs.consul import rights as consul_rights
 from pgctl.dcs.etcd3 import messages as etcd_messages
 from pgctl.model.event_history.events import Event, EventHistory, Reported
@@ -323,6 +324,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "lock-delay": (
         read(failover_delay=consul_rights.TOKEN_LACKS_RIGHT),
         read(failover_delay=consul_rights.LEADER_HAS_DELAY),
+        read(failover_delay=consul_lease.overlong_session({"TTL": "10s"}, 9)),
     ),
     "rewind": (
         on("db3", can_rewind=False),

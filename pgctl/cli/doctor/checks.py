@@ -30,7 +30,7 @@ CHECKS = (
     Check("pooler", _WARNING, "Its clients see errors when the primary moves.",
           _needing_local_agent(host.pooler_logins), after="open-api"),
     Check("lock-delay", _WARNING, "With pgctl-agent a lost primary is replaced later: after 50 s with a ttl of 30 s.",
-          lambda reading: [Finding(*reading.failover_delay)] if reading.failover_delay else [], after="open-api"),
+          lambda reading: [Finding(**reading.failover_delay._asdict())] if reading.failover_delay else [], after="open-api"),
     Check("second-unit", _WARNING, "After a reboot, whichever starts first runs the member, each with its own file.",
           _needing_local_agent(member_units.competing_units), after="open-api"),
     Check("unit-settings", _WARNING, "The server and its commands lack them, which may break archiving or the watchdog.",

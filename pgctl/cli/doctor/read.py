@@ -32,7 +32,7 @@ from pgctl.model.settings import poolers
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
-from pgctl.primitives.units import parse_bool
+from pgctl.primitives.units import Seconds, parse_bool
 from pgctl.rest import certificates
 from pgctl.verdict.reading import Certificate, LocalAgent, LocalUnit, LoginProblem, Reading
 
@@ -210,13 +210,13 @@ def read(context: CommandContext, name: str | None) -> Reading:
         return Reading(name or host.scope, _now(context), host=host)
     if reading.cluster is None:
         return replace(reading, host=host)
-    delay = _read_failover_delay(context, scope, has_members_login=host is not None)
+    delay = _read_failover_delay(context, reading.cluster, has_members_login=host is not None)
     if host is not None:
         host = _with_connection_tests(host, reading.cluster)
     return replace(reading, host=host, failover_delay=delay)
 
 
-def _read_failover_delay(context: CommandContext, scope: str, *, has_members_login: bool) -> FailoverDelay | None:
+def _read_failover_delay(context: CommandContext, cluster: Cluster, *, has_members_login: bool) -> FailoverDelay | None:
     """Asks the DCS whether it would delay a failover, as Consul's lock delay does. Returns None if not, or if unknown.
 
     `has_members_login` says that this command logs in to the DCS with an agent's configuration, and so with its rights.
@@ -225,8 +225,10 @@ def _read_failover_delay(context: CommandContext, scope: str, *, has_members_log
     if section is None or context.configuration().is_relayed:
         return None
     try:
-        with closing(factory.open_store(section._replace(scope=scope), context.clock)) as store:
-            return store.failover_delay(has_members_login=has_members_login, budget=context.budget())
+        with closing(factory.open_store(section._replace(scope=cluster.scope), context.clock)) as store:
+            return store.failover_delay(
+                Seconds(cluster.settings.ttl), has_members_login=has_members_login, budget=context.budget()
+            )
     except StoreUnreachable as error:
         context.warn(f"the check lock-delay was skipped: {error}")
         return None

@@ -9,12 +9,14 @@ Sessions are free unless they depend on health checks of the local agent, or the
 
 import contextlib
 import logging
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.dcs.client_errors import LeaseGone, Refusal, RequestOutcome
 from pgctl.dcs.consul import messages
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.leases import Grant, GrantedLease
+from pgctl.model.reports.dcs_servers import FailoverDelay
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds, show_duration
@@ -26,6 +28,8 @@ _LOG = logging.getLogger(__name__)
 _DESTROY_WITHIN = Seconds(1.0)
 _TTL_MULTIPLIER = 2
 """Consul ends a session that is not renewed after this many times its ttl."""
+_IMPOSSIBLE_TTL = "25h"
+"""Consul allows 24 hours at most, and has no setting for that."""
 _NO_DELAY = Seconds(0.001)
 """Practically no lock delay. Consul takes 0 for its default of 15 s."""
 _LONGEST_DELAY = Seconds(60.0)
@@ -62,6 +66,35 @@ class ConsulLease(GrantedLease[Sessions]):
     def session_ids(self) -> frozenset[str]:
         """Returns all sessions of this process."""
         return frozenset(session for sessions in self.ids() for session in sessions)
+
+    def why_ttl_differs(self, ttl: Seconds, end: Instant) -> str | None:
+        """Returns a sentence if Consul's shortest session outlasts `ttl`. Raises StoreUnreachable.
+
+        Consul names its bounds only when it refuses a session, so this asks for one that is longer than it ever allows.
+        """
+        body = {"name": self._name, "checks": (), "ttl": _IMPOSSIBLE_TTL}
+        try:
+            bounds = self._bounds_in_refusal({**body, "node": NODE}, end)
+        except Refusal:  # the token may have a right to the sessions of the agent's node only
+            bounds = self._bounds_in_refusal(body, end)
+        lifetime_s = _TTL_MULTIPLIER * bounds.shortest
+        if lifetime_s <= ttl:
+            return None
+        return (
+            f"Consul keeps a lost leader's lock for up to {show_duration(lifetime_s)}, which is twice its session_ttl_min. "
+            f"Lower that to {ttl / _TTL_MULTIPLIER:g}s on Consul's servers"
+        )
+
+    def _bounds_in_refusal(self, body: Mapping[str, object], end: Instant) -> messages.TtlBounds:
+        """Asks for a session that Consul must refuse, and returns the bounds that it names. Raises StoreUnreachable."""
+        try:
+            session = self._client.create_session(body, end=end)
+        except Refusal as refusal:
+            if (bounds := messages.read_ttl_bounds(refusal.detail)) is None:
+                raise
+            return bounds
+        self._give_up(Sessions(session, session), end)
+        raise StoreUnreachable("Consul does not say which sessions it allows")
 
     def _protected_time(self, ttl: Seconds, *, tied: bool) -> Seconds:
         """Returns for how long after a renewal no other member can hold the leader key, whatever happens to its session.
@@ -184,3 +217,17 @@ class ConsulLease(GrantedLease[Sessions]):
         with contextlib.suppress(PgctlError):
             for session in lease.distinct_ids:
                 self._client.destroy_session(session, end=Instant(min(end, self._clock.now() + _DESTROY_WITHIN)))
+
+
+def overlong_session(session: Mapping[str, object], ttl: Seconds) -> FailoverDelay | None:
+    """Returns the delay if Consul keeps this session, which is the leader's, for longer than `ttl`."""
+    session_ttl = messages.parse_duration(str(session.get("TTL")))
+    if session_ttl is None or _TTL_MULTIPLIER * session_ttl <= ttl:
+        return None
+    lifetime_s = _TTL_MULTIPLIER * session_ttl
+    return FailoverDelay(
+        f"ttl is {show_duration(ttl)}, but Consul keeps a lost leader's lock for up to {show_duration(lifetime_s)}",
+        f"the leader's session has a TTL of {show_duration(session_ttl)}, which Consul doubles",
+        f"set session_ttl_min to {ttl / _TTL_MULTIPLIER:g}s on Consul's servers and restart the agents, or raise ttl",
+        risk="A failover takes longer than the ttl suggests.",
+    )

@@ -4,6 +4,8 @@ A member must write its key, its session and its service. For a timely failover 
 `NODE`. Otherwise the leader lock needs a lock delay, and a lost leader is replaced later (see `store`).
 """
 
+from collections.abc import Mapping
+
 from pgctl.dcs import client_errors
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.consul.lease import NODE
@@ -24,14 +26,15 @@ LEADER_HAS_DELAY = FailoverDelay(
 _NEGLIGIBLE_DELAY_NS = 10**9
 
 
-def failover_delay(client: ConsulClient, leader_key: str, *, has_members_token: bool, end: Instant) -> FailoverDelay | None:
+def failover_delay(
+    client: ConsulClient, session: Mapping[str, object], *, has_members_token: bool, end: Instant
+) -> FailoverDelay | None:
     """Returns why the leader lock has or would get an unintended lock delay, or None.
 
-    It asks for the token's permissions; only an explicit no from Consul counts, and no answer (None) does not. It also reads
-    the leader's session, which may be older than the token's policy. `has_members_token` says that `client` has the token
-    that the members use.
+    It asks for the token's permissions; only an explicit no from Consul counts, and no answer (None) does not. It also looks
+    at the leader's `session`, which may be older than the token's policy. `has_members_token` says that `client` has the
+    token that the members use.
     """
-    session = client.read_holder(leader_key, end=end)
     may_create_sessions = client.may_write("session", NODE, end=end)  # only the members' token needs this
     if has_members_token and may_create_sessions is False:
         return TOKEN_LACKS_RIGHT

@@ -55,7 +55,7 @@ from collections.abc import Mapping, Sequence
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
-from pgctl.dcs.consul import health, messages, rights
+from pgctl.dcs.consul import health, lease, messages, rights
 from pgctl.dcs.consul import options as consul_options
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.consul.lease import ConsulLease, Sessions
@@ -176,13 +176,16 @@ class ConsulStore(LeasedStore[Sessions]):
     def servers(self, *, budget: Seconds) -> DcsServers:
         return health.poll(self._client, self._end_of_budget(budget))
 
-    def failover_delay(self, *, has_members_login: bool, budget: Seconds) -> FailoverDelay | None:
-        if self._checks:  # with health checks the lock delay is intended, whatever the token may do
-            return None
-        leader_path = self._base + keys.LEADER
-        return rights.failover_delay(
-            self._client, leader_path, has_members_token=has_members_login, end=self._end_of_budget(budget)
-        )
+    def why_ttl_differs(self, ttl: Seconds, *, budget: Seconds) -> str | None:
+        return self._sessions.why_ttl_differs(ttl, self._end_of_budget(budget))
+
+    def failover_delay(self, ttl: Seconds, *, has_members_login: bool, budget: Seconds) -> FailoverDelay | None:
+        end = self._end_of_budget(budget)
+        session = self._client.read_holder(self._base + keys.LEADER, end=end)
+        lock_delay = None
+        if not self._checks:  # with health checks the lock delay is intended, whatever the token may do
+            lock_delay = rights.failover_delay(self._client, session, has_members_token=has_members_login, end=end)
+        return lock_delay or lease.overlong_session(session, ttl)
 
     def close(self) -> None:
         self._closed.set()

@@ -24,7 +24,7 @@ from pgctl.model.stored.cluster import Alarm, Revision
 from pgctl.model.values.json_values import number
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, OutcomeUnknown, PgctlError, StoreUnreachable
-from pgctl.primitives.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds, show_duration
 
 _REVOKE_WITHIN = Seconds(1.0)
 _LEADER_READ_AGE = 1 / 12
@@ -88,6 +88,12 @@ class Etcd3Lease(GrantedLease[int]):
             # The read and the keepalive went to different members, as behind a load balancer. Both are sent again.
             needs_confirmation_since = self._clock.now()
 
+    def granted_ttl(self, ttl: Seconds, end: Instant) -> int:
+        """Returns the length of the lease that etcd grants for `ttl`, and revokes that lease again."""
+        reply = self._client.call("/lease/grant", {"TTL": math.ceil(ttl)}, end=end, repeatable=True)
+        self._give_up(number(reply.get("ID")), end)
+        return number(reply.get("TTL"))
+
     def _give_up(self, lease: int, end: Instant) -> None:
         with contextlib.suppress(PgctlError):
             revoke_end = Instant(min(end, self._clock.now() + _REVOKE_WITHIN))
@@ -106,7 +112,8 @@ class Etcd3Store(LeasedStore[int]):
             etcd_options.read_options("etcd3", section.options, is_agent=bool(section.member)), clock, find
         )
         base = keys.base_path(section.namespace, section.scope)
-        super().__init__(base, Etcd3Lease(self._client, f"{base}/{keys.LEADER}", clock), clock)
+        self._etcd_lease = Etcd3Lease(self._client, f"{base}/{keys.LEADER}", clock)
+        super().__init__(base, self._etcd_lease, clock)
         self._streams = Streams("etcd", clock)
         self._leader_lease = 0
         """The id of the leader key's lease in the last snapshot; 0 if there was none."""
@@ -152,6 +159,12 @@ class Etcd3Store(LeasedStore[int]):
 
     def servers(self, *, budget: Seconds) -> DcsServers:
         return self._client.poll_members(self._end_of_budget(budget))
+
+    def why_ttl_differs(self, ttl: Seconds, *, budget: Seconds) -> str | None:
+        granted_s = self._etcd_lease.granted_ttl(ttl, self._end_of_budget(budget))
+        if granted_s <= math.ceil(ttl):
+            return None
+        return f"etcd keeps a lost leader's lock for at least {show_duration(granted_s)}, because of its election-timeout"
 
     def _write_key(
         self, grant: Grant[int] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant

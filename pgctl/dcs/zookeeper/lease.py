@@ -30,7 +30,7 @@ from pgctl.dcs.leases import Grant, GrantedLease
 from pgctl.dcs.zookeeper.session import ZookeeperSession
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
-from pgctl.primitives.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds, show_duration
 
 _REPORTED_WITHIN = 1.0
 """Seconds within which a server reports a session's sign of life to the ensemble's leader."""
@@ -63,6 +63,18 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
         for grant in self._grants:
             self._forget(grant.id)
             grant.id.abandon()
+
+    def why_ttl_differs(self, ttl: Seconds, end: Instant) -> str | None:
+        """Opens a session for `ttl`, which expires unused. Returns a sentence if the server has granted another timeout."""
+        session = self._grant(ttl, end).id
+        granted_s = round(session.granted_timeout, 1)  # kazoo's figure is not exact
+        session.abandon()
+        granted = show_duration(granted_s)
+        if granted_s < ttl:
+            return f"ZooKeeper ends a session after {granted}. Raise maxSessionTimeout on its servers"
+        if granted_s > _session_timeout(ttl):
+            return f"ZooKeeper keeps a lost leader's lock for {granted}. Lower minSessionTimeout on its servers"
+        return None
 
     def _live_grants(self) -> tuple[Grant[ZookeeperSession], ...]:
         now = self._clock.now()

@@ -149,6 +149,9 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
     def servers(self, *, budget: Seconds) -> DcsServers:
         return health.poll(self._general_session(), self._options, self._clock, self._end_of_budget(budget))
 
+    def why_ttl_differs(self, ttl: Seconds, *, budget: Seconds) -> str | None:
+        return self._sessions.why_ttl_differs(ttl, self._end_of_budget(budget))
+
     def _wake_watches(self, _: object = None) -> None:
         """Makes every watch read again, after a change or after the connection was lost or restored."""
         for woken in tuple(self._watch_events):

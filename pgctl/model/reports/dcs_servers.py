@@ -91,3 +91,5 @@ class FailoverDelay(NamedTuple):
     problem: str
     evidence: str
     remedy: str
+    risk: str = ""
+    """Empty for a lock delay, whose risk the check states itself."""

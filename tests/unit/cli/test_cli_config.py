@@ -8,6 +8,7 @@ import yaml
 
 from pgctl.cli.commands.control import edit_config
 from pgctl.cli.context import CommandContext
+from pgctl.dcs.store import Store
 from pgctl.model.members.member import RejectedParameter
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
@@ -117,6 +118,13 @@ def test_what_nobody_knows_is_refused_unless_forced(prod: FakeCluster) -> None:
     assert forced.exit_code == 0 and "warning" in forced.stderr
     assert prod.get("config") == {**STORED, "tll": 60}
     assert prod.run("edit-config", "-s", "maximum_lag_on_failover=5", input="y\n").exit_code == 0
+
+
+def test_a_ttl_that_the_dcs_does_not_keep_to_is_named_and_stored(prod: FakeCluster, monkeypatch) -> None:
+    monkeypatch.setattr(Store, "why_ttl_differs", lambda self, ttl, budget: "it is too long")
+    assert not prod.run("edit-config", "-s", "loop_wait=5", "-y").stderr
+    result = prod.run("edit-config", "-s", "ttl=60", "-y")
+    assert (result.exit_code, result.stderr) == (0, "warning: ttl = 60 does not take full effect: it is too long\n")
 
 
 def test_out_of_range_is_refused(prod: FakeCluster) -> None:

@@ -29,7 +29,7 @@ from pgctl.model.settings.config_owners import Change
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import merge
 from pgctl.primitives.errors import ConfigError, PgctlError, UsageError
-from pgctl.primitives.units import show_list
+from pgctl.primitives.units import Seconds, show_list
 
 _NOT_AWAITED = "Each running agent now applies the change; this command does not wait for that."
 
@@ -288,13 +288,22 @@ def _check_edit(
         "change of the settings",
         steps,
         question="Store these settings?",
-        warnings=(*errors, *overrides),
+        warnings=(*errors, *overrides, *_ttl_warnings(context, cluster, new_config)),
         costs=(
             *(Cost(f"a change of {name}") for name in changed_names),
             *(Cost(f"the loss of another user's change of {name}") for name in changed_names if name in changed_by_others),
         ),
     )
     return Proposal(announcement, edit._replace(check=check))
+
+
+def _ttl_warnings(context: CommandContext, cluster: Cluster, new_config: Mapping[str, object]) -> Iterator[str]:
+    """Yields a warning if the ttl changes to one that the DCS does not keep to."""
+    new_settings, _ = settings_document.read(new_config, cluster.settings)
+    if new_settings.ttl == cluster.settings.ttl:
+        return
+    if warning := context.store(cluster.scope).ttl_warning(Seconds(new_settings.ttl), budget=context.budget()):
+        yield warning
 
 
 def _changed_names(before: Mapping[str, object], after: Mapping[str, object]) -> list[str]:
