@@ -42,6 +42,7 @@ if TYPE_CHECKING:
 DEFAULT_TIMEOUT = Seconds(10.0)
 """The time limit for the DCS and for short answers of members, unless --timeout is given."""
 _SHORTEST_ATTEMPT_S = 0.05
+_SHORTEST_READING_S = 1.0
 
 EMPTY_DCS = "The DCS answers and holds no cluster at all: no agent has started yet, or it is another DCS."
 
@@ -257,7 +258,9 @@ class CommandContext:
         Raises ConfigError, StoreUnreachable, and NoSuchCluster when nothing is stored under that name.
         """
         scope = self.scope(name)
-        cluster = self.store(scope).read(budget=self.budget(), event_history=event_history)
+        # A reading for which --timeout leaves next to no time would call a sound DCS unreachable.
+        budget = Seconds(max(self.budget(), min(_SHORTEST_READING_S, self.options.timeout or 0.0)))
+        cluster = self.store(scope).read(budget=budget, event_history=event_history)
         # Each key that was read has a revision, so a cluster without revisions has no keys.
         if not cluster.revisions:
             raise self._no_such_cluster_error(scope)

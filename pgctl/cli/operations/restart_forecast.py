@@ -124,9 +124,10 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
         *(f"this replaces the restart of {member.name} that is scheduled" for member in scheduled),
         *(schedules.clock_warnings(context, ask_status(context, restart.members)) if options.scheduled_at else ()),
     )
+    suggestion = () if is_dry_run else _switchover_suggestion(restart, down)
     rest = "The same command restarts the rest." if options.pending else "`pgctl restart MEMBER` restarts a single server."
     return expected._replace(
-        steps=(*expected.steps, *(() if is_dry_run else _switchover_suggestion(restart, down))),
+        writes=expected.writes._replace(text=" ".join((expected.writes.text, *suggestion))),
         question=_question(restart.members, options, restart.before.leader_name),
         warnings=all_warnings,
         costs=(
@@ -146,7 +147,7 @@ def _switchover_suggestion(restart: RollingRestart, down: Mapping[str, str]) -> 
     standbys = [member for member in restart.before.members if member != leader and member.name not in down]
     is_possible = standbys and not options.scheduled_at and not restarts.limits_lowered_by_leader(leader)
     if leader in restart.members and is_possible and not options.switchover:
-        return ("With --switchover a standby would take over first, and writes would pause only for as long as that takes.",)
+        return ("With --switchover a standby takes over first, and writes pause only for as long as that takes.",)
     return ()
 
 

@@ -10,7 +10,8 @@ from pgctl.cli.commands.control import edit_config
 from pgctl.cli.context import CommandContext
 from pgctl.dcs.store import Store
 from pgctl.model.members.member import RejectedParameter
-from pgctl.primitives.errors import ConfigError, StoreUnreachable
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ConfigError
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
 
 STORED = {"ttl": 30, "loop_wait": 10, "retry_timeout": 10}
@@ -160,8 +161,10 @@ def test_a_conflict_is_clear(prod: FakeCluster) -> None:
         terminal.until("[y/N]")
         prod.put("config", {"ttl": 99})
         terminal.type("y\n")
+        terminal.until("-ttl: 99")
+        terminal.type("n\n")
         assert terminal.end() == 1
-    assert "another user changed the settings meanwhile" in terminal.shown
+    assert "another user's change of ttl" in " ".join(terminal.shown.split())
     assert prod.get("config") == {"ttl": 99}
 
 
@@ -273,10 +276,11 @@ def test_it_returns_once_the_members_report_their_pending_restarts(prod, monkeyp
         key = f"members/{name}"
         prod.put(key, {**prod.get(key), "pending_restart": True, "pending_restart_reason": {parameter: {}}})
 
-    def next_report(*_):
-        if not late:
-            raise StoreUnreachable("the DCS does not answer")
-        report(late.pop(), "shared_buffers")
+    def next_report(context, *_):
+        if late:
+            report(late.pop(), "shared_buffers")
+        else:
+            context.clock.now = lambda: SystemClock.now() + 60
 
     report("b", "of_an_earlier_change")
     monkeypatch.setattr(CommandContext, "wait_for_change", next_report)

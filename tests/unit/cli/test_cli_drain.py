@@ -97,7 +97,7 @@ def test_the_name_that_debian_gives_its_own_host_finds_a_member_by_its_address(p
 def test_the_mark_is_removed_although_no_agent_can_do_that(prod, status):
     prod.put("drains", {"b": {"by": "alice", "until": 2**33, "complete": True}, "d": {"by": "bob"}})
     for agent in prod.agents.values():
-        agent.answers["POST", "/drain"] = (status, "")
+        agent.answers["POST", "/drain"] = (status, "the DCS cannot be read" if status == 503 else "")
     assert "it runs Patroni" in prod.run("drain", "b").stderr
     assert "pgctl undrain prod b --no-wait" in prod.run("doctor", "prod").stdout
     assert prod.run("undrain", "prod", "b", "--no-wait").exit_code == 0

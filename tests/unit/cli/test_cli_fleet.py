@@ -443,4 +443,8 @@ def test_ctrl_c_says_where_the_run_was(pending):
     second = pending[1]
     second.agent("b").answers["POST", "/restart"] = lambda _: interrupt() or (200, "restarted successfully")
     result = second.run(*CRON)
-    assert (result.exit_code, second.restarted) == (1, turns("app-1")) and "requested in app-2" in result.stderr
+    assert (result.exit_code, second.restarted) == (3, turns("app-1"))
+    assert (
+        "may still happen: the restart of b in app-2" in result.stderr
+        and "not begun: the restart of c in app-2" in result.stderr
+    )

@@ -3,9 +3,11 @@
 import json
 import os
 import pwd
+import signal
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -226,3 +228,37 @@ def test_the_question_for_a_password_needs_an_answer(prod: FakeCluster) -> None:
     assert refused.exit_code == 2
     assert refused.stderr.startswith("Password: \nerror: an answer is needed"), refused.stderr
     assert refused.stderr.endswith("hint: Use PGPASSFILE or PGPASSWORD instead.\n")
+
+
+def count(server, source):
+    with session.Session("127.0.0.1", server, session.Login("agent", None, "postgres")) as opened:
+        return opened.run(f"SELECT count(*) FROM {source}").rows[0][0]
+
+
+@pytest.mark.pg(">= 13")
+@pytest.mark.parametrize("how", ["SIGINT", "SIGTERM", "--statement-timeout"])
+def test_a_statement_that_is_given_up_is_cancelled(prod: FakeCluster, server: int, how: str) -> None:
+    at(prod, "a", server, "primary")
+    running = "pg_stat_activity WHERE state = 'active' AND query LIKE 'CREATE TABLE given_up%'"
+    limit = (how, "0.2") if how.startswith("--") else ()
+    with prod.terminal(
+        "--timeout", "600", *ARGUMENTS, *limit, "-c", "CREATE TABLE given_up AS SELECT pg_sleep(500)::text"
+    ) as terminal:
+        if not limit:
+            while not count(server, running):
+                time.sleep(0.05)
+            terminal.signal(getattr(signal, how))
+        code = terminal.end()
+    assert (code, count(server, running), count(server, "pg_class WHERE relname = 'given_up'")) == (1, 0, 0), terminal.shown
+
+
+@pytest.mark.pg(">= 13")
+def test_a_statement_whose_session_is_ended_has_an_unknown_outcome(prod: FakeCluster, server: int) -> None:
+    at(prod, "a", server, "primary")
+    result = prod.run(*ARGUMENTS, "-c", "SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)")
+    assert result.exit_code == 3 and "may still happen: the statement" in result.stderr
+
+
+def test_a_repeated_column_gets_a_key_of_its_own() -> None:
+    result = QueryResult(("count", "count", "count_2"), ((70, 35, 1),), "SELECT 1")
+    assert query.render(result).value == [{"count": 70, "count_3": 35, "count_2": 1}]

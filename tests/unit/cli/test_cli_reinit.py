@@ -46,7 +46,7 @@ def test_a_clone_that_cannot_fit_is_not_requested(prod: FakeCluster) -> None:
 def test_data_that_are_set_aside_are_not_announced_as_deleted(prod: FakeCluster) -> None:
     prod.agent("b").answers["POST", "/reinitialize-check"] = (200, {"data_go_first": None, "sets_aside": True})
     for words in (("--dry-run",), ("--force",), ()):
-        said = prod.run("reinit", "b", *words, input="n\n").stdout
+        said = prod.run("reinit", "b", *words, input="n\n").output
         assert "until you delete it" in said and "will be deleted" not in said and "b will be lost" not in said
 
 

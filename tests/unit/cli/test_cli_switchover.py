@@ -150,7 +150,7 @@ def test_no_end_in_sight_is_unknown(prod: FakeCluster) -> None:
     result = prod.run("--timeout", "2", "switchover", "--force")
     ended.set()
     assert result.exit_code == 3
-    assert "stopped waiting for another leader" in result.stderr
+    assert "may still happen: the switchover of prod" in result.stderr
 
 
 def test_without_the_leaders_agent_any_other_is_told(prod: FakeCluster) -> None:
@@ -266,7 +266,7 @@ def test_interrupted_says_what_was_ordered(prod: FakeCluster) -> None:
 
     prod.agent("a").answers["POST", "/switchover"] = answer
     result = prod.run("switchover", "--candidate", "b", "--force")
-    assert result.exit_code == 1
+    assert result.exit_code == 3
     assert "interrupted" in result.stderr
     assert "switchover of prod" in result.stderr
 

@@ -142,5 +142,6 @@ def test_ctrl_c_leaves_no_status_line_and_never_says_that_nothing_was_changed(pr
         terminal.signal(signal.SIGINT)
         code = terminal.end()
     *lines, prompt = screen(terminal.shown)
-    assert (code, prompt) == (1, "") and not [line for line in lines if WAITS in line]
-    assert any(line in ("error: interrupted", "error: interrupted halfway") for line in lines), lines
+    is_known_to_be_unfinished = words in ("drain b", "stop --force")
+    assert (code, prompt) == (1 if is_known_to_be_unfinished else 3, ""), lines
+    assert "error: interrupted" in lines and not [line for line in lines if WAITS in line]

@@ -188,18 +188,17 @@ def _propose(
     expected = of_switchover(cluster, request_if_due_now, statuses, action)
     clock_warnings = schedules.clock_warnings(context, statuses.values()) if request.scheduled_at else ()
     announcement = expected._replace(
-        steps=(*_site_step(request, request_if_due_now), *expected.steps),
         question=_question(cluster, request, statuses, action),
-        warnings=(*expected.warnings, *hazards, *clock_warnings),
+        warnings=(*expected.warnings, *hazards, *clock_warnings, *_site_warnings(request, request_if_due_now)),
         costs=(*expected.costs, *(Cost(f"that {hazard}") for hazard in hazards)),
     )
     return Proposal(announcement, _Plan(cluster, request, statuses))
 
 
-def _site_step(request: FailoverRequest, request_if_due_now: FailoverRequest) -> tuple[str, ...]:
+def _site_warnings(request: FailoverRequest, request_if_due_now: FailoverRequest) -> tuple[str, ...]:
     if request.site is None:
         return ()
-    choice = f"The leader chooses a standby in site {request.site} when the switchover is due"
+    choice = f"the leader chooses a standby in site {request.site} when the switchover is due"
     return (f"{choice}. At present that would be {request_if_due_now.candidate}.",)
 
 
