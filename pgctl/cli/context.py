@@ -410,6 +410,11 @@ class CommandContext:
         self.warn(*output.warnings)
         return output.code
 
+    def reopen(self) -> None:
+        """Makes the next request read the configuration again, after the command has changed its passwords or its CA."""
+        self.close()
+        self._configuration = None
+
     def close(self) -> None:
         """Ends watches and connections. They are opened again on their next use."""
         with suppress(OSError):

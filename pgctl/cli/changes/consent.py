@@ -80,6 +80,14 @@ def obtain(
     return _proceed(context, proposal)
 
 
+def obtain_aloud(context: CommandContext, propose: Callable[[], Proposal[P]], *, force: bool) -> P:
+    """Obtains consent as `obtain` does, for a change whose steps and costs are printed even if nobody is asked."""
+    plan = obtain(context, propose, force=force, ask=ask_with_steps)
+    if force and context.outbox.announcement is not None:
+        context.print_message(*context.outbox.announcement.lines)
+    return plan
+
+
 def _proceed(context: CommandContext, proposal: Proposal[P]) -> P:
     context.outbox.announcement = proposal.announcement
     return proposal.plan
