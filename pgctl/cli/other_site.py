@@ -4,12 +4,23 @@ The core must not import a feature. So the protocols here describe two modules o
 when a command asks for them.
 """
 
-from typing import Protocol, cast
+from typing import NamedTuple, Protocol, cast
 
 from pgctl import features
 from pgctl.cli.context import CommandContext
+from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode
+
+
+class RemoteCheck(NamedTuple):
+    """What the leader of a standby cluster has found out about its remote primary. The defaults say: nothing."""
+
+    has_all_wal: bool = False
+    """The remote primary has stopped, and all its WAL is here."""
+    warnings: tuple[str, ...] = ()
+    """Each names something that the promotion gives up, or risks."""
+    can_be_repeated: bool = False
+    """The leader's agent may be able to check again, right before it promotes."""
 
 
 class Roles(Protocol):
@@ -25,24 +36,27 @@ class Roles(Protocol):
         dry_run: bool,
         wait: bool,
         force: bool,
-    ) -> ExitCode:
+    ) -> CommandOutput:
         """Makes the cluster `target` the primary cluster, by a switchover."""
 
-    def promote(self, context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> ExitCode:
+    def promote(self, context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> CommandOutput:
         """Makes this cluster accept writes in an emergency, without the consent of its partner."""
 
     def warn_of_waiting_restart(self, context: CommandContext, cluster: Cluster) -> None:
         """Warns if this cluster would have to wait for its partner after an outage."""
 
-    def withdraw(self, context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode:
+    def withdraw(self, context: CommandContext, cluster: Cluster, *, force: bool) -> CommandOutput:
         """Withdraws this cluster's emergency promotion, which its partner has not confirmed."""
 
 
 class Remote(Protocol):
     """The module `pair.cli.remote` helps to promote a standby cluster that is not part of a pair."""
 
-    def check(self, context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> str | None:
-        """Refuses an unsafe promotion. Returns a sentence if the remote primary has stopped and all its WAL is here."""
+    def check(self, context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> RemoteCheck:
+        """Refuses an unsafe promotion, and otherwise returns what is known."""
+
+    def promote(self, context: CommandContext, cluster: Cluster, accepted: RemoteCheck) -> bool:
+        """Has the leader check again, and begin the promotion. Returns False if its agent is too old for that."""
 
     def finish(self, context: CommandContext, cluster: Cluster) -> None:
         """After the promotion, gives the agents' superuser its password if the data came from a plain server."""

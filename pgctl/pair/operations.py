@@ -30,6 +30,19 @@ class Switch(NamedTuple):
     allow_hazard: bool = False
 
 
+class Promote(NamedTuple):
+    """This requests an emergency promotion. It is refused if the cluster is no longer in the `term` that the sender read."""
+
+    term: int | None = None
+
+
+class PromoteUnpaired(NamedTuple):
+    """This requests the promotion of a standby cluster without a partner, unless its remote primary forbids that."""
+
+    expects_all_wal: bool = False
+    """The user was told that the remote primary has stopped, and that all its WAL is here. That must still be known."""
+
+
 class NewTerm(NamedTuple):
     """This is the answer to a request for a change of roles. `term` is the number of the term that it begins."""
 
@@ -67,7 +80,8 @@ REPORT = Operation("POST", schema.PAIR, Level.ADMINISTER, _REPORT_FORM, _REPORT_
 """Two agents exchange reports. This needs a login, as a report can stop the primary and bring settings that run programs."""
 ADMIT = _action("admit", Admit, _REPORT_FORM)
 SWITCH = _action("switch", Switch, NewTerm)
-PROMOTE = _action("promote", NO_BODY, NewTerm)
+PROMOTE = _action("promote", Promote, NewTerm)
 WITHDRAW = _action("withdraw", NO_BODY, NewTerm)
 EXAMINE = _action("examine", NO_BODY, Examination, is_question=True)
+PROMOTE_UNPAIRED = _action("promote-unpaired", PromoteUnpaired, Examination)
 OWN_SUPERUSER = _action("own-superuser", NO_BODY, Superuser)

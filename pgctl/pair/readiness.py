@@ -25,6 +25,7 @@ from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
+from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_duration
 
 LINK_BROKEN_AFTER = 6.0
@@ -37,6 +38,7 @@ class RemoteState(StrEnum):
     """This is the state of a remote primary that is not a partner, such as a plain PostgreSQL server."""
 
     WRITABLE = "writable"
+    IN_TRANSITION = "in transition"  # it is starting or shutting down
     STANDBY = "standby"
     STOPPED = "stopped"  # its host refuses connections
     UNKNOWN = "unknown"
@@ -52,6 +54,27 @@ class Examination(NamedTuple):
     """Why the standby leader would be a bad primary, to follow its name in a sentence."""
     losses: tuple[str, ...] = ()
     """What the promotion loses even if all WAL has arrived, such as the rows of unlogged tables."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the remote primary is known to accept no writes, and to have no WAL that is missing here."""
+        return self.has_all_wal and self.remote in (RemoteState.STOPPED, RemoteState.STANDBY)
+
+
+def remote_obstacle(examination: Examination, leader: str) -> Failure | None:
+    """Returns why the remote primary forbids the promotion of the standby leader, or None if nothing is known that does."""
+    force_hint = "--force promotes all the same."
+    if examination.remote == RemoteState.WRITABLE:
+        hint = f"Stop it cleanly, or run `pgctl demote-cluster` there. {force_hint}"
+        return Failure("the remote primary still accepts writes", hint=hint)
+    if examination.remote == RemoteState.IN_TRANSITION:
+        return Failure("the remote primary is starting or shutting down", hint=f"Try again in a moment. {force_hint}")
+    if examination.remote == RemoteState.UNKNOWN or examination.has_all_wal:
+        return None
+    return Failure(
+        f"the remote primary has stopped, but {leader} has not replayed its shutdown checkpoint",
+        hint=f"Try again in a moment. If it crashed: start it, let {leader} stream, and stop it cleanly. {force_hint}",
+    )
 
 
 def link_from_statuses(statuses: Iterable[PeerStatus], pair: Pair, leader: str | None) -> Link | None:

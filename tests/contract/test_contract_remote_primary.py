@@ -1,12 +1,18 @@
 """`promote-cluster` tells a remote primary that has shut down from one that has crashed, by the standby's own WAL."""
 
+import os
+import signal
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
+from pgctl.dcs.store import Applied
 from pgctl.model.server.server_config import StopMode
+from pgctl.model.settings.settings_table import Settings, StandbyCluster
 from pgctl.pair.agent import remote_primary
-from pgctl.pair.cli import remote
+from pgctl.pair.operations import PromoteUnpaired
+from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import RequestRefused
 from tests.contract.pg_fixtures import member, soon, stop_fast
 from tests.contract.services import wait_for
@@ -18,18 +24,21 @@ pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 def test_a_standby_cluster_is_promoted_only_after_the_shutdown_checkpoint(tmp_path, pg_bindir, monkeypatch):
     with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta", pg_bindir) as beta:
         beta.clone_of(alpha.bootstrap())
-        cluster = site.cluster("beta", leader="beta")
-        published = SimpleNamespace(last_view=SimpleNamespace(last_read=cluster, server=beta.look()))
-        services = SimpleNamespace(server=beta.server, published_state=published)
+        settings = Settings(standby_cluster=StandbyCluster(host="alpha"))
+        cluster = site.cluster("beta", leader="beta")._replace(settings=settings, config={"standby_cluster": {}, "ttl": 30})
+        view = SimpleNamespace(me="beta", settings=settings, server=beta.look())
+        store = Mock(**{"read.return_value": cluster, "change_config.return_value": Mock(Applied)})
+        services = Mock(server=beta.server, store=store, published_state=SimpleNamespace(last_view=view))
         monkeypatch.setattr(remote_primary.remote_primary, "upstream", lambda _: alpha.upstream())
-        monkeypatch.setattr(remote_primary, "_hazard_and_losses", lambda *_: (None, ()))
-        monkeypatch.setattr(remote.roles, "request", lambda *_: remote_primary.examine(services, None))
 
         def outcome():
             try:
-                return remote.check(SimpleNamespace(warn=print), cluster, allow_hazard=False) or ""
+                remote_primary.promote(services, Mock(body=PromoteUnpaired(expects_all_wal=True)))
             except RequestRefused as refusal:
-                return refusal.detail
+                store.change_config.assert_not_called()
+                return refusal.message
+            assert store.change_config.call_args.args[1] == {"ttl": 30}
+            return "promoted"
 
         wait_for(lambda: "still accepts writes" in outcome(), what="the primary's answer")
         alpha.sql("CHECKPOINT")
@@ -41,5 +50,9 @@ def test_a_standby_cluster_is_promoted_only_after_the_shutdown_checkpoint(tmp_pa
         beta.sql("ALTER SYSTEM SET wal_retrieve_retry_interval = '50ms'")
         beta.sql("SELECT pg_reload_conf()")
         assert beta.caught_up(alpha)
+        with connection.local(alpha.server.configured(), "inspection", soon()):  # a smart shutdown waits for this session
+            (postmaster,) = alpha.sql("SELECT split_part(pg_read_file('postmaster.pid'), E'\\n', 1)::int")[0]
+            os.kill(postmaster, signal.SIGTERM)
+            wait_for(lambda: "is starting or shutting down" in outcome(), what="the refusal of the login")
         stop_fast(alpha)
-        wait_for(lambda: "has replayed all its WAL" in outcome(), what="the shutdown checkpoint")
+        wait_for(lambda: outcome() == "promoted", what="the shutdown checkpoint")

@@ -13,6 +13,7 @@ EXTENSION = Extension(
         Handler(operations.PROMOTE, beside_loop=requests.promote),
         Handler(operations.WITHDRAW, beside_loop=requests.withdraw),
         Handler(operations.EXAMINE, beside_loop=remote_primary.examine),
+        Handler(operations.PROMOTE_UNPAIRED, beside_loop=remote_primary.promote),
         Handler(operations.OWN_SUPERUSER, beside_loop=remote_primary.set_superuser_password),
     ),
     tasks=(link.tasks,),

@@ -8,16 +8,20 @@ from contextlib import suppress
 
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
+from pgctl.dcs.store import Applied
 from pgctl.ha.replication import remote_primary
+from pgctl.ha.types.view import View
 from pgctl.model.failover import hazards, promotion_losses
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import Phase
+from pgctl.model.settings.config_owners import Change
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
-from pgctl.pair.operations import Superuser
+from pgctl.pair import readiness
+from pgctl.pair.operations import PromoteUnpaired, Superuser
 from pgctl.pair.readiness import Examination, RemoteState
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, roles
@@ -28,6 +32,8 @@ from pgctl.setup import renewal
 
 _CONNECT_WITHIN = 2.0
 _WORK_WITHIN = 10.0
+_STORE_WITHIN = Seconds(5.0)
+_CANNOT_CONNECT_NOW = "57P03"
 _XLOGPOS_COLUMN = 2
 """The column of IDENTIFY_SYSTEM that has the WAL position."""
 _CHECKPOINT_LENGTHS = (160, 168, 176)
@@ -35,7 +41,13 @@ _CHECKPOINT_LENGTHS = (160, 168, 176)
 
 That is the beginning of the record or of its segment. The distance depends on PostgreSQL's version.
 """
-_STATE_PRECEDENCE = (RemoteState.WRITABLE, RemoteState.STANDBY, RemoteState.UNKNOWN, RemoteState.STOPPED)
+_STATE_PRECEDENCE = (
+    RemoteState.WRITABLE,
+    RemoteState.IN_TRANSITION,
+    RemoteState.STANDBY,
+    RemoteState.UNKNOWN,
+    RemoteState.STOPPED,
+)
 """If the remote primary has several hosts, the first of these states that any host has counts for all."""
 _RECORDED_COLLATIONS = """
 SELECT coalesce('ICU ' || coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale'), datcollate), datcollversion
@@ -49,20 +61,53 @@ WHERE collversion <> pg_collation_actual_version(c.oid)"""
 def examine(services: SharedServices, _command: Command[None]) -> Examination:
     """Answers whether the remote primary has stopped, whether all its WAL is here, and what a promotion would harm."""
     view = services.published_state.last_view
+    if remote_primary.upstream(view) is None or view.last_read is None or view.server.phase is not Phase.STANDBY:
+        return _examine_remote_primary(services, view)
+    hazard, losses = _hazard_and_losses(services, view.last_read)
+    return _examine_remote_primary(services, view)._replace(hazard=hazard or "", losses=losses)
+
+
+def promote(services: SharedServices, command: Command[PromoteUnpaired]) -> Examination:
+    """Examines the remote primary once more, and removes the setting `standby_cluster` unless that forbids it.
+
+    The cycle that this wakes promotes the server, as it does when anybody else removes the setting.
+    """
+    view = services.published_state.last_view
+    cluster = services.store.read(budget=_STORE_WITHIN)
+    section = cluster.settings.standby_cluster
+    if cluster.config is None or section is None or section != view.settings.standby_cluster:
+        raise RequestRefused("the setting standby_cluster has changed meanwhile", hint="Run the command again.")
+    if cluster.leader_name != view.me:
+        raise RequestRefused(f"{view.me} is not the leader of {cluster.scope}", hint="Run the command again.")
+    if cluster.settings.pause:  # the promotion would come at `pgctl resume`, long after this check
+        raise RequestRefused(f"{cluster.scope} is in maintenance mode", hint="Use `pgctl resume` first.")
+    examination = _examine_remote_primary(services, view)
+    if (obstacle := readiness.remote_obstacle(examination, view.me)) is not None:
+        raise RequestRefused(obstacle.message, hint=obstacle.hint)
+    if command.body.expects_all_wal and not examination.is_complete:
+        raise RequestRefused("the remote primary is no longer known to have stopped", hint="Run the command again.")
+    document = {key: value for key, value in cluster.config.items() if key != "standby_cluster"}
+    outcome = services.store.change_config(cluster, document, Change.EDIT, budget=_STORE_WITHIN, by=command.requested_by)
+    if not isinstance(outcome, Applied):
+        raise RequestRefused("the settings were changed at this moment", hint="Run the command again.")
+    services.wakeup.set()
+    return examination
+
+
+def _examine_remote_primary(services: SharedServices, view: View) -> Examination:
+    """Returns the state of the remote primary, and whether all its WAL is here."""
     upstream = remote_primary.upstream(view)
-    if upstream is None or view.last_read is None or view.server.phase is not Phase.STANDBY:
+    if upstream is None:
         return Examination()
     instance = services.server.configured()
-    hazard, losses = _hazard_and_losses(services, view.last_read)
     remote_state, remote_lsn = _probe_all_hosts(instance, upstream)
+    if remote_state in (RemoteState.WRITABLE, RemoteState.IN_TRANSITION) or view.server.phase is not Phase.STANDBY:
+        return Examination(remote=remote_state)
     positions = services.server.positions(Seconds(_CONNECT_WITHIN))
     replay_lsn = positions.replay_lsn or Lsn(0)
     is_caught_up = replay_lsn >= max(positions.lsn or 0, remote_lsn)
     timeline = positions.timeline or view.server.timeline or 1
-    has_all_wal = (
-        remote_state is not RemoteState.WRITABLE and is_caught_up and _ends_with_shutdown(instance, timeline, replay_lsn)
-    )
-    return Examination(remote=remote_state, has_all_wal=has_all_wal, hazard=hazard or "", losses=losses)
+    return Examination(remote=remote_state, has_all_wal=is_caught_up and _ends_with_shutdown(instance, timeline, replay_lsn))
 
 
 def _hazard_and_losses(services: SharedServices, cluster: Cluster) -> tuple[str | None, tuple[str, ...]]:
@@ -118,6 +163,8 @@ def _probe_server(instance: Instance, server: Upstream) -> tuple[RemoteState, Ls
             is_read_only_by_default = conn.row("SHOW default_transaction_read_only", None, deadline)[0] == "on"
     except ConnectionRefusedError:
         return RemoteState.STOPPED, Lsn(0)
+    except connection.SessionRefused as error:
+        return RemoteState.IN_TRANSITION if error.sqlstate == _CANNOT_CONNECT_NOW else RemoteState.UNKNOWN, Lsn(0)
     except (OSError, UnicodeError, ServerError):
         return RemoteState.UNKNOWN, Lsn(0)
     state = RemoteState.STANDBY if is_read_only and not is_read_only_by_default else RemoteState.WRITABLE

@@ -12,6 +12,7 @@ from pgctl.agent.shared.command_queue import Command, Refused
 from pgctl.agent.shared.handlers import ChangeRequest
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Applied
+from pgctl.ha import superseded
 from pgctl.ha.types.view import View
 from pgctl.model.reports import partner
 from pgctl.model.reports.partner import Report
@@ -24,7 +25,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
 from pgctl.pair import networks, readiness
 from pgctl.pair.agent import link
-from pgctl.pair.operations import Admit, NewTerm, Switch
+from pgctl.pair.operations import Admit, NewTerm, Promote, Switch
 from pgctl.pair.rules import following, protocol, reports
 from pgctl.primitives.errors import RequestRefused
 from pgctl.primitives.units import Seconds
@@ -130,9 +131,13 @@ def _repeat_trials(services: SharedServices) -> tuple[PeerStatus, ...]:
     return services.client.status(readiness.leaders(current_link), budget=Seconds(_TRIALS_WITHIN + 1), path=path)
 
 
-def promote(services: SharedServices, command: Command[None]) -> NewTerm:
+def promote(services: SharedServices, command: Command[Promote]) -> NewTerm:
     """Promotes this cluster without its partner's consent."""
     view, cluster, pair = _read_as_leader(services, any_member_in_pause=True)
+    # A request to declare the partner lost must not become a promotion that stops the partner, nor the other way round.
+    is_about_to_step_down = pair.is_primary and superseded.is_superseded(view)
+    if command.body.term is not None and (command.body.term != pair.term.number or is_about_to_step_down):
+        raise RequestRefused("the roles of the clusters have changed meanwhile", hint="`pgctl status` shows them.")
     new_pair = protocol.with_emergency_promotion(view, pair)
     # A new term means a real promotion. With the same term, a primary cluster only declares its partner lost.
     if new_pair.term != pair.term:

@@ -1,18 +1,23 @@
 """What `promote-cluster` checks and arranges when the remote primary is no partner, such as a plain PostgreSQL server."""
 
+from http import HTTPStatus
+
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import member_operations, settings_operations
+from pgctl.cli.operations.member_operations import RequestOutcome
+from pgctl.cli.other_site import RemoteCheck
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.pair import operations
+from pgctl.pair import operations, readiness
 from pgctl.pair.cli import roles
+from pgctl.pair.operations import PromoteUnpaired
 from pgctl.pair.readiness import RemoteState
-from pgctl.primitives.errors import PgctlError, RequestRefused
-
-_FORCE_HINT = "--force promotes all the same."
+from pgctl.primitives.errors import OutcomeUnknown, PeerError, RequestRefused
 
 
-def check(context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> str | None:
-    """Returns a reassuring sentence if the remote primary has stopped and all its WAL is here, or None if that is unknown.
+def check(context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> RemoteCheck:
+    """Has the leader examine the remote primary, and returns what it has found.
 
     Raises RequestRefused if the remote primary is known to accept writes, or to have WAL that is missing here. A *hazard*
     is a reason why the leader would be a bad primary. It is reported first, so that a dry run shows it while the remote
@@ -20,32 +25,45 @@ def check(context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> s
     """
     leader = cluster.leader_member
     if leader is None:
-        return None
-    try:
-        examination = roles.request(context, leader, operations.EXAMINE, None)
-    except PgctlError as error:  # such as a leader that runs Patroni
-        context.warn(f"the remote primary could not be checked: {error.message}")
-        return None
+        return RemoteCheck()
+    result = member_operations.call(context, leader, operations.EXAMINE, None)
+    examination = result.read(operations.EXAMINE)
+    if examination is None:
+        # Unlike Patroni, or an agent that refuses this login, one that was too slow or has failed may succeed next time.
+        may_succeed = result.outcome in (RequestOutcome.UNKNOWN, RequestOutcome.FAILED) and not result.is_unsupported
+        warning = f"the remote primary could not be checked: {leader.name}: {result.failure}"
+        return RemoteCheck(warnings=(warning,), can_be_repeated=may_succeed)
     refusal = f"no promotion of {cluster.scope}"
-    context.warn(*(f"{loss} will be lost" for loss in examination.losses))
-    if examination.hazard:
-        hazard = f"{leader.name} {examination.hazard}"
-        remote_may_be_lost = examination.remote == RemoteState.UNKNOWN  # then writes matter more than the hazard
-        if not allow_hazard and not remote_may_be_lost:
-            raise RequestRefused(refusal, detail=hazard, hint="Fix that, or add --allow-hazard.")
-        context.warn(hazard)
-    if examination.remote == RemoteState.WRITABLE:
-        hint = f"Stop it cleanly, or run `pgctl demote-cluster` there. {_FORCE_HINT}"
-        raise RequestRefused(refusal, detail="the remote primary still accepts writes", hint=hint)
-    if examination.remote == RemoteState.UNKNOWN:
-        return None
-    if not examination.has_all_wal:
-        detail = f"the remote primary has stopped, but {leader.name} has not replayed its shutdown checkpoint"
-        hint = (
-            f"Try again in a moment. If it crashed: start it, let {leader.name} stream, and stop it cleanly. {_FORCE_HINT}"
-        )
-        raise RequestRefused(refusal, detail=detail, hint=hint)
-    return f"The remote primary has stopped, and {leader.name} has replayed all its WAL, up to the shutdown checkpoint."
+    warnings = [f"{loss} will be lost" for loss in examination.losses]
+    hazard = examination.hazard and f"{leader.name} {examination.hazard}"
+    remote_may_be_lost = examination.remote == RemoteState.UNKNOWN  # then writes matter more than the hazard
+    if hazard and not allow_hazard and not remote_may_be_lost:
+        context.warn(*warnings)
+        raise RequestRefused(refusal, detail=hazard, hint="Fix that, or add --allow-hazard.")
+    if hazard:
+        warnings.append(hazard)
+    if (obstacle := readiness.remote_obstacle(examination, leader.name)) is not None:
+        context.warn(*warnings)  # a dry run shows them while the remote primary still serves
+        raise RequestRefused(refusal, detail=obstacle.message, hint=obstacle.hint)
+    return RemoteCheck(examination.is_complete, tuple(warnings), can_be_repeated=True)
+
+
+def promote(context: CommandContext, cluster: Cluster, accepted: RemoteCheck) -> bool:
+    """Has the leader examine the remote primary again, and remove the setting `standby_cluster`. Raises PgctlError.
+
+    Returns False if the leader's agent does not know this request.
+    """
+    leader = cluster.leader_member
+    assert leader is not None, "it has made the first check"
+    result = member_operations.call(context, leader, operations.PROMOTE_UNPAIRED, PromoteUnpaired(accepted.has_all_wal))
+    if result.is_unsupported or result.status == HTTPStatus.BAD_REQUEST:  # the answer to an unknown `action`
+        return False
+    if result.outcome is RequestOutcome.UNKNOWN:
+        if not settings_operations.is_stored_after_all(context, cluster, {"standby_cluster": None}):
+            raise OutcomeUnknown(f"{leader.name} has not confirmed the promotion", detail=result.text)
+    elif result.outcome is not RequestOutcome.DONE:
+        raise RequestRefused(f"no promotion of {cluster.scope}", detail=str(result.failure), hint=result.failure.hint)
+    return True
 
 
 def finish(context: CommandContext, cluster: Cluster) -> None:
@@ -53,10 +71,12 @@ def finish(context: CommandContext, cluster: Cluster) -> None:
     leader = cluster.leader_member
     if leader is None or not json_values.flag(cluster.settings.postgresql.get("use_unix_socket")):
         return
+    context.outbox.begin(Change("the change of the superuser's password", advice="The same command repeats it."))
     try:
         was_changed = roles.request(context, leader, operations.OWN_SUPERUSER, None).changed
-    except PgctlError as error:
+    except PeerError as error:
         context.warn(f"the superuser's password could not be checked: {error.message}")
         return
+    context.outbox.settle(Outcome.DONE)
     if was_changed:
         context.print_message("The superuser now has the password in the members' files, by which the agents log in.")

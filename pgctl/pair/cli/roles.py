@@ -11,192 +11,250 @@ partner's primary to stop, and replays any WAL that only the backup repository h
 """
 
 from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
 
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations, outcome, permission
 from pgctl.cli.operations.member_operations import RequestOutcome
-from pgctl.cli.output import formats, prompt
+from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
+from pgctl.cli.operations.runner import Runner
+from pgctl.cli.output import formats
+from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.members.member import Member, Role, State
 from pgctl.model.overview import forecast
+from pgctl.model.overview.announcement import Announcement, Cost, WritesWait, leader_premise
 from pgctl.model.reports.partner import Link, Report
 from pgctl.model.settings.pair_setting import Pair, Step
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.pair import operations, readiness
-from pgctl.pair.operations import NewTerm, Switch
-from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
-from pgctl.primitives.units import Seconds, show_duration, show_moment
+from pgctl.pair.operations import NewTerm, Promote, Switch
+from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PeerError, PgctlError, RequestRefused
+from pgctl.primitives.units import show_duration, show_moment
 from pgctl.rest import schema
 from pgctl.rest.operation import A, Operation, Q
 
-_POLL_INTERVAL = Seconds(0.25)
 _SWITCH_WITHIN = 360.0
 """Seconds for a switch, most of them for the checkpoint during which clients still write."""
 _FOLLOWS_WITHIN = 30.0
 """Seconds for a former primary cluster to stop or to follow, and for an unreachable partner to answer again."""
+_STATUS_ADVICE = "`pgctl status` shows the outcome."
+
+
+class _Plan(NamedTuple):
+    """The last reading of a cluster of a pair."""
+
+    cluster: Cluster
+    pair: Pair
+    link: Link
+    is_needed: bool = True
 
 
 def switch(
     context: CommandContext, cluster: Cluster, target: str, *, allow_hazard: bool, dry_run: bool, wait: bool, force: bool
-) -> ExitCode:
+) -> CommandOutput:
     """Makes `target`, which is this cluster or its partner, the primary cluster. Raises PgctlError."""
-    pair = _require_pair(cluster, target)
-    source = pair.partner if target == cluster.scope else cluster.scope
+    propose = partial(_propose_switch, context, cluster.scope, target, allow_hazard=allow_hazard)
     if dry_run:
-        permission.check_leader(context, cluster, schema.PAIR_REQUEST)
-    link = read_link(context, cluster, pair)
-    primary_scope = cluster.scope if pair.is_primary else pair.partner
-    if target == primary_scope and link is not None and _cluster_report(link, target).accepts_writes:
-        primary_name = _cluster_report(link, target).member
-        return _print_result(context, "switchover", target, "already so", f"{primary_name} is the primary")
-    link = _check_switch(context, pair, link, target, allow_hazard=allow_hazard)
-    old_primary = _cluster_report(link, source)
-    new_primary = _cluster_report(link, target)
-    if dry_run or not force:
-        context.print_message(*_describe_switch(cluster, link, old_primary, new_primary))
+        plan = _rehearse(context, propose)
+    else:
+        plan = consent.obtain(context, propose, force=force, ask=consent.ask_with_steps)
+    if not plan.is_needed:
+        return _render("switchover", target, "already so", f"{_cluster_report(plan.link, target).member} is the primary")
     if dry_run:
-        return _print_result(context, "switchover", target, "would be done", "nothing was changed")
-    if not force:
-        prompt.confirm(f"Switch from {source} to {target}?")
-    context.sent_requests.append(f"switchover to {target}")
-    context.withdrawal_hint = (
-        f"Until its primary begins to stop, `pgctl flush switchover` on a member of {source} withdraws it."
-    )
-    leader = readiness.reporting_member(old_primary)
-    new_term = request(context, leader, operations.SWITCH, Switch(allow_hazard))
+        return _render("switchover", target, "would be done", "nothing was changed")
+    source = primary_scope(plan.cluster, plan.pair)
+    old_primary = _cluster_report(plan.link, source)
+    advice = f"Until its primary begins to stop, `pgctl flush switchover` on a member of {source} withdraws it."
+    context.outbox.begin(Change(f"the switchover to {target}", is_followed=wait, advice=advice))
+    new_term = request(context, readiness.reporting_member(old_primary), operations.SWITCH, Switch(allow_hazard))
     if not wait:
-        return _print_result(context, "switchover", target, "started", "`pgctl status` shows how far it is")
-    return _await_switch(context, cluster, new_term, old_primary, source=source, target=target)
-
-
-def _await_switch(
-    context: CommandContext, cluster: Cluster, new_term: NewTerm, old_primary: Report, *, source: str, target: str
-) -> ExitCode:
-    """Waits until the cluster `target` accepts writes and the cluster `source` follows it, and prints the result."""
-    new_primary = _await_primary(context, cluster, target, new_term, _SWITCH_WITHIN)
-    follows = _await_streaming(context, cluster, source)
+        return _render("switchover", target, "started", "`pgctl status` shows how far it is")
+    new_primary = _await_primary(context, plan.cluster, target, new_term, _SWITCH_WITHIN)
+    follows = _await_streaming(context, plan.cluster, source)
     source_state = f"{source} follows it" if follows else f"{source} does not follow it yet: see `pgctl status`"
-    code = outcome.confirm(context, cluster) if follows else ExitCode.UNKNOWN
+    code = outcome.confirm(context, plan.cluster) if follows else ExitCode.UNKNOWN
     losses = readiness.switch_losses(old_primary)
     loss = f"{' and '.join(losses)} were lost" if losses else "nothing was lost"
     detail = f"{new_primary.member} is the primary on timeline {new_primary.timeline}, {loss}, and {source_state}"
-    return _print_result(context, "switchover", target, "done", detail, code)
+    return _render("switchover", target, "done", detail, code)
 
 
-def _check_switch(context: CommandContext, pair: Pair, link: Link | None, target: str, *, allow_hazard: bool) -> Link:
-    """Has both leaders repeat their trials, and returns the link with the findings. Raises RequestRefused if not ready."""
+def _propose_switch(context: CommandContext, scope: str, target: str, *, allow_hazard: bool) -> Proposal[_Plan]:
+    """Reads both clusters, and has their leaders repeat their trials. Raises RequestRefused if they are not ready."""
+    cluster, pair = _read_pair(context, scope)
+    if target not in (scope, pair.partner):
+        raise RequestRefused(f'there is no cluster "{target}" in this pair', hint=f"Name {scope} or {pair.partner}.")
+    link = read_link(context, cluster, pair)
+    source = primary_scope(cluster, pair)
+    premises = role_premises(cluster, pair)
+    if target == source and link is not None and _cluster_report(link, target).accepts_writes:
+        return Proposal(Announcement("switchover", premises=premises), _Plan(cluster, pair, link, is_needed=False))
     refusal = f"the switchover to {target} is refused"
     obstacle = readiness.switch_obstacle(pair, link, allow_hazard=True)  # hazards are judged after the trials
-    if obstacle is not None or link is None:
-        raise RequestRefused(refusal, detail=obstacle or "", hint="`pgctl status` says more.")
+    if obstacle is not None or link is None or target == source:
+        detail = obstacle or "it is the primary cluster already, and accepts no writes"
+        raise RequestRefused(refusal, detail=detail, hint="`pgctl status` says more.")
     link = readiness.with_fresh_findings(link, member_operations.ask_status_after_trials(context, readiness.leaders(link)))
-    if (hazard := readiness.promotion_hazard(pair, link)) is not None:
-        if not allow_hazard:
-            raise RequestRefused(refusal, detail=hazard, hint="Fix that, or add --allow-hazard.")
-        context.warn(hazard)
-    return link
-
-
-def _await_streaming(context: CommandContext, cluster: Cluster, scope: str) -> bool:
-    """Waits until the leader of the cluster named `scope` streams, and returns whether it does."""
-    link = _poll_link(context, cluster, _FOLLOWS_WITHIN, lambda _pair, link: _cluster_report(link, scope).streams)
-    return link is not None
-
-
-def _require_pair(cluster: Cluster, target: str) -> Pair:
-    """Returns the cluster's record of its pair. Raises RequestRefused without one, or if `target` is not in the pair."""
-    pair = cluster.settings.pair
-    if pair is None:
-        hint = "`pgctl token new --standby-cluster` makes one. For other standby clusters see `pgctl demote-cluster`."
-        raise RequestRefused(f"{cluster.scope} has no partner at another site", hint=hint)
-    if target not in (cluster.scope, pair.partner):
-        raise RequestRefused(f'there is no cluster "{target}" in this pair', hint=f"Name {cluster.scope} or {pair.partner}.")
-    return pair
-
-
-def _describe_switch(cluster: Cluster, link: Link, old_primary: Report, new_primary: Report) -> list[str]:
+    hazard = readiness.promotion_hazard(pair, link)
+    if hazard is not None and not allow_hazard:
+        raise RequestRefused(refusal, detail=hazard, hint="Fix that, or add --allow-hazard.")
+    old_primary = _cluster_report(link, source)
+    new_primary = _cluster_report(link, target)
     lag = readiness.measured_lag(link)
-    lag_seconds = lag.seconds if lag else 0
-    steps = [
-        f"{old_primary.member} will be stopped. {new_primary.member} will be promoted once it has replayed all WAL, "
-        f"and {old_primary.cluster} will follow {new_primary.cluster}.",
-        f"Writes will pause for a few seconds at most. {new_primary.cluster} is {show_duration(lag_seconds)} behind.",
-        forecast.loss_with_all_wal(readiness.switch_losses(old_primary)),
-    ]
-    if cluster.settings.slots and cluster.scope == old_primary.cluster:
-        steps.append(f"The replication slots of the setting `slots` stay behind: {', '.join(cluster.settings.slots)}.")
-    return steps
+    losses = readiness.switch_losses(old_primary)
+    loss = forecast.loss_with_all_wal(losses)
+    if cluster.settings.slots and scope == source:
+        loss += f" The replication slots of the setting `slots` stay behind: {', '.join(cluster.settings.slots)}."
+    announcement = Announcement(
+        "switchover",
+        (
+            f"{old_primary.member} will be stopped. {new_primary.member} will be promoted once it has replayed all WAL, "
+            f"and {source} will follow {target}.",
+        ),
+        WritesWait(
+            f"Writes will pause for a few seconds at most. {target} is {show_duration(lag.seconds if lag else 0)} behind."
+        ),
+        loss,
+        question=f"Switch from {source} to {target}?",
+        warnings=(hazard,) if hazard else (),
+        premises=premises | {f"the leader of {report.cluster}": report.member for report in (old_primary, new_primary)},
+        costs=(*(Cost(f"the loss of {lost}") for lost in losses), *_hazard_costs(hazard)),
+        changes=(f"the switchover to {target}",),
+        cluster=cluster,
+    )
+    return Proposal(announcement, _Plan(cluster, pair, link))
 
 
-def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> ExitCode:
+def _hazard_costs(hazard: str | None) -> tuple[Cost, ...]:
+    return (Cost(f"that {hazard}"),) if hazard else ()
+
+
+def _read_pair(context: CommandContext, scope: str) -> tuple[Cluster, Pair]:
+    """Returns the cluster, and its record of its pair. Raises RequestRefused without one."""
+    cluster = context.read_cluster(scope)
+    if cluster.settings.pair is None:
+        hint = "`pgctl token new --standby-cluster` makes one. For other standby clusters see `pgctl demote-cluster`."
+        raise RequestRefused(f"{scope} has no partner at another site", hint=hint)
+    return cluster, cluster.settings.pair
+
+
+def primary_scope(cluster: Cluster, pair: Pair) -> str:
+    """Returns the name of the pair's primary cluster."""
+    return cluster.scope if pair.is_primary else pair.partner
+
+
+def role_premises(cluster: Cluster, pair: Pair) -> dict[str, str]:
+    """Returns the premises that the cluster keeps its partner and its role."""
+    return {f"the partner of {cluster.scope}": pair.partner, "the primary cluster": primary_scope(cluster, pair)}
+
+
+def _rehearse(context: CommandContext, propose: Callable[[], Proposal[_Plan]]) -> _Plan:
+    """Prints the announcement for --dry-run, and returns the plan. Raises RequestRefused as the real run would."""
+    announcement, plan = propose()
+    permission.check_leader(context, plan.cluster, schema.PAIR_REQUEST)
+    context.print_message(*announcement.lines)
+    context.warn(*announcement.warnings)
+    return plan
+
+
+def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> CommandOutput:
     """Makes this cluster of a pair accept writes, without the consent of the other one. Raises PgctlError."""
-    pair = cluster.settings.pair
-    assert pair is not None
-    link = read_link(context, cluster, pair)
-    warn_of_promoted_partner(context, cluster, pair, link)
-    if pair.is_primary and link is not None and link.own.accepts_writes:
-        if readiness.restart_would_wait(pair, link) and not dry_run:
-            # Nothing is left to promote, but the command also frees a restart from waiting for the partner.
-            _declare_lost(context, pair, link.own, force=force)
-        return _print_result(context, "promotion", cluster.scope, "already so", f"{link.own.member} is the primary")
-    if link is None or (cluster.leader is None and not cluster.settings.pause):
-        raise RequestRefused(f"{cluster.scope} has no leader that answers", hint="`pgctl explain` says why.")
-    context.print_message(*_promotion_warnings(cluster, pair, link))
-    if not pair.is_primary and (hazard := readiness.promotion_hazard(pair, link)) is not None:
-        context.warn(hazard)  # as in a failover, writes matter more
-    if dry_run:
-        permission.check_leader(context, cluster, schema.PAIR_REQUEST)
-        return _print_result(context, "promotion", cluster.scope, "would be done", "nothing was changed")
-    if not force:
-        prompt.confirm(f"Promote {cluster.scope}?")
-    context.sent_requests.append(f"promotion of {cluster.scope}")
-    context.withdrawal_hint = f"Until {pair.partner} learns of it, `pgctl demote-cluster {cluster.scope}` withdraws it."
-    if cluster.settings.pause:
-        return _promote_in_maintenance_mode(context, cluster)
-    return _promote_leader(context, cluster, link.own)
-
-
-def _promote_in_maintenance_mode(context: CommandContext, cluster: Cluster) -> ExitCode:
-    """Requests the promotion from every member, because any of them may be the one that `pgctl start` starts."""
-    for member in cluster.members:
-        request(context, member, operations.PROMOTE, None)
-    return _print_result(context, "promotion", cluster.scope, "done", "it may accept writes; run `pgctl start`")
-
-
-def _promote_leader(context: CommandContext, cluster: Cluster, leader_report: Report) -> ExitCode:
-    """Requests the promotion from the leader, waits until its server accepts writes, and prints the result."""
-    began = context.clock.now()
-    leader = readiness.reporting_member(leader_report)
-    new_term = request(context, leader, operations.PROMOTE, None)
-    # The agent may wait twice the ttl for the partner's primary to stop. The further minute is for the promotion itself.
-    new_primary = _await_primary(context, cluster, cluster.scope, new_term, 2 * cluster.settings.ttl + 60)
-    detail = (
-        f"{new_primary.member} is the primary on timeline {new_primary.timeline} after {context.clock.now() - began:.1f} s"
-    )
-    repository_replay_outcome = new_primary.from_repository
-    if repository_replay_outcome:
-        context.print_message(repository_replay_outcome)
-    return _print_result(context, "promotion", cluster.scope, "done", detail, outcome.confirm(context, cluster))
-
-
-def _declare_lost(context: CommandContext, pair: Pair, own_report: Report, *, force: bool) -> None:
-    """Asks the user, and then lets the running primary cluster restart without asking its unreachable partner."""
-    context.print_message(
-        f"{pair.partner} does not answer. Until it does, {own_report.cluster} will restart without asking it.",
-        f"If {pair.partner} is promoted meanwhile, both clusters will accept writes.",
-    )
-    if not force:
-        prompt.confirm(f"Declare {pair.partner} lost?")
-    request(context, readiness.reporting_member(own_report), operations.PROMOTE, None)
-
-
-def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode:
-    """Withdraws this cluster's emergency promotion, which its partner has not confirmed. Raises PgctlError."""
-    pair = cluster.settings.pair
-    assert pair is not None
     scope = cluster.scope
+    propose = partial(_propose_promotion, context, scope)
+    cluster, pair, link, is_needed = (
+        _rehearse(context, propose) if dry_run else consent.obtain_aloud(context, propose, force=force)
+    )
+    leader = readiness.reporting_member(link.own)
+    body = Promote(pair.term.number)
+    if not is_needed:
+        if readiness.restart_would_wait(pair, link) and not dry_run:
+            context.outbox.begin(Change(f"the declaration that {pair.partner} is lost", advice=_STATUS_ADVICE))
+            request(context, leader, operations.PROMOTE, body)
+        return _render("promotion", scope, "already so", f"{leader.name} is the primary")
+    if dry_run:
+        return _render("promotion", scope, "would be done", "nothing was changed")
+    if cluster.settings.pause:
+        # Every member is asked, because any of them may be the one that `pgctl start` starts.
+        with context.outbox.carrying_out(f"the promotion of {scope}"):
+            for member in cluster.members:
+                request(context, member, operations.PROMOTE, body)
+        return _render("promotion", scope, "done", "it may accept writes; run `pgctl start`")
+    began = context.clock.now()
+    withdrawal = f" Until {pair.partner} learns of it, `pgctl demote-cluster {scope}` withdraws it."
+    advice = _STATUS_ADVICE + ("" if pair.is_primary else withdrawal)
+    context.outbox.begin(Change(f"the promotion of {scope}", is_followed=True, advice=advice))
+    new_term = request(context, leader, operations.PROMOTE, body)
+    # The agent may wait twice the ttl for the partner's primary to stop. The further minute is for the promotion itself.
+    primary = _await_primary(context, cluster, scope, new_term, 2 * cluster.settings.ttl + 60)
+    detail = f"{primary.member} is the primary on timeline {primary.timeline} after {context.clock.now() - began:.1f} s"
+    if primary.from_repository:
+        context.print_message(primary.from_repository)
+    return _render("promotion", scope, "done", detail, outcome.confirm(context, cluster))
+
+
+def _propose_promotion(context: CommandContext, scope: str) -> Proposal[_Plan]:
+    """Reads the cluster and its link. Raises RequestRefused if it has no leader."""
+    cluster, pair = _read_pair(context, scope)
+    link = read_link(context, cluster, pair)
+    warnings = promoted_partner_warnings(cluster, pair, link)
+    is_serving = pair.is_primary and link is not None and link.own.accepts_writes
+    if link is None or (cluster.leader is None and not cluster.settings.pause and not is_serving):
+        context.warn(*warnings)
+        raise RequestRefused(f"{scope} has no leader that answers", hint="`pgctl explain` says why.")
+    premises = role_premises(cluster, pair) | leader_premise(cluster)
+    premises[f"the link to {pair.partner}"] = "up" if _partner_answers(link) else "down"
+    costs = (Cost(f"a split brain with {pair.partner}, which was promoted"),) if warnings else ()
+    announcement = Announcement("promotion", warnings=warnings, premises=premises, costs=costs, cluster=cluster)
+    if not is_serving:
+        hazard = None if pair.is_primary else readiness.promotion_hazard(pair, link)
+        announcement = announcement._replace(
+            steps=tuple(_promotion_risks(cluster, pair, link)),
+            question=f"Promote {scope}?",
+            warnings=(*warnings, hazard) if hazard else warnings,  # as in a failover, writes matter more than a hazard
+            costs=(*costs, *_hazard_costs(hazard), Cost("the loss of the commits that have not arrived")),
+            changes=(f"the promotion of {scope}",),
+        )
+    elif readiness.restart_would_wait(pair, link):
+        # Nothing is left to promote, but the command also frees a restart from waiting for the partner.
+        announcement = announcement._replace(
+            steps=(
+                f"{pair.partner} does not answer. Until it does, {scope} will restart without asking it.",
+                f"If {pair.partner} is promoted meanwhile, both clusters will accept writes.",
+            ),
+            question=f"Declare {pair.partner} lost?",
+        )
+    return Proposal(announcement, _Plan(cluster, pair, link, is_needed=not is_serving))
+
+
+def _partner_answers(link: Link) -> bool:
+    return link.partner is not None and not readiness.is_broken(link)
+
+
+def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> CommandOutput:
+    """Withdraws this cluster's emergency promotion, which its partner has not confirmed. Raises PgctlError."""
+    scope = cluster.scope
+    pair, leader = consent.obtain_aloud(context, partial(_propose_withdrawal, context, scope), force=force)
+    if leader is None:
+        return _render("demotion", scope, "already so", f"{pair.partner} is the primary cluster")
+    context.outbox.begin(Change(f"the demotion of {scope}", is_followed=True, advice=_STATUS_ADVICE))
+    request(context, leader, operations.WITHDRAW, None)
+    if isinstance(latest := Runner(context, cluster).wait_until(_why_still_primary, _FOLLOWS_WITHIN), TimeUp):
+        raise OutcomeUnknown(f"the primary of {scope} is not known to have stopped", detail=latest.reason)
+    context.outbox.settle(Outcome.DONE)
+    return _render("demotion", scope, "done", f"it accepts no writes, and follows {pair.partner} once that answers")
+
+
+def _propose_withdrawal(context: CommandContext, scope: str) -> Proposal[tuple[Pair, Member | None]]:
+    """Proposes the member to ask, or None if there is nothing to withdraw. Raises RequestRefused if it is too late."""
+    cluster, pair = _read_pair(context, scope)
+    premises = role_premises(cluster, pair)
     if not pair.is_primary:
-        return _print_result(context, "demotion", scope, "already so", f"{pair.partner} is the primary cluster")
+        return Proposal(Announcement("demotion", premises=premises), (pair, None))
     if not pair.revocable:
         detail = f"only an emergency promotion that {pair.partner} has not learned of can be withdrawn"
         hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
@@ -204,20 +262,19 @@ def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitC
     link = read_link(context, cluster, pair)
     if link is None:
         raise RequestRefused(f"{scope} has no leader that answers", hint="`pgctl explain` says why.")
-    context.print_message(
-        f"{scope} will stop accepting writes, and {pair.partner} will be the primary cluster when the two are in contact.",
-        f"What {scope} has committed since its promotion will then be set aside, and its members will be cloned again.",
+    announcement = Announcement(
+        "demotion",
+        (
+            f"{scope} will stop accepting writes, and {pair.partner} will be the primary cluster "
+            "when the two are in contact.",
+        ),
+        loss=f"What {scope} has committed since its promotion will then be set aside, and its members will be cloned again.",
+        question=f"Withdraw the promotion of {scope}?",
+        premises=premises,
+        changes=(f"the demotion of {scope}",),
+        cluster=cluster,
     )
-    if not force:
-        prompt.confirm(f"Withdraw the promotion of {scope}?")
-    context.sent_requests.append(f"demotion of {scope}")
-    request(context, readiness.reporting_member(link.own), operations.WITHDRAW, None)
-    last_read = context.read_until(scope, context.deadline(_FOLLOWS_WITHIN), lambda latest: not _has_primary(latest))
-    if _has_primary(last_read):
-        raise OutcomeUnknown(f"the primary of {scope} is not known to have stopped", hint="`pgctl status` says more.")
-    return _print_result(
-        context, "demotion", scope, "done", f"it accepts no writes, and follows {pair.partner} once that answers"
-    )
+    return Proposal(announcement, (pair, readiness.reporting_member(link.own)))
 
 
 def warn_of_waiting_restart(context: CommandContext, cluster: Cluster) -> None:
@@ -228,20 +285,27 @@ def warn_of_waiting_restart(context: CommandContext, cluster: Cluster) -> None:
         context.warn(readiness.describe_waiting_restart(cluster.scope, pair))
 
 
-def warn_of_promoted_partner(context: CommandContext, cluster: Cluster, pair: Pair, link: Link | None) -> None:
-    if readiness.partner_was_promoted(cluster, link):
-        advice = readiness.describe_split_brain_fix(cluster.scope, pair)
-        context.warn(f"the backup repository shows that {pair.partner} was promoted: {advice}")
+def promoted_partner_warnings(cluster: Cluster, pair: Pair, link: Link | None) -> tuple[str, ...]:
+    """Returns a warning if the backup repository shows that the partner was promoted, and otherwise none."""
+    if not readiness.partner_was_promoted(cluster, link):
+        return ()
+    advice = readiness.describe_split_brain_fix(cluster.scope, pair)
+    return (f"the backup repository shows that {pair.partner} was promoted: {advice}",)
 
 
-def _has_primary(cluster: Cluster) -> bool:
-    return any(member.role in (Role.PRIMARY, Role.PROMOTED) and member.state != State.STOPPED for member in cluster.members)
+def _why_still_primary(cluster: Cluster) -> str | None:
+    if cluster.settings.pair is not None and cluster.settings.pair.is_primary:
+        return "the DCS does not show the withdrawal"
+    for member in cluster.members:
+        if member.role in (Role.PRIMARY, Role.PROMOTED) and member.state != State.STOPPED:
+            return f"{member.name} still runs as the primary"
+    return None
 
 
-def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
+def _promotion_risks(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
     """Returns sentences on which commits an emergency promotion loses, and on the risk of a split brain."""
     scope = cluster.scope
-    if link.partner is not None and not readiness.is_broken(link):
+    if _partner_answers(link):
         return [
             f"{pair.partner} answers, and will be stopped first. Commits that have not reached {scope} by then are lost.",
             f"`pgctl switchover --to-cluster {scope}` loses nothing.",
@@ -271,13 +335,13 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
 
 
 def request(context: CommandContext, member: Member, operation: Operation[Q, A], body: Q) -> A:
-    """Asks a member's agent for that operation, and returns its answer. Raises PgctlError."""
+    """Asks a member's agent for that operation, and returns its answer. Raises OutcomeUnknown, PeerError."""
     result = member_operations.call(context, member, operation, body)
     if (answer := result.read(operation)) is not None:
         return answer
     if result.outcome is RequestOutcome.UNKNOWN:
-        raise OutcomeUnknown(f"{member.name} has not answered", detail=result.text, hint="`pgctl status` shows the outcome.")
-    raise PgctlError(f"{member.name}: {result.failure}", hint=result.failure.hint)
+        raise OutcomeUnknown(f"{member.name} has not answered", detail=result.text)
+    raise PeerError(f"{member.name}: {result.failure}", hint=result.failure.hint)
 
 
 def read_link(context: CommandContext, cluster: Cluster, pair: Pair) -> Link | None:
@@ -297,64 +361,74 @@ def _cluster_report(link: Link, scope: str) -> Report:
 def _await_primary(context: CommandContext, cluster: Cluster, target: str, new_term: NewTerm, within: float) -> Report:
     """Waits until `target` accepts writes in the new term, and returns its primary's report.
 
-    Raises PgctlError if the request was withdrawn or declined, and OutcomeUnknown if the time is up.
+    It settles the present change. Raises PgctlError if the request was withdrawn or declined, and OutcomeUnknown if the
+    time is up.
     """
-    term = new_term.term
 
-    def is_promoted(pair: Pair, link: Link) -> bool:
-        # A term beyond the requested one means that the target has declined, or was overtaken by another promotion.
-        if pair.term.number > term:
-            why = pair.term.declined or "another promotion came in between"
-            raise PgctlError(f"{target} has not taken over", detail=why, hint="`pgctl status` shows both clusters.")
-        for report in filter(None, (link.own, link.partner)):
-            # Each cluster counts its requests for a switch, so the withdrawal of an earlier one is not taken for ours.
-            is_about_our_request = report.cluster != target and report.requests == new_term.requests
-            if report.withdrawn and is_about_our_request:
-                raise PgctlError("the switchover was given up, and nothing was handed over", detail=report.withdrawn)
-        replay_progress = _repository_replay_progress(pair, link)
-        context.print_status(f"{cluster.scope}: {replay_progress or pair.step}")
+    def condition(seen: Observation) -> Wait | TimeUp | Report | PgctlError:
+        pair = seen.keys.settings.pair
+        link = observed_link(seen)
+        if pair is None or link is None:
+            return seen.wait("primary", f"the leader of {cluster.scope} does not answer", within)
+        if (failure := _why_not_taken_over(pair, link, target, new_term)) is not None:
+            return failure
         report = _cluster_report(link, target)
-        return report.term.number == term and report.accepts_writes
+        if report.term.number == new_term.term and report.accepts_writes:
+            return report
+        # A replay from the backup repository may take any time. The agent itself ends one that makes no progress.
+        replay_progress = link.own.from_repository if pair.step is Step.FENCING else ""
+        reason = f"{target} accepts no writes yet ({replay_progress or pair.step})"
+        return _unless_cut_off(pair, link, seen.wait("primary", reason, within, is_at_work=bool(replay_progress)))
 
-    link = _poll_link(context, cluster, within, is_promoted)
-    if link is None:
-        raise OutcomeUnknown(f"{target} is not known to accept writes", hint="`pgctl status` names the next step.")
-    return _cluster_report(link, target)
+    result = Runner(context, cluster).wait(condition, Detail.VERDICT)
+    if isinstance(result, TimeUp):
+        raise OutcomeUnknown(f"{target} is not known to accept writes", detail=result.reason)
+    if isinstance(result, PgctlError):
+        context.outbox.settle(Outcome.REFUSED)
+        raise result
+    context.outbox.settle(Outcome.DONE)
+    return result
 
 
-def _repository_replay_progress(pair: Pair, link: Link) -> str:
-    """Returns in words how far the leader has replayed WAL from the backup repository, or "" if it is not doing that."""
-    return link.own.from_repository if pair.step is Step.FENCING else ""
-
-
-def _poll_link(
-    context: CommandContext, cluster: Cluster, within: float, is_done: Callable[[Pair, Link], bool]
-) -> Link | None:
-    """Polls until `is_done` holds, and returns that link.
-
-    Returns None if the time is up, or if this is the standby cluster and its partner has stopped answering.
-    """
-    deadline = context.deadline(within)
-    while context.clock.now() < deadline:
-        latest = context.read_cluster(cluster.scope, event_history=False)
-        pair = latest.settings.pair
-        link = None if pair is None else read_link(context, latest, pair)
-        if pair is not None and link is not None:
-            if is_done(pair, link):
-                return link
-            # A replay from the backup repository may take any time. The agent itself ends one that makes no progress.
-            is_replaying_from_repository = bool(_repository_replay_progress(pair, link))
-            if is_replaying_from_repository:
-                deadline = context.deadline(within)
-            if not pair.is_primary and link.silent_for > _FOLLOWS_WITHIN:
-                return None
-        context.clock.sleep(_POLL_INTERVAL)
+def _why_not_taken_over(pair: Pair, link: Link, target: str, new_term: NewTerm) -> PgctlError | None:
+    """Returns the error to report if the request for that term has come to nothing."""
+    # A term beyond the requested one means that the target has declined, or was overtaken by another promotion.
+    if pair.term.number > new_term.term:
+        why = pair.term.declined or "another promotion came in between"
+        return PgctlError(f"{target} has not taken over", detail=why, hint="`pgctl status` shows both clusters.")
+    for report in filter(None, (link.own, link.partner)):
+        # Each cluster counts its requests for a switch, so the withdrawal of an earlier one is not taken for ours.
+        is_about_our_request = report.cluster != target and report.requests == new_term.requests
+        if report.withdrawn and is_about_our_request:
+            return PgctlError("the switchover was given up, and nothing was handed over", detail=report.withdrawn)
     return None
 
 
-def _print_result(
-    context: CommandContext, action: str, target: str, result: str, detail: str, code: ExitCode = ExitCode.DONE
-) -> ExitCode:
+def _await_streaming(context: CommandContext, cluster: Cluster, scope: str) -> bool:
+    """Waits until the leader of the cluster named `scope` streams, and returns whether that was seen."""
+
+    def condition(seen: Observation) -> Wait | bool:
+        link = observed_link(seen)
+        if link is not None and _cluster_report(link, scope).streams:
+            return True
+        return seen.wait("stream", f"{scope} does not follow yet", _FOLLOWS_WITHIN).or_else(False)
+
+    return Runner(context, cluster).wait(condition, Detail.VERDICT)
+
+
+def observed_link(seen: Observation) -> Link | None:
+    """Returns the link in the members' answers, which the runner must have read with `Detail.VERDICT`."""
+    pair = seen.keys.settings.pair
+    return None if pair is None else readiness.link_from_statuses(seen.reading.answers, pair, seen.keys.leader_name)
+
+
+def _unless_cut_off(pair: Pair, link: Link, wait: Wait | TimeUp) -> Wait | TimeUp:
+    """Ends the wait of a standby cluster whose partner has stopped answering, because it can learn nothing more."""
+    is_cut_off = not pair.is_primary and link.silent_for > _FOLLOWS_WITHIN
+    return TimeUp(f"{pair.partner} does not answer") if is_cut_off else wait
+
+
+def _render(action: str, target: str, result: str, detail: str, code: ExitCode = ExitCode.DONE) -> CommandOutput:
     line = formats.describe_change(f"{action} {'to' if action == 'switchover' else 'of'} {target}", result, detail)
     value = {"cluster": target, "action": action, "result": result, "detail": detail}
-    return context.print_output(formats.single_result(line, value, code))
+    return formats.single_result(line, value, code)

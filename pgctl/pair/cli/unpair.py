@@ -1,15 +1,21 @@
 """`pgctl unpair`: end a pair."""
 
+from functools import partial
+
 from pgctl.cli import options
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations, settings_operations
-from pgctl.cli.output import prompt
-from pgctl.model.reports.partner import Link
+from pgctl.cli.operations.member_operations import RequestOutcome
+from pgctl.model.members.member import Member
+from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.settings.pair_setting import Pair, Step
 from pgctl.model.stored.cluster import Cluster
 from pgctl.pair import readiness
 from pgctl.pair.cli import roles
-from pgctl.primitives.errors import RequestRefused
+from pgctl.primitives.errors import OutcomeUnknown, RequestRefused
 from pgctl.rest.operations import PATCH_SETTINGS
 
 
@@ -23,39 +29,52 @@ def unpair(context: CommandContext, cluster: str | None, force: bool) -> None:
     the standby cluster, if that answers. A standby cluster stays one, without a partner. The command ends when the DCS
     has the change. The agents apply it in their next cycle.
     """
-    own_cluster = context.read_cluster(cluster)
+    own_cluster, partner_leader = consent.obtain_aloud(context, partial(_propose, context, cluster), force=force)
+    scope = own_cluster.scope
     pair = own_cluster.settings.pair
     if pair is None:
-        context.print_message(f"{own_cluster.scope} has no partner.")
-        return
+        context.print_message(f"{scope} has no partner.")
+    elif pair.is_primary:
+        settings_operations.change(context, own_cluster, {"pair": None}, _title(scope))
+        if partner_leader is None or not _unpair_standby_cluster(context, own_cluster, pair, partner_leader):
+            context.warn(f"{pair.partner} was not told, and reports this site as lost until you run `pgctl unpair` there")
+        context.print_message(f"{scope} has no partner. To remove {pair.partner}, run `pgctl leave` on each of its hosts.")
+    else:
+        settings_operations.change(context, own_cluster, _patch_for_standby(own_cluster), _title(scope))
+        context.print_message(f"{scope} has no partner. Run `pgctl unpair` at {pair.partner} too, unless you have.")
+
+
+def _title(scope: str) -> str:
+    return f"the end of the pair in {scope}"
+
+
+def _propose(context: CommandContext, name: str | None) -> Proposal[tuple[Cluster, Member | None]]:
+    """Reads the cluster, and proposes it with the member of the standby cluster that is told too, if there is one."""
+    cluster = context.read_cluster(name)
+    pair = cluster.settings.pair
+    if pair is None:
+        return Proposal(Announcement("end of the pair"), (cluster, None))
     if pair.step is not Step.SETTLED:
         raise RequestRefused("a change of roles is under way", hint="`pgctl status` names its next step.")
-    roles.warn_of_promoted_partner(context, own_cluster, pair, None)
-    context.print_message(f"Nothing will keep {own_cluster.scope} and {pair.partner} from both accepting writes.")
+    steps = [f"Nothing will keep {cluster.scope} and {pair.partner} from both accepting writes."]
     if pair.proxy.hosts:
-        standby = pair.partner if pair.is_primary else own_cluster.scope
-        context.print_message(f"The proxies of {standby} will no longer lead to the primary.")
-    if not force:
-        prompt.confirm(f"Forget {pair.partner}?")
-    action = f"the end of the pair with {pair.partner}"
-    if pair.is_primary:
-        _unpair_both_clusters(context, own_cluster, pair, action)
-    else:
-        settings_operations.change(context, own_cluster, _patch_for_standby(own_cluster), action)
-        context.print_message(
-            f"{own_cluster.scope} has no partner. Run `pgctl unpair` at {pair.partner} too, unless you have."
+        steps.append(
+            f"The proxies of {pair.partner if pair.is_primary else cluster.scope} will no longer lead to the primary."
         )
-
-
-def _unpair_both_clusters(context: CommandContext, own_cluster: Cluster, pair: Pair, action: str) -> None:
-    """Ends the pair in this primary cluster, and then in the standby cluster if that answers."""
-    link = roles.read_link(context, own_cluster, pair)
-    settings_operations.change(context, own_cluster, {"pair": None}, action)
-    if not _unpair_standby_cluster(context, own_cluster, link):
-        context.warn(f"{pair.partner} was not told, and reports this site as lost until you run `pgctl unpair` there")
-    context.print_message(
-        f"{own_cluster.scope} has no partner. To remove {pair.partner}, run `pgctl leave` on each of its hosts."
+    partner_leader = _find_standby_leader(context, cluster, pair) if pair.is_primary else None
+    warnings = roles.promoted_partner_warnings(cluster, pair, None)
+    announcement = Announcement(
+        "end of the pair",
+        tuple(steps),
+        question=f"Forget {pair.partner}?",
+        warnings=warnings,
+        premises=roles.role_premises(cluster, pair),
+        costs=(Cost(f"a lasting split brain with {pair.partner}"),) if warnings else (),
+        changes=(_title(cluster.scope), _title(pair.partner)) if partner_leader else (_title(cluster.scope),),
+        if_unfinished="Run `pgctl unpair` in each cluster whose `pgctl status` still shows a partner.",
+        cluster=cluster,
     )
+    return Proposal(announcement, (cluster, partner_leader))
 
 
 def _patch_for_standby(cluster: Cluster) -> dict[str, object]:
@@ -72,10 +91,18 @@ def _patch_for_standby(cluster: Cluster) -> dict[str, object]:
     return {"pair": None, "notify": None}
 
 
-def _unpair_standby_cluster(context: CommandContext, cluster: Cluster, link: Link | None) -> bool:
-    """Asks the standby cluster to end the pair too, if it answers and has the same term. Returns whether it has done so."""
+def _find_standby_leader(context: CommandContext, cluster: Cluster, pair: Pair) -> Member | None:
+    """Returns the member that reports for the standby cluster, if that answers and has the same term."""
+    link = roles.read_link(context, cluster, pair)
     if link is None or link.partner is None or readiness.is_broken(link) or link.partner.term != link.own.term:
-        return False
-    member = readiness.reporting_member(link.partner)
+        return None
+    return readiness.reporting_member(link.partner)
+
+
+def _unpair_standby_cluster(context: CommandContext, cluster: Cluster, pair: Pair, member: Member) -> bool:
+    """Asks the standby cluster to end the pair too, and returns whether it has done so. Raises OutcomeUnknown."""
+    context.outbox.begin(Change(_title(pair.partner)))
     result = member_operations.call(context, member, PATCH_SETTINGS, _patch_for_standby(cluster))
+    if result.outcome is RequestOutcome.UNKNOWN:
+        raise OutcomeUnknown(f"{member.name} has not confirmed the change", detail=result.text)
     return result.outcome in member_operations.SUCCESSFUL

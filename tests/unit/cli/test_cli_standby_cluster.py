@@ -5,7 +5,9 @@ from collections.abc import Mapping
 import pytest
 
 from pgctl.model.reports.api_answers import ApiAnswer
+from tests.unit.cli import troubles
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster, Reply
+from tests.unit.cli.troubles import Script, run_command
 
 REMOTE = {"host": "db1.example", "port": 5433}
 
@@ -97,4 +99,96 @@ def test_what_does_not_come_about_in_time_is_unknown(prod: FakeCluster) -> None:
     standby(prod)
     prod.agent("a").answers["PATCH", "/config"] = (200, {})
     done = prod.run("--timeout", "1", "promote-cluster", "--force")
-    assert done.exit_code == 3 and "still missing: a primary" in done.stderr
+    assert done.exit_code == 3 and "there is no primary" in done.stderr
+
+
+# --- troubles, and changes at the question ------------------------------------------------------------------------------
+
+STOPPED = {"remote": "stopped", "has_all_wal": True}
+
+
+def examines(prod, answer_to_promotion=None):
+    """A standby cluster, whose leader says `prod.examination` of the remote primary."""
+    standby(prod)
+    change_role(prod, "primary", timeline=4)
+    prod.examination = STOPPED
+
+    def answer(body):
+        if body["action"] == "examine":
+            return 200, prod.examination
+        return answer_to_promotion or prod.agent("a").answers["PATCH", "/config"]({})
+
+    prod.agent("a").answers["POST", "/pair-request"] = answer
+
+
+def a_is(role):
+    return lambda prod: prod.get("members/a")["role"] == role
+
+
+@pytest.mark.parametrize("trouble", troubles.TROUBLES)
+@pytest.mark.parametrize(
+    "script",
+    [
+        Script("promote-cluster", examines, a_is("primary")),
+        Script("promote-cluster --force", examines, a_is("primary")),
+        Script("demote-cluster --host h", lambda prod: change_role(prod, "standby_leader"), a_is("standby_leader")),
+    ],
+    ids=lambda script: script.words,
+)
+def test_the_ending_is_true(tmp_path, script, trouble):
+    troubles.play_at_each_request(tmp_path, script, trouble)
+
+
+def finds(**examination):
+    return lambda prod: setattr(prod, "examination", examination)
+
+
+def b_leads(prod):
+    prod.put("leader", "b")
+    prod.member("b", "standby_leader")
+
+
+@pytest.mark.parametrize("is_terminal", [False, True], ids=["pipe", "terminal"])
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        (finds(remote="writable"), "still accepts writes"),
+        (finds(remote="in transition"), "is starting or shutting down"),
+        (finds(remote="stopped"), "has not replayed its shutdown checkpoint"),
+        (finds(remote="unknown", has_all_wal=True), "that the remote primary may still run"),
+        (finds(**STOPPED, losses=["the rows of t"]), "the rows of t will be lost"),
+        (b_leads, "the leader of prod has changed from a to b"),
+        (lambda prod: prod.store.delete("leader", budget=BUDGET), "it has no leader"),
+        (lambda prod: prod.put("config", {"standby_cluster": {"host": "other"}}), "from db1.example:5433 to other:5432"),
+    ],
+)
+def test_a_yes_does_not_cover_what_has_changed_since(prod, change, reason, is_terminal):
+    examines(prod)
+    run = run_command(prod, "promote-cluster", at_question=lambda: change(prod), is_terminal=is_terminal)
+    assert (run.code, run.requests) == (1, []) and reason in run.stderr, run
+
+
+def test_a_promotion_that_has_happened_meanwhile_is_not_repeated(prod):
+    examines(prod)
+    run = run_command(prod, "promote-cluster", at_question=lambda: prod.run("promote-cluster", "--yes"))
+    assert (run.code, run.requests) == (0, []) and "No promotion of prod is needed" in run.stdout, run
+
+
+def test_good_news_causes_no_second_question(prod):
+    examines(prod)
+    prod.examination = {"remote": "unknown"}
+    run = run_command(prod, "promote-cluster", at_question=lambda: finds(**STOPPED)(prod), is_terminal=True)
+    assert (run.code, run.questions) == (0, 1), run
+
+
+def test_the_agents_own_check_has_the_last_word(prod):
+    examines(prod, (403, "the remote primary still accepts writes"))
+    run = run_command(prod, "promote-cluster --yes")
+    assert run.code == 1 and "still accepts writes" in run.stderr
+    assert prod.agent("a").changes()[-1][2] == {"action": "promote-unpaired", "expects_all_wal": True}
+
+
+def test_an_earlier_agent_is_promoted_by_the_setting(prod):
+    examines(prod, (400, "action should be one of admit, switch"))
+    assert run_command(prod, "promote-cluster --yes").code == 0
+    assert prod.agent("a").changes()[-1] == ("PATCH", "/config", {"standby_cluster": None})

@@ -11,19 +11,25 @@ from typing import Any, NamedTuple
 import click
 
 from pgctl.cli import options, other_site
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, monitor, outcome, settings_operations
-from pgctl.cli.operations.monitor import ClusterMonitor
+from pgctl.cli.operations import monitor, outcome, settings_operations
+from pgctl.cli.operations.procedure import Observation, TimeUp
+from pgctl.cli.operations.runner import Runner
+from pgctl.cli.other_site import RemoteCheck
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.members.member import Member, Role, State, state_phrase
+from pgctl.model.overview.announcement import Announcement, Cost, leader_premise
 from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.premises import Premises
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 
 _STOP_TIMEOUT = 300.0
 """Seconds that a primary may take to shut down."""
-_POLL_INTERVAL = 5.0
 
 
 class RoleChange(NamedTuple):
@@ -42,8 +48,19 @@ class RoleChange(NamedTuple):
     def is_promotion(self) -> bool:
         return self.section is None
 
+    def title(self, scope: str) -> str:
+        return f"the {self.action} of {scope}"
+
     def is_complete(self, leader: Member) -> bool:
         return leader.role == self.leader_role and leader.state == State.RUNNING
+
+
+class _Plan(NamedTuple):
+    """The last reading of the cluster, and of its remote primary."""
+
+    cluster: Cluster
+    is_needed: bool
+    remote: RemoteCheck = RemoteCheck()
 
 
 @options.command("demote-cluster")
@@ -55,7 +72,7 @@ class RoleChange(NamedTuple):
 @click.option("--primary-slot-name", metavar="SLOT", help="A physical replication slot that exists there.")
 @click.option("--restore-command", metavar="COMMAND", help="How to fetch its WAL from an archive.")
 @options.force
-def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **remote: Any) -> ExitCode:
+def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **remote: Any) -> CommandOutput:
     """Make a whole cluster follow a primary elsewhere.
 
     Its own primary is stopped and comes back as the standby leader. The cluster accepts no writes until
@@ -81,7 +98,7 @@ def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **
 @options.force_with("Do not ask. Without a pair, also skip the checks for split brain, missing WAL and hazards.")
 def promote_cluster(
     context: CommandContext, cluster: str | None, allow_hazard: bool, dry_run: bool, force: bool
-) -> ExitCode:
+) -> CommandOutput:
     """Make a standby cluster accept writes.
 
     In a pair of clusters this is the emergency promotion: it says what will be lost, and stops the other cluster if that
@@ -100,60 +117,80 @@ def run(
     *,
     allow_hazard: bool = False,
     dry_run: bool = False,
-) -> ExitCode:
+) -> CommandOutput:
     """Checks that the change is possible and needed, asks for confirmation, and carries it out. Raises PgctlError."""
     cluster = context.read_cluster(name)
-    if (pair := cluster.settings.pair) is not None:
-        if change.is_promotion:
-            return other_site.roles().promote(context, cluster, dry_run=dry_run, force=force)
-        hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
-        raise RequestRefused(f"no demotion of {cluster.scope}", detail=f"it is paired with {pair.partner}", hint=hint)
-    new_settings, _ = settings_document.read({"standby_cluster": change.section})
-    if new_settings.standby_cluster == cluster.settings.standby_cluster:
+    if cluster.settings.pair is not None and change.is_promotion:
+        return other_site.roles().promote(context, cluster, dry_run=dry_run, force=force)
+    checks_remote = change.is_promotion and not context.is_patronictl and not force
+    propose = partial(_propose, context, cluster.scope, change, checks_remote=checks_remote, allow_hazard=allow_hazard)
+    if dry_run:
+        announcement, plan = propose()
+        context.print_message(*announcement.lines)
+        context.warn(*announcement.warnings)
+    else:
+        plan = consent.obtain(context, propose, force=force)
+    if not plan.is_needed:
         # An earlier promotion may have been interrupted before its last step, which sets the superuser's password.
         if change.is_promotion and not dry_run:
-            other_site.remote().finish(context, cluster)
-        return context.print_output(render(cluster, change, "already so", ""))
-    check_possible(cluster, change)
-    steps = None
-    if change.is_promotion and not context.is_patronictl and not force:
-        steps = _check_remote_primary(context, cluster, allow_hazard=allow_hazard)
-    if steps is None:
-        steps = describe_steps(cluster, change)
+            other_site.remote().finish(context, plan.cluster)
+        return render(plan.cluster, change, "already so", "")
     if dry_run:
-        context.print_message(*steps)
-        return context.print_output(render(cluster, change, "would be done", "nothing was changed"))
-    if not force:
-        forecast.confirm(context, cluster, f"{change.action.capitalize()} of {cluster.scope}?", *steps)
-    return _carry_out(context, cluster, change)
+        return render(plan.cluster, change, "would be done", "nothing was changed")
+    return _carry_out(context, plan, change)
 
 
-def _check_remote_primary(context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> tuple[str, ...] | None:
-    """Refuses an unsafe promotion, and returns the steps to show if the promotion is known to lose nothing, else None.
+def _propose(
+    context: CommandContext, scope: str, change: RoleChange, *, checks_remote: bool, allow_hazard: bool
+) -> Proposal[_Plan]:
+    """Reads the cluster, and with `checks_remote` its remote primary too. Raises RequestRefused."""
+    cluster = context.read_cluster(scope)
+    if (pair := cluster.settings.pair) is not None:
+        hint = f"Use `pgctl switchover --to-cluster {scope if change.is_promotion else pair.partner}`."
+        raise RequestRefused(f"no {change.action} of {scope}", detail=f"it is paired with {pair.partner}", hint=hint)
+    premises = leader_premise(cluster) | {"the remote primary": _remote_address(cluster)}
+    new_settings, _ = settings_document.read({"standby_cluster": change.section})
+    if new_settings.standby_cluster == cluster.settings.standby_cluster:
+        return Proposal(Announcement(change.action, premises=premises), _Plan(cluster, is_needed=False))
+    check_possible(cluster, change)
+    remote = other_site.remote().check(context, cluster, allow_hazard=allow_hazard) if checks_remote else RemoteCheck()
+    costs = [Cost(f"that {warning}") for warning in remote.warnings]
+    if change.is_promotion and not remote.has_all_wal:
+        costs.append(Cost("that the remote primary may still run"))
+    announcement = Announcement(
+        change.action,
+        describe_steps(cluster, change, remote),
+        question=f"{change.action.capitalize()} of {scope}?",
+        warnings=remote.warnings,
+        premises=premises,
+        costs=tuple(costs),
+        changes=(change.title(scope),),
+        cluster=cluster,
+    )
+    return Proposal(announcement, _Plan(cluster, is_needed=True, remote=remote))
 
-    It loses nothing if the remote primary has stopped and all its WAL is here. The usual warning would then be wrong.
-    """
-    no_loss_sentence = other_site.remote().check(context, cluster, allow_hazard=allow_hazard)
-    if no_loss_sentence is None:
-        return None
-    return no_loss_sentence, f"{cluster.leader_name} will be promoted."
 
-
-def _carry_out(context: CommandContext, cluster: Cluster, change: RoleChange) -> ExitCode:
-    """Stores the new setting `standby_cluster`, waits until the agents have acted on it, and prints the result."""
+def _carry_out(context: CommandContext, plan: _Plan, change: RoleChange) -> CommandOutput:
+    """Stores the new setting `standby_cluster`, and waits until the agents have acted on it."""
+    cluster = plan.cluster
     started = context.clock.now()
-    action = f"{change.action} of {cluster.scope}"
-    remark = settings_operations.change(context, cluster, {"standby_cluster": change.section}, action)
-    latest, missing = _await_change(context, cluster, change)
+    advice = "`pgctl status` shows how far it is."
+    context.outbox.begin(Change(change.title(cluster.scope), is_followed=True, advice=advice, premises=Premises.of(cluster)))
+    is_stored = plan.remote.can_be_repeated and other_site.remote().promote(context, cluster, plan.remote)
+    remark = "" if is_stored else settings_operations.store(context, cluster, {"standby_cluster": change.section})
+    # This allows for two leases of the leader and half a minute, and in a demotion also for the primary's shutdown.
+    patience = 2 * cluster.settings.ttl + 30 + (0 if change.is_promotion else _STOP_TIMEOUT)
+    runner = Runner(context, cluster)
+    latest = runner.wait_until(partial(find_missing, cluster, change), patience, partial(describe_phases, cluster, change))
     seconds = f"{context.clock.now() - started:.1f} s"
-    if missing is not None:
-        detail = f"after {seconds} still missing: {missing}; `pgctl explain` says why, and it may still happen"
-        return context.print_output(render(latest, change, "unknown", detail, ExitCode.UNKNOWN))
+    if isinstance(latest, TimeUp):
+        detail = f"after {seconds} {latest.reason}; `pgctl explain` says why, and it may still happen"
+        return render(runner.seen.keys, change, "unknown", detail, ExitCode.UNKNOWN)
+    context.outbox.settle(Outcome.DONE)
     if change.is_promotion:  # data that came from a plain server lack the password of the agents' superuser
         other_site.remote().finish(context, latest)
     detail = f"{latest.leader_name} is the {change.leader_title} after {seconds}"
-    output = render(latest, change, "done", f"{detail}, {remark}" if remark else detail)
-    return outcome.conclude(context, output, latest)
+    return render(latest, change, "done", f"{detail}, {remark}" if remark else detail, outcome.confirm(context, latest))
 
 
 def check_possible(cluster: Cluster, change: RoleChange) -> None:
@@ -173,7 +210,13 @@ def check_possible(cluster: Cluster, change: RoleChange) -> None:
         raise RequestRefused(refusal, detail="it is paused, so no agent would act", hint="Use `pgctl resume` first.")
 
 
-def describe_steps(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
+def _remote_address(cluster: Cluster) -> str:
+    """Returns the host and port of the remote primary, or "" if the settings name no host."""
+    remote = cluster.settings.standby_cluster
+    return f"{remote.host}:{remote.port or 5432}" if remote is not None and remote.host else ""
+
+
+def describe_steps(cluster: Cluster, change: RoleChange, remote: RemoteCheck) -> tuple[str, ...]:
     """Returns the steps to show before the confirmation."""
     leader = cluster.leader_name
     if change.section is not None:  # a demotion
@@ -183,8 +226,12 @@ def describe_steps(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
             "The cluster then accepts no writes.",
             "Transactions that the remote primary does not have are lost here: servers are rewound where they must be.",
         )
-    remote = cluster.settings.standby_cluster
-    address = f" ({remote.host}:{remote.port or 5432})" if remote is not None and remote.host else ""
+    if remote.has_all_wal:
+        return (
+            f"The remote primary has stopped, and {leader} has replayed all its WAL, up to the shutdown checkpoint.",
+            f"{leader} will be promoted.",
+        )
+    address = f" ({_remote_address(cluster)})" if _remote_address(cluster) else ""
     lines = [
         f"{leader} will be promoted. The remote primary that it follows{address} is not stopped: "
         "make sure that it accepts no more writes."
@@ -195,43 +242,29 @@ def describe_steps(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
     return tuple(lines)
 
 
-def _await_change(context: CommandContext, cluster: Cluster, change: RoleChange) -> tuple[Cluster, str | None]:
-    """Prints the progress until the change is complete. Returns the last reading, and what has not happened in time."""
-    phases = partial(describe_phases, cluster, change)
-    waiting_for = partial(find_missing, cluster, change)
-    cluster_monitor = ClusterMonitor(context, cluster, context.clock.now(), phases, waiting_for)
-    stop_timeout = 0 if change.is_promotion else _STOP_TIMEOUT
-    # This allows for two leases of the leader and half a minute, and in a demotion also for the primary's shutdown.
-    deadline = context.deadline(2 * cluster.settings.ttl + 30 + stop_timeout)
-    while True:
-        latest = cluster_monitor.read()
-        missing = waiting_for(latest)
-        if missing is None or context.clock.now() >= deadline:
-            return latest, missing
-        context.wait_for_change(latest, context.time_left(deadline, _POLL_INTERVAL))
-
-
-def describe_phases(before: Cluster, change: RoleChange, latest: Cluster) -> tuple[str, ...]:
-    """Returns a sentence for each phase that has been reached."""
-    leader = latest.leader_member
+def describe_phases(before: Cluster, change: RoleChange, seen: Observation) -> dict[str, str]:
+    """Returns a sentence for each phase that has been reached. The sentence also names the phase."""
+    leader = seen.keys.leader_member
     if leader is None:
-        return ("No member holds the leader lock.",)
-    if not change.is_complete(leader):
-        return (f"{leader.name} {state_phrase(leader.state)}.",) if leader.state != State.RUNNING else ()
-    streaming, _ = monitor.split_standbys(before, latest)
-    return (
-        f"{leader.name} is the {change.leader_title} now, on timeline {leader.timeline or 'unknown'}.",
-        *(f"{name} streams from {leader.name}." for name in streaming),
-    )
+        sentences = ["No member holds the leader lock."]
+    elif change.is_complete(leader):
+        streaming, _ = monitor.split_standbys(before, seen.keys)
+        sentences = [
+            f"{leader.name} is the {change.leader_title} now, on timeline {leader.timeline or 'unknown'}.",
+            *(f"{name} streams from {leader.name}." for name in streaming),
+        ]
+    else:
+        sentences = [] if leader.state == State.RUNNING else [f"{leader.name} {state_phrase(leader.state)}."]
+    return {sentence: sentence for sentence in sentences}
 
 
 def find_missing(before: Cluster, change: RoleChange, latest: Cluster) -> str | None:
-    """Returns what has not happened yet, or None when the change is complete."""
+    """Returns a clause on what has not happened yet, or None when the change is complete."""
     leader = latest.leader_member
     if leader is None or not change.is_complete(leader):
-        return f"a {change.leader_title}"
+        return f"there is no {change.leader_title}"
     _, not_streaming = monitor.split_standbys(before, latest)
-    return ", ".join(f"{name} following {leader.name}" for name in not_streaming) or None
+    return ", ".join(f"{name} does not follow {leader.name}" for name in not_streaming) or None
 
 
 def render(cluster: Cluster, change: RoleChange, result: str, detail: str, code: ExitCode = ExitCode.DONE) -> CommandOutput:

@@ -1,0 +1,124 @@
+"""The commands of a pair end truthfully under each trouble, and act only on what was announced."""
+
+from contextlib import closing
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from pgctl.model.reports import partner
+from pgctl.model.reports.partner import Lag, Link, Report
+from pgctl.model.settings import pair_setting
+from pgctl.model.settings.pair_setting import Address, Pair, Term
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
+from pgctl.pair.agent import requests
+from pgctl.pair.operations import Promote
+from pgctl.primitives.errors import RequestRefused
+from tests.unit.cli import troubles
+from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.troubles import Script, run_command
+
+PROMOTED = Term(5, forced=True)
+
+
+def show(prod, term, *, silent_for=0.0, leader="a", **fields):
+    """Makes prod and its partner dr, whose leader is x, show that term. Odd terms name prod."""
+    members = {name: Address(prod.agent(name).url) for name in "abc"}
+    pair = Pair("id", "dr", first=True, term=term, leader="x", members={"x": Address(prod.agent("x").url)}, **fields)
+    config = {"ttl": 30, "pair": pair_setting.to_mapping(pair)}
+    prod.put("config", config if pair.is_primary else config | {"standby_cluster": {"host": "x"}})
+    prod.put("leader", leader)
+    for name in "abc":
+        prod.member(name, "replica" if name != leader else "primary" if pair.is_primary else "standby_leader")
+
+    def report(scope, name, addresses, is_primary):
+        state = {"accepts_writes": is_primary, "streams": not is_primary, "lag": Lag()}
+        return Report("id", scope, name, term=term, members=addresses, reads_dcs=True, **state)
+
+    own = report("prod", leader, members, pair.is_primary)
+    link = Link(own, report("dr", "x", pair.members, not pair.is_primary), silent_for)
+    prod.agent(leader).answers["GET", "/patroni"][1]["pgctl"] = {"version": "1.0.0", "pair": partner.write_link(link)}
+    prod.agent("x").answers["GET", "/patroni"] = (200, {"state": "running", "patroni": {"scope": "dr", "name": "x"}})
+    prod.term = term
+
+
+def paired(term, next_term=None, **fields):
+    def prepare(prod):
+        prod.done = []
+
+        def change_roles(body):
+            prod.done.append(body["action"])
+            show(prod, next_term or term)
+            return 200, {"term": prod.term.number}
+
+        show(prod, term, **fields)
+        for name in "ax":
+            prod.agent(name).answers["POST", "/pair-request"] = change_roles
+            prod.agent(name).answers["PATCH", "/config"] = lambda _, name=name: prod.done.append(name) or (200, {})
+
+    return prepare
+
+
+def has_done(*words):
+    return lambda prod: prod.done == list(words)
+
+
+SWITCH = Script("switchover --to-cluster dr", paired(Term(1), Term(2)), has_done("switch"))
+PROMOTE = Script("promote-cluster", paired(Term(2), PROMOTED, silent_for=20.0), has_done("promote"))
+DECLARE_LOST = Script("promote-cluster prod", paired(Term(1), silent_for=20.0), has_done("promote"))
+WITHDRAW = Script("demote-cluster", paired(PROMOTED, Term(6, forced=True), revocable=True), has_done("withdraw"))
+UNPAIR = Script("unpair", paired(Term(1)), has_done("a", "x"))
+SWITCH_AND_GO = SWITCH._replace(words=f"{SWITCH.words} --no-wait")
+
+
+@pytest.fixture
+def prod(tmp_path):
+    with closing(FakeCluster(tmp_path)) as cluster:
+        cluster.create()
+        yield cluster
+
+
+@pytest.mark.parametrize("trouble", troubles.TROUBLES)
+@pytest.mark.parametrize(
+    "script", [SWITCH, SWITCH_AND_GO, PROMOTE, DECLARE_LOST, WITHDRAW, UNPAIR], ids=lambda script: script.words
+)
+def test_the_ending_is_true(tmp_path, script, trouble):
+    troubles.play_at_each_request(tmp_path, script, trouble)
+
+
+@pytest.mark.parametrize(
+    ("script", "change", "code", "said"),
+    [
+        (SWITCH, lambda prod: show(prod, Term(1), leader="b"), 1, "the leader of prod has changed from a to b"),
+        (SWITCH, lambda prod: show(prod, Term(1), silent_for=20.0), 1, "dr does not answer"),
+        (SWITCH, lambda prod: show(prod, Term(2)), 0, "No switchover to dr is needed"),
+        (PROMOTE, lambda prod: show(prod, Term(2)), 1, "the link to dr has changed from down to up"),
+        (PROMOTE, lambda prod: show(prod, PROMOTED), 0, "No promotion of prod is needed"),
+        (DECLARE_LOST, lambda prod: show(prod, Term(4, forced=True)), 1, "the primary cluster has changed from prod to dr"),
+        (WITHDRAW, lambda prod: show(prod, PROMOTED), 1, "that dr has not learned of"),
+        (UNPAIR, lambda prod: show(prod, Term(2)), 1, "the primary cluster has changed from prod to dr"),
+    ],
+)
+def test_a_yes_does_not_cover_what_has_changed_since(prod, script, change, code, said):
+    script.prepare(prod)
+    run = run_command(prod, script.words, at_question=lambda: change(prod))
+    assert (run.code, run.requests) == (code, []) and said in run.stdout + run.stderr, run
+
+
+def test_a_switch_that_is_declined_has_failed(prod):
+    paired(Term(1))(prod)
+    decline = Term(3, declined="dr had no leader")
+    prod.agent("a").answers["POST", "/pair-request"] = lambda _: show(prod, decline) or (200, {"term": 2})
+    run = run_command(prod, SWITCH.words)
+    assert run.code == 1 and "dr has not taken over: dr had no leader" in run.stderr and "requested" not in run.stderr, run
+
+
+@pytest.mark.parametrize(("stored", "heard"), [(Term(4, forced=True), None), (Term(1), Term(4, forced=True))])
+def test_the_agent_does_not_turn_the_loss_of_the_partner_into_a_promotion(monkeypatch, stored, heard):
+    pair = Pair("id", "dr", first=True, term=stored)
+    view = SimpleNamespace(settings=Settings(pair=pair))
+    monkeypatch.setattr(requests, "_read_as_leader", lambda *_, **__: (view, Cluster("prod"), pair))
+    monkeypatch.setattr(requests.superseded, "partner_contact", lambda _: SimpleNamespace(highest=heard))
+    with pytest.raises(RequestRefused, match="have changed meanwhile"):
+        requests.promote(Mock(), Mock(body=Promote(term=1)))
