@@ -18,6 +18,7 @@ from functools import partial
 from pgctl import features
 from pgctl.agent import exit_switchover, extension, handlers, leadership, name_check, refusal, reload, shutdown, this_host
 from pgctl.agent.collectors import table as collectors
+from pgctl.agent.commands import scheduled_restart
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.driver import CONFIGURATION, Driver
 from pgctl.agent.fencing import other_fences
@@ -51,7 +52,7 @@ from pgctl.config.sections import Configuration, LogSection, StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha import premises
-from pgctl.ha.types.view import MemberConfig
+from pgctl.ha.types.view import MemberConfig, RestartRequest
 from pgctl.model.members.member import MemberName
 from pgctl.model.overview import agent_advice
 from pgctl.model.reports.peer_status import PeerStatus
@@ -61,6 +62,7 @@ from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
+from pgctl.postgresql.operations import reinit_mark
 from pgctl.primitives.errors import (
     ConfigError,
     OutcomeUnknown,
@@ -144,8 +146,11 @@ class Agent:
         return self.services.client.status([member], budget=Seconds(2.0), path=schema.DETAILED)[0]
 
     def _contradiction_to_job(self) -> str | None:
-        """Returns what contradicts the premises of the running job's request now, or None."""
+        """Returns what has changed since the running job was requested, so that it must not go on; or None."""
         request = self._executor.requests.of_running_job()
+        view = self.services.published_state.last_view
+        if isinstance(request, RestartRequest) and (why := scheduled_restart.why_clone_would_end(view)) is not None:
+            return why
         if request is None or request.premises is None:
             return None
         return premises.against_request(request, premise_check.present_view(self.services))
@@ -317,6 +322,8 @@ class Agent:
         failures.clear(Subject.FILES, "agent")
         for subject in NOT_REPEATED:  # errors of work that may never run again, so that no success would clear them
             failures.clear(subject)
+        if self.services.jobs.running is None:
+            reinit_mark.remove(self.services.server.instance)
         late_changes = reload.too_late(as_read, self._last_read, self.services.published_state.last_view.last_read)
         self._last_read = as_read
         problems = self._apply_other_sections(configuration)

@@ -87,8 +87,10 @@ def _choose_peers(view: View) -> AskPeers | None:
         return AskPeers(candidates.electorate(view), optional=_members_outside_sync(view), current=is_close_call)
     request = view.cluster.failover_request
     if situation_now in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
-        # Once a switchover or failover is due, the leader must know who can take over.
-        return AskPeers(candidates.electorate(view)) if failover_requests.seconds_until_due(view) == 0 else None
+        # Once a switchover or failover is due, the leader must know who can take over. Only the detailed status, which
+        # `current` asks for, shows whether a candidate has tried its databases.
+        question = AskPeers(candidates.electorate(view), current=request.scheduled_at is not None)
+        return question if failover_requests.seconds_until_due(view) == 0 else None
     return AskPeers(candidates.electorate(view)) if _may_have_to_give_way(view, situation_now) else None
 
 

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.model.server.clone_plan import Volume
+from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_config import Replacement
 from pgctl.model.server.server_state import Phase
 from pgctl.postgresql import files
@@ -146,3 +147,21 @@ def test_a_standby_promoted_by_hand_has_its_commits_counted_and_keeps_its_hosts_
     beta.server.start(conf, deadline=soon())
     assert owners() == {"beta"} and beta.look().phase is Phase.STANDBY
     assert os.stat(Path(beta.section.data_dir, "server.key")).st_mode & 0o077 == 0
+
+
+def test_the_next_agent_knows_of_a_reinitialization_that_was_not_finished(pair):
+    alpha, beta = pair
+    conf = with_settings(beta.standby_conf(alpha, slot=False), basebackup=["no-sync"])
+    requested = REQUESTED._replace(requested=True)
+
+    def reported():
+        beta.server.failures.clear(Subject.REQUEST)
+        beta.server.recover_interrupted_clone()
+        return [error.work for error in beta.server.failures.published() if error.subject == Subject.REQUEST]
+
+    beta.server.clone(alpha.upstream(), conf)
+    with pytest.raises(ServerError):
+        beta.server.clone(alpha.upstream(), with_settings(conf, basebackup=["no-such-option"]), replacing=requested)
+    assert reported() == ["reinitialize"]
+    beta.server.clone(alpha.upstream(), conf, replacing=requested)
+    assert reported() == []

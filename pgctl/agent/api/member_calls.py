@@ -55,7 +55,6 @@ def require_candidate_trials(services: SharedServices, switchover: FailoverReque
         return
     standbys = (member for member in cluster.members if member.name != cluster.leader_name and member.api_url)
     candidates = [member for member in standbys if switchover.candidate in (None, member.name)]
-    # A member that is unreachable or has `nofailover` cannot take over, so its trials do not matter.
-    for answer in services.client.after_trials(candidates, budget=_TRIALS_WITHIN, longest=_ALL_TRIALS_WITHIN):
-        if answer.reachable and not answer.tags.nofailover and (why := hazards.why_unknown(answer)):
-            raise Refused(412, f"switchover is not possible: {answer.name} {why}; try again")
+    answers = services.client.after_trials(candidates, budget=_TRIALS_WITHIN, longest=_ALL_TRIALS_WITHIN)
+    if (why := hazards.why_not_judged(switchover, answers)) is not None:
+        raise Refused(412, f"switchover is not possible: {why}; try again")

@@ -15,8 +15,11 @@ from pgctl.agent.collectors.subscriptions import Subscriptions
 from pgctl.agent.shared.observations import Part
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
+from pgctl.ha.types.view import View
 from pgctl.model.reports.member_report import MemberReport
 
+_TRIALS_LEAD = 30.0
+"""A candidate begins to repeat its trials at least so many seconds before a scheduled switchover."""
 _TRIALS_GOOD_FOR = 1.0
 """Seconds for which trials are not repeated for a request, so that no client can flood the servers with sessions."""
 
@@ -56,8 +59,24 @@ def tasks(services: SharedServices) -> list[Task]:
             repeated_at[trigger] = services.clock.now()
             published.collected.put("request", Part(MemberReport(trials_under_way=False)))
 
+    def prepare_for_switchover() -> None:
+        if is_switchover_near(published.last_view):
+            repeat_trials(is_routine=False)
+
     # The REST API calls the first two hooks for a client. The third runs whenever a collector has published.
     published.renew_observations = renew_observations
     published.repeat_trials = repeat_trials
     published.collected.on_change = hazard.follow_observations
-    return [collector.task for collector in (updates, proxies, subscriptions, other_agents, *trial_collectors)]
+    return [
+        *(collector.task for collector in (updates, proxies, subscriptions, other_agents, *trial_collectors)),
+        Task("trials for a switchover", prepare_for_switchover, every=_TRIALS_LEAD / 2, condition=is_switchover_near),
+    ]
+
+
+def is_switchover_near(view: View) -> bool:
+    """Returns whether a scheduled switchover may soon promote this member. An immediate one asks for trials itself."""
+    request = view.cluster.failover_request if view.cluster is not None else None
+    if request is None or request.scheduled_at is None or request.allow_hazard or view.leads:
+        return False
+    seconds_left = request.scheduled_at.timestamp() - view.wall
+    return request.candidate in (None, view.me) and 0 < seconds_left <= _TRIALS_LEAD + view.settings.loop_wait

@@ -293,6 +293,8 @@ class CommandExecutor:
             return Reply(503, ApiAnswer.CONDITIONS_UNMET)
         if (blocker := scheduled_restart.failed_start_blocker(restart, view)) is not None:
             return Reply(503, f"not restarted: {blocker}")
+        if (clone := scheduled_restart.clone_in_progress(view)) is not None:
+            return Reply(503, f"{clone} is {ApiAnswer.BUSY}")
         request = RestartRequest(self.requests.next_id, restart.timeout, by=command.requested_by)
         return self.await_job(command, request, results.restart_reply)
 
@@ -301,7 +303,7 @@ class CommandExecutor:
         body = command.body
         if (refusal := _upgrade_subscriber_refusal(view)) is not None:
             return Reply(503, refusal)
-        if not body.force and (busy_reason := self.requests.busy_reason(view)) is not None:
+        if not body.force and (busy_reason := self.requests.busy_reason(view, for_reinit=True)) is not None:
             return Reply(503, busy_reason)
         if (conflict := self._switchover_conflict(view)) is not None:
             return Reply(409, conflict)
@@ -340,7 +342,7 @@ class CommandExecutor:
         self.schedule.restore(view)
         if self.requests.has_waiting_request:
             return
-        if restart := self.schedule.take_due_single_restart(view, self.clock.wall()):
+        if restart := self.schedule.take_due_single_restart(view, self.clock.wall(), self.requests.busy_reason(view)):
             self._request_scheduled(restart, view)
 
     def _request_scheduled(self, restart: ScheduledRestart, view: View) -> None:

@@ -67,18 +67,23 @@ class MemberRequests:
 
     @property
     def has_waiting_request(self) -> bool:
-        """Returns whether there is a current request that is not deferred. Any later request may replace a deferred one."""
+        """Returns whether there is a current request that is not deferred."""
         return self.current is not None and self.current is not self._deferred
 
     def is_current(self, request_id: int) -> bool:
         return self.current is not None and self.current.id == request_id
 
-    def busy_reason(self, view: View) -> str | None:
-        """Returns a sentence that names the job or request in progress, or None if the member is idle."""
+    def busy_reason(self, view: View, *, for_reinit: bool = False) -> str | None:
+        """Returns a sentence that names the job or request in progress, or None if the member is idle.
+
+        Only another reinitialization may replace a deferred one.
+        """
         job = self._job_after_cycle or view.job  # a cycle's view lacks a job that this same cycle has started
         if job is not None and not job.ended:
             return f"{job.job.name} {ApiAnswer.BUSY}"
-        return f"another request {ApiAnswer.BUSY}" if self.has_waiting_request else None
+        if self.has_waiting_request:
+            return f"another request {ApiAnswer.BUSY}"
+        return f"reinitialize {ApiAnswer.BUSY}" if self.current is not None and not for_reinit else None
 
     def submit(self, request: MemberRequest, deadline: Instant) -> None:
         """Makes the request, whose id must be `next_id`, the current one."""

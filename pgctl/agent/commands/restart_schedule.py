@@ -74,12 +74,12 @@ class RestartSchedule:
             self._ended.add(EventKind.DROPPED, member.scheduled_restart, why="its agent ended before the result was known")
             self.end_turn(succeeded=False)
 
-    def take_due_single_restart(self, view: View, wall: Wall) -> ScheduledRestart | None:
+    def take_due_single_restart(self, view: View, wall: Wall, busy_reason: str | None) -> ScheduledRestart | None:
         """Returns and removes a restart of this member alone, if it is to begin now."""
         restart = self.restart
         if restart is None or restart.stage is not None:
             return None
-        decision = scheduled_restart.decide_single_restart(restart, view, wall)
+        decision = scheduled_restart.decide_single_restart(restart, view, wall, busy_reason)
         if isinstance(decision, Dropped):
             self._drop(restart, decision)
         if decision is not Timing.DUE:

@@ -8,7 +8,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from pgctl.ha.types.view import View
-from pgctl.model.members.member import ScheduledRestart, Stage
+from pgctl.model.members.member import ScheduledRestart, Stage, State
 from pgctl.model.overview import restarts
 from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.stored.premises import Premises
@@ -88,10 +88,12 @@ def failed_start_blocker(restart: ScheduledRestart, view: View) -> str | None:
     return restarts.blocker(view.cluster, except_member=view.me) if view.cluster is not None else None
 
 
-def decide_single_restart(restart: ScheduledRestart, view: View, wall: Wall) -> Timing | Dropped:
+def decide_single_restart(
+    restart: ScheduledRestart, view: View, wall: Wall, busy_reason: str | None = None
+) -> Timing | Dropped:
     """Returns whether a restart that is scheduled for this member alone waits, is due, or is dropped.
 
-    In maintenance mode it waits, and is dropped once it is too late.
+    In maintenance mode, and while the member is busy, it waits, and is dropped once it is too late.
     """
     seconds_late = wall - restarts.due_at(restart)
     if was_restarted_meanwhile(restart, view.server):
@@ -99,8 +101,8 @@ def decide_single_restart(restart: ScheduledRestart, view: View, wall: Wall) -> 
     if seconds_late < 0:
         return Timing.WAITS
     if seconds_late > MAX_LOOPS_LATE * view.settings.loop_wait:
-        return Dropped(f"it was missed by {seconds_late:.0f} s")
-    if view.settings.pause:
+        return Dropped(f"it was missed by {seconds_late:.0f} s" + (f": {busy_reason}" if busy_reason else ""))
+    if view.settings.pause or busy_reason:
         return Timing.WAITS
     reason = reason_to_drop(restart, view)
     return Timing.DUE if reason is None else Dropped(reason)
@@ -110,7 +112,26 @@ def reason_to_drop(restart: ScheduledRestart, view: View) -> str | None:
     """Returns why a restart whose time has come is not done, or None."""
     if was_restarted_meanwhile(restart, view.server):
         return _RESTARTED_MEANWHILE
-    return unmet_condition(restart, view) or failed_start_blocker(restart, view)
+    reason = unmet_condition(restart, view) or failed_start_blocker(restart, view)
+    return reason or _why_untried(restart, view) or why_clone_would_end(view)
+
+
+def _why_untried(restart: ScheduledRestart, view: View) -> str | None:
+    """Keeps the leader from trying a change first. A single restart names only the leader, which waives that rule."""
+    if restart.stage is None or view.cluster is None:
+        return None
+    serving = [member.name for member in view.cluster.members if member.state == State.RUNNING]
+    return restarts.why_untried(view.cluster, view.me, serving, tried={})
+
+
+def clone_in_progress(view: View) -> str | None:
+    """Returns a phrase that names the clone which a restart of the server here would end, or None."""
+    return None if view.last_read is None else restarts.clone_in_progress(view.last_read, view.me, view.server.senders)
+
+
+def why_clone_would_end(view: View) -> str | None:
+    clone = clone_in_progress(view)
+    return None if clone is None else f"the restart would have ended {clone}"
 
 
 def was_restarted_meanwhile(restart: ScheduledRestart, server: ServerState) -> bool:

@@ -158,18 +158,23 @@ class Jobs:
             took = show_duration(self._clock.now() - began_at, compact=True)
             log.info("%s done  took=%s%s", job.name, took, f" {result}" if result else "")
         except PgctlError as error:
-            is_withdrawn = self._state is not None and self._state.withdrawn
-            failure = NotBegun(ApiAnswer.WITHDRAWN) if is_withdrawn else error
+            failure = NotBegun(ApiAnswer.WITHDRAWN) if self._is_withdrawn else error
             log.log(logging.INFO if cancelled.is_set() else logging.ERROR, "%s failed: %s", job.name, failure.with_hint)
         except Exception:
             log.exception("%s failed with an unexpected error", job.name)
         finally:
             # A job that was cancelled, or that declined to begin, is not published as a failure: its requester gets the
-            # reason. A job on the data directory is published even if it declined.
+            # reason. A job on the data directory is published even if it declined, and a requested reinitialization even if
+            # it was cancelled, because its requester was answered when it began.
             is_refusal = isinstance(failure, NotBegun) and job.owns is not Owns.DATA
-            if failure is not None and not (cancelled.is_set() or is_refusal):
+            is_owed = isinstance(job, Rebuild) and job.requested and not self._is_withdrawn
+            if failure is not None and (is_owed or not (cancelled.is_set() or is_refusal)):
                 self._note_failure(job, failure)
             self._note_end(result or job.name, failure)
+
+    @property
+    def _is_withdrawn(self) -> bool:
+        return self._state is not None and self._state.withdrawn
 
     def _note_failure(self, job: Job, failure: PgctlError) -> None:
         """Publishes the job's failure for the verdict, under `Subject.JOB`.

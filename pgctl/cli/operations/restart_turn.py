@@ -248,20 +248,13 @@ class RestartServer(Step[Turn]):
 
     def _skip_primary_if_untried(self, seen: Observation, member: Member) -> Turn | None:
         """Keeps the primary from being the first to try a change that a standby could have tried."""
-        cluster = current_cluster(seen)
-        standbys = [standby for standby in cluster.members if standby.name != member.name]
-        changes = restarts.testable_changes(member)
         # The user may waive the rule. With --switchover, the leader's server starts with the change only as a standby.
-        is_exempt = self.options.insist or self.options.leader_only or self.options.switchover or not standbys
-        if member.name != cluster.leader_name or not changes or is_exempt:
+        if self.options.insist or self.options.leader_only or self.options.switchover:
             return None
-        # The primary may restart if at least one standby serves, and has no untried change of the primary's parameters.
-        for standby in standbys:
-            tried = self._changes_tried_by(standby.name)
-            has_untried_changes = restarts.share_a_parameter(restarts.testable_changes(standby) - tried, changes)
-            if restarts.is_serving(seen.answer(standby.name)) and not has_untried_changes:
-                return None
-        return Turn.skipped(member.name, "no standby was seen to run with the pending settings")
+        cluster = current_cluster(seen)
+        serving = [standby.name for standby in cluster.members if restarts.is_serving(seen.answer(standby.name))]
+        why = restarts.why_untried(cluster, member.name, serving, {name: self._changes_tried_by(name) for name in serving})
+        return None if why is None else Turn.skipped(member.name, why)
 
     def _changes_tried_by(self, name: str) -> set[tuple[str, str]]:
         """Returns the pending changes with which that member has restarted in this run."""

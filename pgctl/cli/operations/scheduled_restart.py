@@ -53,11 +53,13 @@ class ScheduleRestart(RestartServer):
                 return cancellation
             return member_operations.call(context, self.member, operations.RESTART, request, timeout)
 
-        first_answer = ask(self.options.request._replace(in_turn=self._takes_turns))
-        if not self._takes_turns or first_answer.status != _UNKNOWN_FIELD:
+        # Only in its turn does a leader check that a standby has tried its pending settings.
+        in_turn = self._takes_turns or (self.member.name == seen.keys.leader_name and not self.options.leader_only)
+        first_answer = ask(self.options.request._replace(in_turn=in_turn))
+        if not in_turn or first_answer.status != _UNKNOWN_FIELD:
             return (first_answer,)
         second_answer = ask(self.options.request)
-        if second_answer.outcome is RequestOutcome.SCHEDULED:
+        if self._takes_turns and second_answer.outcome is RequestOutcome.SCHEDULED:
             context.warn(
                 f"{second_answer.member} runs Patroni or an earlier pgctl, so it will not wait for its turn. "
                 f"Give it a time of its own: `pgctl restart {second_answer.member} --force --scheduled TIME`."

@@ -24,7 +24,7 @@ from pgctl.ha.sync import evidence
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.event_history.events import BY_AGENT_EXIT
-from pgctl.model.failover import election, failover_outcome, sites, sync_candidate
+from pgctl.model.failover import election, failover_outcome, hazards, sites, sync_candidate
 from pgctl.model.failover.election import Assume, Election
 from pgctl.model.failover.failover_outcome import Outcome
 from pgctl.model.server.server_state import Phase, WalEnd
@@ -137,6 +137,9 @@ def refusal(view: ReadView) -> str | None:
     if failover_requests.seconds_until_due(view) > 0:  # it is judged only when due, because members may change until then
         return None
     if (reason := _why_request_is_invalid(view, request)) is not None:
+        return reason
+    # The agent that accepts an immediate switchover has checked this already.
+    if request.scheduled_at is not None and (reason := hazards.why_not_judged(request, view.peers or ())) is not None:
         return reason
     return _why_no_candidate(view, request)
 

@@ -128,12 +128,16 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
 
     `last_stop` is the job by which the exit stopped the server, or None if the server was down already. No cycle has seen
     the end of the view's job, so it is recorded here. A job that the exit has `interrupted` has not failed, and is left
-    out, unless an operator requested it.
+    out, unless an operator requested it. A request that still waits for its job is recorded as dropped.
     """
     events = view.recall(OwnEvents)
     if events.held is not None:
         events = _update_held_event(view, events, events.held)
     ended = view.ended
+    request = view.member_request
+    if request is not None and (view.job is None or view.job.job.request_id != request.id):
+        dropped = Event(event_time(view), EventKind.DROPPED, view.me, by=request.by, why="its agent ended")
+        events = _with_event(events, dropped._replace(request=request.fulfilled_by[0].event))
     if ended is not None and events.open_event is not None:
         if _has_begun_shutdown(ended):  # the job's own event records the stop
             return _record_ended_job(view, ended, events)

@@ -7,6 +7,7 @@ Most hazards are found by a *trial*: a member tests in advance what must work af
 database (`observations.Trial`).
 """
 
+from collections.abc import Iterable
 from enum import StrEnum
 
 from pgctl.model.failover import sync_eligibility
@@ -15,6 +16,7 @@ from pgctl.model.server.observations import FailedTrial, Trial
 from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
 
 
 class Hazard(StrEnum):
@@ -119,6 +121,17 @@ def why_unknown(member: PeerStatus) -> str | None:
     """Returns why it is unknown whether the member has a hazard, to follow its name in a sentence."""
     count = member.report.untried_databases
     return f"has not tried {count} of its databases yet" if count else None
+
+
+def why_not_judged(request: FailoverRequest, standbys: Iterable[PeerStatus]) -> str | None:
+    """Returns why a switchover is refused: a member that it could promote may have a hazard. Otherwise None."""
+    if request.allow_hazard:
+        return None
+    for standby in standbys:
+        may_take_over = request.candidate in (None, standby.name) and standby.reachable and not standby.tags.nofailover
+        if may_take_over and (why := why_unknown(standby)):
+            return f"{standby.name} {why}"
+    return None
 
 
 def _trials_failing_only_on_member(member: PeerStatus, leader: PeerStatus | None) -> tuple[FailedTrial, ...]:

@@ -15,7 +15,9 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from pgctl.model.members.member import FailedStart, Member, PendingParameter, ScheduledRestart, Stage, State, is_failed_start
+from pgctl.model.server.server_state import WalSender
 from pgctl.model.settings.managed_parameters import NOT_BELOW_PRIMARY
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives import quoting
@@ -224,6 +226,25 @@ def awaits_shared_change(cluster: Cluster, member: Member) -> bool:
     return share_a_parameter(testable_changes(member), stored_without_values)
 
 
+def why_untried(
+    cluster: Cluster, name: str, serving: Collection[str], tried: Mapping[str, Collection[tuple[str, str]]]
+) -> str | None:
+    """Returns why that member must not restart: it is the leader, and would be the first to try a change. Otherwise None.
+
+    `serving` names the members whose servers run. `tried` has the changes with which a member was seen to restart. A standby
+    whose key has expired still counts as one that could have tried them.
+    """
+    leader = cluster.leader_member
+    if leader is None or leader.name != name or not testable_changes(leader):
+        return None
+    standbys = [member for member in membership.with_silent(cluster) if member.name != name]
+    for standby in standbys:
+        untried_changes = testable_changes(standby).difference(tried.get(standby.name, ()))
+        if standby.name in serving and not share_a_parameter(untried_changes, testable_changes(leader)):
+            return None
+    return "no standby was seen to run with the pending settings" if standbys else None
+
+
 def share_a_parameter(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]]) -> bool:
     """Returns whether two sets of changes, each a name and a value, may concern the same parameter.
 
@@ -234,6 +255,19 @@ def share_a_parameter(some: Collection[tuple[str, str]], others: Collection[tupl
     has_unnamed_change = UNNAMED_CHANGE in (*some, *others)
     shared_names = {name for name, _ in some} & {name for name, _ in others}
     return has_unnamed_change or bool(shared_names)
+
+
+# --- a clone that a restart of its source would end -----------------------------------------------------------------
+
+
+def clone_in_progress(cluster: Cluster, name: str, senders: Iterable[WalSender]) -> str | None:
+    """Returns a phrase that names the clone which the server of that member feeds, or None. `senders` are that server's.
+
+    pg_basebackup does not say which member runs it, so any base backup counts while a member is being cloned.
+    """
+    cloning = [member.name for member in cluster.members if member.state == State.CREATING_REPLICA and member.name != name]
+    sends_backup = any(sender.state == "backup" for sender in senders)
+    return f"the clone of {' and '.join(cloning)} from {name}" if cloning and sends_backup else None
 
 
 # --- taking turns ---------------------------------------------------------------------------------------------------

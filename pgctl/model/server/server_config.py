@@ -47,6 +47,8 @@ class Replacement(NamedTuple):
     """An operator allows the data to be removed even if the source cannot be read to its end."""
     permission: Permission | None = None
     """Allows the data to be deleted before the clone, if they cannot be kept meanwhile. Without it they never are."""
+    requested: bool = False
+    """An operator has asked for the clone, and must learn of it if the data come back."""
 
 
 class KnownTimelines(NamedTuple):

@@ -13,6 +13,7 @@ from pgctl.config.sections import BootstrapSection, PostgresSection
 from pgctl.model.event_history.events import LostWal
 from pgctl.model.members.member import FailedStart, RejectedParameter, State
 from pgctl.model.server.clone_plan import ClonePlan
+from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.permissions import Permission
 from pgctl.model.server.server_config import (
     ChangeForecast,
@@ -41,6 +42,7 @@ from pgctl.postgresql.operations import (
     clone,
     host_files,
     reclone,
+    reinit_mark,
     replaced_data,
     restored,
     restored_by_hand,
@@ -637,7 +639,10 @@ class Server:
             clone.clone(self.configured(conf), source, conf.create_replica_methods)
         else:
             leftovers.end_orphans(self._instance)
+            if replacing.requested:
+                reinit_mark.write(self._instance)
             reclone.reclone(self.configured(conf), source, conf.create_replica_methods, replacing)
+        reinit_mark.remove(self._instance)  # a replica method may keep files, and the source may have a copy
         self._state_reader.problem = ""
 
     def recover_interrupted_clone(self) -> None:
@@ -648,6 +653,9 @@ class Server:
             replaced_data.recover(self._instance.data_dir)
         except ServerError as error:
             log.error("%s", error.with_hint)
+        if reinit_mark.exists(self._instance):
+            log.error("%s", reinit_mark.UNFINISHED.with_hint)
+            self.failures.note(Subject.REQUEST, "reinitialize", reinit_mark.UNFINISHED)
 
     def plan_clone(self, source: Upstream | None, methods: tuple[str, ...] | None, *, loss_accepted: bool) -> ClonePlan:
         """Returns whether a clone of `source` fits on disk, and the present data can be kept meanwhile.

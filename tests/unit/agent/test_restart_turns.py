@@ -8,7 +8,7 @@ from pgctl.agent.commands import restart_turns
 from pgctl.agent.commands.scheduled_restart import Dropped
 from pgctl.model.members.member import Member, PendingParameter, Stage, State
 from pgctl.model.overview import restarts
-from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
 from tests.unit.agent.command_client import planned, view
 
 WAITING, CLAIMED, RESTARTING, FAILED = Stage
@@ -65,3 +65,24 @@ def test_a_long_turn_is_waited_for_and_one_that_never_begins_is_not(stage, expec
     later = replace(first, now=first.now + 3 * 3600)
     seen = restart_turns.observe(restart, first, None)._replace(read_at=later.now)
     assert restart_turns.next_stage(restart, later, restart_turns.observe(restart, later, seen), busy=False) == expected
+
+
+PENDING = {"pending_restart": True, "pending_restart_reason": (PendingParameter("huge_pages", "try", "on"),)}
+
+
+@pytest.mark.parametrize(
+    ("standbys", "expected"),
+    [
+        ([Member("b", state=State.RUNNING)], CLAIMED),
+        ([Member("b", state=State.RUNNING, **PENDING)], Dropped("no standby was seen to run with the pending settings")),
+        ([Member("b", state=State.STOPPED)], Dropped("no standby was seen to run with the pending settings")),
+        ([], Dropped("no standby was seen to run with the pending settings")),  # its key has expired, and its slot is kept
+        (None, CLAIMED),  # there never was one
+    ],
+)
+def test_the_leader_is_not_the_first_to_try_a_change_when_its_turn_comes(standbys, expected):
+    members = (member("a", WAITING)._replace(**PENDING), *(standbys or ()))
+    status = Status(retain_slots=() if standbys is None else ("a", "b"))
+    seen = view(cluster=Cluster("prod", leader=Leader("a", Revision(1)), members=members, status=status))
+    restart = planned(stage=WAITING)
+    assert restart_turns.next_stage(restart, seen, restart_turns.observe(restart, seen, None), busy=False) == expected

@@ -64,6 +64,7 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
         wal_end=job.wal_end,
         loss_accepted=job.loss_accepted,
         permission=job.permission if must_delete_data_first else None,
+        requested=job.requested,
     )
     if not aside_path:  # the old data are still in the data directory, and the clone replaces them
         return _clone_and_start(steps, job.source, job.conf, replacement)
