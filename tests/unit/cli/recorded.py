@@ -64,8 +64,15 @@ def answers(cluster: FakeCluster) -> None:
 
 
 def slow(cluster: FakeCluster, name: str) -> None:
-    """Its server takes long to restart."""
-    cluster.agent(name).answers["POST", schema.RESTART] = delayed(30, (200, "restarted successfully"))
+    """Its server takes long to restart, and its agent says so once the request has arrived."""
+    agent = cluster.agent(name)
+
+    def restart(body):
+        job = {"name": "restart", "progress": "writing a checkpoint"}
+        agent.answers["GET", schema.EXPLAIN] = (200, {"name": name, "rule": "job.90", "job": job})
+        return delayed(30, (200, "restarted successfully"))(body)
+
+    agent.answers["POST", schema.RESTART] = restart
 
 
 def waits(cluster: FakeCluster, name: str) -> None:

@@ -142,6 +142,6 @@ def test_ctrl_c_leaves_no_status_line_and_never_says_that_nothing_was_changed(pr
         terminal.signal(signal.SIGINT)
         code = terminal.end()
     *lines, prompt = screen(terminal.shown)
-    is_known_to_be_unfinished = words in ("drain b", "stop --force")
+    is_known_to_be_unfinished = words in ("drain b", "stop --force", "start")
     assert (code, prompt) == (1 if is_known_to_be_unfinished else 3, ""), lines
     assert "error: interrupted" in lines and not [line for line in lines if WAITS in line]
