@@ -56,7 +56,7 @@ def test_rows_are_fetched_back_beside_the_running_cluster(archived, tmp_path):
     begun = cluster.begin("recover", "--to", moment, "--member", name, "--only", "--force")
     assert any(line.startswith(f"{name}: ") for line in begun.stdout)  # it has begun
     begun.send_signal(signal.SIGINT)
-    assert "--only` continues it" in begun.communicate(timeout=60)[1] and begun.returncode == 1
+    assert "--only` continues it" in begun.communicate(timeout=60)[1] and begun.returncode == 3
 
     assert restored().returncode == 0
     assert rows(cluster, name) == 100

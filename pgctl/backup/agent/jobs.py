@@ -107,6 +107,7 @@ def recover_beside_primary(steps: Steps, job: RecoverBeside) -> str:
     history = job.line or TimelineHistory(1)
     used_source = _restore_from_any_archive(steps, job, history, run_restore)
     server.checkpoint(deadline=steps.after(PROMOTE_WITHIN))
+    steps.pass_point_of_no_return()
     # Until here the job has left the running server alone. From now on it has the server and its data to itself.
     steps.set_ownership(Owns.DATA)
     steps.tell_state(State.RESTARTING)

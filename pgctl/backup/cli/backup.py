@@ -1,4 +1,4 @@
-"""Has `pgctl backup` with its subcommands `list`, `now` and `verify`. The others are in `enable` and `bootstrap`.
+"""Has `pgctl backup` with its subcommands `list`, `now` and `verify`. The others have their own files.
 
 A cluster has one or two repositories, and an `Ordinal` says which is meant. A `Run` is one backup or one restore test.
 Times are seconds since 1970, and 0 means never.
@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import click
 
 from pgctl.backup import operations, repository
-from pgctl.backup.cli import bootstrap, enable, runs
+from pgctl.backup.cli import bootstrap, disable, enable, runs
 from pgctl.backup.operations import RepositoryRequest
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
@@ -200,7 +200,7 @@ def _run_json(run: Run | None) -> dict[str, object] | None:
 @click.option("--full", is_flag=True, help="Copy everything.  [default: what has changed since the last backup]")
 @runs.second_option("Take it in the second repository.")
 @_no_wait
-def now(context: CommandContext, cluster: str | None, full: bool, ordinal: Ordinal, no_wait: bool) -> ExitCode:
+def now(context: CommandContext, cluster: str | None, full: bool, ordinal: Ordinal, no_wait: bool) -> CommandOutput:
     """Take a backup now.
 
     It continues after Ctrl-C, and after a failover the next primary repeats it. The command ends when the backup is
@@ -213,7 +213,7 @@ def now(context: CommandContext, cluster: str | None, full: bool, ordinal: Ordin
 @options.cluster
 @runs.second_option("Restore from the second repository.")
 @_no_wait
-def verify(context: CommandContext, cluster: str | None, ordinal: Ordinal, no_wait: bool) -> ExitCode:
+def verify(context: CommandContext, cluster: str | None, ordinal: Ordinal, no_wait: bool) -> CommandOutput:
     """Test a restore now.
 
     A standby's host restores the last backup into a scratch directory, replays the archived WAL, opens each database, and
@@ -223,19 +223,21 @@ def verify(context: CommandContext, cluster: str | None, ordinal: Ordinal, no_wa
     return _request_and_follow(context, cluster, ordinal, RESTORE_TEST, wait=not no_wait)
 
 
-def _request_and_follow(context: CommandContext, name: str | None, ordinal: Ordinal, kind: str, *, wait: bool) -> ExitCode:
+def _request_and_follow(
+    context: CommandContext, name: str | None, ordinal: Ordinal, kind: str, *, wait: bool
+) -> CommandOutput:
     cluster = context.read_cluster(name)
-    earlier_runs = runs.request(context, cluster, ordinal, kind)
+    earlier_runs = runs.request(context, cluster, ordinal, kind, is_followed=wait)
     if not wait:
         line = "It is requested. That is only the beginning: `pgctl backup list` shows the progress and the result."
-        return context.print_output(formats.single_result(line, {"kind": kind, "result": "requested"}))
-    run = runs.follow(context, cluster.scope, ordinal, kind, earlier_runs)
-    return context.print_output(formats.single_result(runs.describe(run), {**(_run_json(run) or {}), "result": "done"}))
+        return formats.single_result(line, {"kind": kind, "result": "requested"})
+    run = runs.follow(context, cluster, ordinal, kind, earlier_runs)
+    return formats.single_result(runs.describe(run), {**(_run_json(run) or {}), "result": "done"})
 
 
 backup = click.Group(
     "backup",
-    [enable.enable, list_, now, verify, enable.disable, bootstrap.bootstrap],
+    [enable.enable, list_, now, verify, disable.disable, bootstrap.bootstrap],
     help="""Take backups, list them, and test a restore.
 
     After `enable` the cluster archives its WAL, takes backups and tests restores by itself, with pgBackRest. To restore, use

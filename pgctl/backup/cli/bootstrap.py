@@ -19,6 +19,7 @@ from pgctl.backup.cli import from_backup, questions
 from pgctl.backup.kinds import RepositoryOptions
 from pgctl.backup.repository import Repository
 from pgctl.cli import options
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
 from pgctl.model.values import json_values
@@ -80,9 +81,12 @@ def bootstrap(
             context.warn(f"the old cluster still runs ({sign_of_life}), so --copy is implied; --take-over would replace it")
             copy = True
         config_dir = _write_pgbackrest_config(source, data_dir)
-        context.hint_if_interrupted = f"Empty {data_dir} before the next attempt."
-        _restore_files(origin.bootstrap_method(plan, config_dir, data_dir, copy=copy), data_dir)
-        _keep_former_settings(config_dir, data_dir)
+        context.outbox.begin(Change(f"the restore into {data_dir}", advice=f"Empty {data_dir} before the next attempt."))
+        with context.outbox.sending("this host"):
+            _restore_files(
+                origin.bootstrap_method(plan, config_dir, data_dir, copy=copy), data_dir, context.budget(_RESTORED_WITHIN)
+            )
+            _keep_former_settings(config_dir, data_dir)
 
 
 def _write_pgbackrest_config(source: Repository, data_dir: Path) -> Path:
@@ -96,12 +100,12 @@ def _write_pgbackrest_config(source: Repository, data_dir: Path) -> Path:
     return config_dir
 
 
-def _restore_files(method: Mapping[str, object], data_dir: Path) -> None:
+def _restore_files(method: Mapping[str, object], data_dir: Path, timeout: float) -> None:
     """Runs the bootstrap method's command, and writes its recovery settings into postgresql.auto.conf.
 
     The agent removes them from there when the recovery has ended.
     """
-    host.run(shlex.split(str(method["command"])), timeout=_RESTORED_WITHIN)
+    host.run(shlex.split(str(method["command"])), timeout=timeout)
     recovery = {name: str(value) for name, value in json_values.fields(method["recovery_conf"]).items()}
     path = data_dir / "postgresql.auto.conf"
     escaped = {name: value.replace("\\", "\\\\").replace("'", "''") for name, value in recovery.items()}

@@ -6,22 +6,23 @@ If an earlier run was interrupted, the member has recovered to `to` already, or 
 it requests no new recovery, and continues from there.
 """
 
-from datetime import datetime
+from functools import partial
 
 import click
 
 from pgctl.backup import operations
 from pgctl.backup.cli import follow, plan
+from pgctl.backup.cli.follow import Recovery
 from pgctl.cli import choices, options
 from pgctl.cli.changes import consent
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, permission
-from pgctl.cli.output import formats, prompt, times
-from pgctl.model.members.member import Member
+from pgctl.cli.operations import member_operations
+from pgctl.cli.output import formats, times
+from pgctl.cli.output.formats import CommandOutput, Format
 from pgctl.model.server import outside_links
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
-from pgctl.primitives.errors import ExitCode, UsageError
+from pgctl.primitives.errors import UsageError
 from pgctl.setup.cli import outcome
 
 
@@ -42,7 +43,7 @@ from pgctl.setup.cli import outcome
 @options.dry_run
 def recover(
     context: CommandContext, cluster: str | None, target: str, name: str | None, only: bool, force: bool, dry_run: bool
-) -> ExitCode:
+) -> CommandOutput:
     """Point-in-time recovery of the cluster, or of one standby.
 
     One member is restored from a base backup and the archived WAL while the cluster keeps running. Then it is promoted,
@@ -54,122 +55,65 @@ def recover(
     """
     if only and name is None:
         raise UsageError("--only needs --member", hint="Name a member that the cluster can do without.")
-    to = plan.parse_target(context, target)
-    current_cluster = context.read_cluster(cluster)
-    statuses = member_operations.ask_status(context, current_cluster.members)
-    member = plan.select_member(current_cluster, statuses, name, to, only=only)
+    propose = partial(plan.propose, context, cluster, name, plan.parse_target(context, target), only=only, dry_run=dry_run)
     if dry_run:
-        permission.check(context, (member,), operations.RECOVER.path)
-    is_resumed = any(follow.has_recovery_target(status, to) for status in statuses if status.name == member.name)
-    recovery_plan = None if is_resumed else plan.make(context, current_cluster, member, to)
-    if not only:
-        plan.check_handover(context, current_cluster, member, to, recovery_plan.backup.size if recovery_plan else 0)
-    if dry_run and recovery_plan is not None:
-        recovery_plan = plan.check_archive(context, member, to, recovery_plan)
-    # The forecast lists the steps, how long writes will wait, and which data will be lost.
-    expected = plan.forecast(current_cluster, member, to, recovery_plan, only=only)
-    if dry_run:
-        return context.print_output(consent.dry_run(current_cluster.scope, expected))
-    context.print_message(*expected.lines)
-    changes_nothing = is_resumed and only
-    if not force and not changes_nothing:
-        question = f"Restore {member.name}?" if only else f"Recover {current_cluster.scope} to {times.to_exact_text(to)}?"
-        prompt.confirm(question)
-    return _run_recovery(context, current_cluster, member, to, is_resumed=is_resumed, only=only)
-
-
-def _run_recovery(
-    context: CommandContext, current_cluster: Cluster, member: Member, to: datetime, *, is_resumed: bool, only: bool
-) -> ExitCode:
-    """Recovers the member. With `only` it stays a standby that can be read, and otherwise it becomes the leader."""
-    if plan.has_only_leader(current_cluster) and not only:
-        return _recover_only_member(context, current_cluster, member, to, is_resumed=is_resumed)
-    result_text = _recover_standby(context, current_cluster, member, to, is_resumed=is_resumed, only=only)
+        return consent.dry_run(context.scope(cluster), propose().announcement)
+    recovery = consent.obtain(context, propose, force=force, ask=consent.ask_with_steps, always_shows_steps=True)
+    member = recovery.member
+    result_text = follow.restore(context, recovery)
     if only:
-        _print_restored_member(context, current_cluster, member, to, result_text)
-        return ExitCode.DONE
+        advice = (*_describe_outside_links(context, recovery), *_describe_usage(recovery))
+        return _result(context, recovery, f"{member.name} {result_text}.", "restored", *advice)
+    if recovery.is_on_leader:  # its agent has switched to the recovered data by itself
+        return _confirm_result(context, recovery, recovery.cluster)
     context.print_message(f"{member.name} {result_text}.")
-    return _promote_recovered(context, current_cluster.scope, member, to)
+    latest = context.read_cluster(recovery.cluster.scope)
+    if latest.leader_name != recovery.cluster.leader_name:  # the loss is the same, but another host has to keep the data
+        plan.check_handover(context, latest, member, recovery.to, recovery.backup_size)
+    follow.hand_over(context, latest, recovery)
+    return _confirm_result(context, recovery, latest)
 
 
-def _recover_only_member(
-    context: CommandContext, cluster: Cluster, member: Member, to: datetime, *, is_resumed: bool
-) -> ExitCode:
-    """Recovers a cluster of one member, whose agent switches to the recovered data by itself."""
-    resume_command = plan.resume_command(cluster.scope, member, to, only=False)
-    previous_recovery_time = follow.last_recovery_time(context, member)
-    # `sent_requests` is what the user is told continues if this command is interrupted.
-    context.sent_requests.append(f"recovery of {member.name}, which changes over by itself and cannot be withdrawn")
-    if not is_resumed:
-        follow.request_recovery(context, member, to)
-    follow.wait_for_only_member(context, member, previous_recovery_time, resume_command)
-    follow.print_repository(context, cluster, member)
-    return _confirm_and_report(context, cluster, member, to)
-
-
-def _recover_standby(
-    context: CommandContext, cluster: Cluster, member: Member, to: datetime, *, is_resumed: bool, only: bool
-) -> str:
-    """Requests the recovery unless the command is resumed, waits for it, and returns the member's last status."""
-    resume_command = plan.resume_command(cluster.scope, member, to, only=only)
-    previous_recovery_time = follow.last_recovery_time(context, member)
-    if not is_resumed:
-        cancel = f"`pgctl reinit {cluster.scope} {member.name}` cancels it"
-        context.sent_requests.append(f"recovery of {member.name}. {resume_command} continues it; {cancel}")
-        follow.request_recovery(context, member, to, only=only)
-    # The time of the previous recovery tells this request's result from an older one. Without a request there is nothing to
-    # tell apart.
-    text = follow.wait_for_recovery(context, cluster.scope, member, to, None if is_resumed else previous_recovery_time)
-    follow.print_repository(context, cluster, member)
-    return text
-
-
-def _print_restored_member(context: CommandContext, cluster: Cluster, member: Member, to: datetime, text: str) -> None:
-    """Prints the result of --only, and how to use the restored member."""
-    value = {"cluster": cluster.scope, "member": member.name, "to": times.to_exact_text(to)}
-    context.print_output(formats.single_result(f"{member.name} {text}.", {**value, "result": "restored"}))
-    _print_outside_links(context, member, plan.resume_command(cluster.scope, member, to, only=False))
-    _print_usage(context, cluster, member)
-
-
-def _promote_recovered(context: CommandContext, scope: str, member: Member, to: datetime) -> ExitCode:
-    """Makes the recovered member the leader, and prints the result."""
-    cluster = context.read_cluster(scope)  # another member may be the leader by now
-    context.sent_requests[:] = [f"{member.name} becomes the leader of {scope}, with the data of {times.to_exact_text(to)}"]
-    follow.hand_over(context, cluster, member, to, plan.resume_command(scope, member, to, only=False))
-    return _confirm_and_report(context, cluster, member, to)
-
-
-def _confirm_and_report(context: CommandContext, before: Cluster, member: Member, to: datetime) -> ExitCode:
-    """Waits until the cluster serves, and prints the result. `before` is the cluster under its former leader."""
+def _confirm_result(context: CommandContext, recovery: Recovery, before: Cluster) -> CommandOutput:
+    """Waits until the cluster serves, and returns the result. `before` is the cluster under its former leader."""
     code = outcome.confirm(context, before)
-    line = f"{before.scope} has been recovered to {times.to_exact_text(to)}, and {member.name} is the leader."
-    value = {"cluster": before.scope, "member": member.name, "to": times.to_exact_text(to), "result": "recovered"}
-    context.print_output(formats.single_result(line, value))
-    context.print_message(
+    target_text = times.to_exact_text(recovery.to)
+    line = f"{before.scope} has been recovered to {target_text}, and {recovery.member.name} is the leader."
+    advice = (
         f"The data from before the recovery are kept on {before.leader_name}, in <data_dir>.diverged-<date>. "
         "Delete that directory once you no longer need it."
     )
-    return code
+    return _result(context, recovery, line, "recovered", advice)._replace(code=code)
 
 
-def _print_outside_links(context: CommandContext, member: Member, promote_command: str) -> None:
-    """Lists the restored member's subscriptions and scheduled jobs, which do not run, and its foreign servers."""
+def _result(context: CommandContext, recovery: Recovery, line: str, result: str, *advice: str) -> CommandOutput:
+    """Returns the output, which ends with the advice. In a format for programs the advice is printed as a message."""
+    value = {"cluster": recovery.cluster.scope, "member": recovery.member.name, "to": times.to_exact_text(recovery.to)}
+    if context.output_format is not Format.PRETTY:
+        context.print_message(*advice)
+    return formats.single_result(line, {**value, "result": result})._replace(pretty=(line, *advice))
+
+
+def _describe_outside_links(context: CommandContext, recovery: Recovery) -> tuple[str, ...]:
+    """Returns lines on the member's subscriptions and scheduled jobs, which do not run, and on its foreign servers."""
+    member = recovery.member
     result = member_operations.call(context, member, operations.LIST_LINKS, None)
     if (links := result.read(operations.LIST_LINKS)) is None:
         # An older agent answers with status 200 too, but with something else than this list.
         reason = "its agent is too old, and may have run them for a moment" if result.status == 200 else result.text
         context.warn(f"{member.name} did not list its subscriptions, scheduled jobs and foreign servers: {reason}")
-        return
+        return ()
+    promote_command = recovery._replace(only=False).command
     how_to_enable = f"they run again if the whole cluster continues from here, by {promote_command}"
-    if lines := outside_links.report_on_standby(links, how_to_enable):
-        context.print_message(*lines)
+    return tuple(outside_links.report_on_standby(links, how_to_enable))
 
 
-def _print_usage(context: CommandContext, cluster: Cluster, member: Member) -> None:
+def _describe_usage(recovery: Recovery) -> tuple[str, ...]:
+    scope = recovery.cluster.scope
+    member = recovery.member
     host, port = addresses.host_port(member.conn_url or "") or ("HOST", 5432)
-    context.print_message(
-        f"read it:       pgctl query {cluster.scope} -m {member.name} -d DATABASE -c 'SELECT ...'",
-        f"copy a table:  pg_dump -h {host} -p {port} -U OWNER -t TABLE DATABASE | pgctl psql {cluster.scope} -d DATABASE",
-        f"when done:     pgctl reinit {cluster.scope} {member.name}    (it is a standby again)",
+    return (
+        f"read it:       pgctl query {scope} -m {member.name} -d DATABASE -c 'SELECT ...'",
+        f"copy a table:  pg_dump -h {host} -p {port} -U OWNER -t TABLE DATABASE | pgctl psql {scope} -d DATABASE",
+        f"when done:     pgctl reinit {scope} {member.name}    (it is a standby again)",
     )

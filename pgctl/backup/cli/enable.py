@@ -1,6 +1,6 @@
-"""Has `pgctl backup enable` and `disable`.
+"""Has `pgctl backup enable`.
 
-`enable` changes no setting before every member has shown that it can use the repository. Each of its steps may be repeated.
+It changes no setting before every member has shown that it can use the repository. Each of its steps may be repeated.
 It has the members check the repository, gives them its keys, changes the cluster's settings, restarts the servers if
 archive_mode needs that, and waits for the first backup.
 
@@ -10,8 +10,9 @@ Only one cluster, the *owner*, may write to a repository. To *take over* a repos
 """
 
 import secrets
-from collections.abc import Callable, Sequence
-from typing import Any
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 import click
@@ -19,16 +20,24 @@ import click
 from pgctl.backup import kinds, operations, repository, schedule
 from pgctl.backup.cli import questions, runs
 from pgctl.backup.kinds import RepositoryOptions
-from pgctl.backup.operations import Proposal
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.cli import options
-from pgctl.cli.commands.control import restart as restart_command
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, settings_operations
+from pgctl.cli.operations import member_operations, rolling_restart, settings_operations
+from pgctl.cli.operations.member_operations import RequestOutcome
+from pgctl.cli.operations.procedure import TimeUp
+from pgctl.cli.operations.restart_turn import RestartOptions, current_cluster
+from pgctl.cli.operations.rolling_restart import RollingRestart
+from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt
 from pgctl.dcs.store import Applied
 from pgctl.model.features.backups import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.members.member import Member
+from pgctl.model.overview import forecast
+from pgctl.model.overview.announcement import Announcement, Cost, leader_premise
 from pgctl.model.settings import settings_document, settings_table
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -37,6 +46,14 @@ from pgctl.primitives.units import parse_duration, show_duration
 from pgctl.rest.operation import Operation
 
 _APPLIED_WITHIN = 60.0
+_RESTART_OPTIONS = RestartOptions(pending=True)
+_REPLACE_QUESTION = "The cluster has an archive_command of its own, whose archive would get no more WAL. Replace it?"
+_REPLACE_HINT = "To stop that, and archive to this repository instead: --replace-archive-command."
+_TAKE_OVER_QUESTION = "That one would stop archiving, and restores would get this cluster's data. Take it over?"
+_TAKE_OVER_HINT = (
+    "Name another path. Or, if this cluster is the service and the other one is to stop archiving, add --take-over."
+)
+_RESTART_QUESTION = "archive_mode needs a restart of the servers. Restart them now, the leader's last?"
 
 
 @options.command("enable", formatted=False)
@@ -75,68 +92,37 @@ def enable(
     """
     retention_patch = _retention_patch(ordinal, retention)
     new_repository = questions.read_repository(location, RepositoryOptions(**repository_options), salt=secrets.token_hex(16))
-    current_cluster = context.read_cluster(cluster)
-    leader = _require_primary(current_cluster)
-    if ordinal is Ordinal.SECOND and not repository.location_in_use(current_cluster.settings):
-        raise RequestRefused(f"{current_cluster.scope} has no first repository", hint="Leave out --second.")
-    _warn_of_plain_http(context, current_cluster)
-    _warn_of_expiry(context, new_repository)
-    setup = _RepositorySetup(context, current_cluster, ordinal, new_repository)
-    checks = setup.check(leader)
-    has_other_archive_command = any(check.foreign_archive for check in checks.values())
-    # Only the first repository is filled by archive_command. The agent forwards WAL to the second.
-    if ordinal is Ordinal.FIRST and has_other_archive_command and not replaces:
-        _confirm_new_archive_command()
-    # If another cluster owns the repository, the leader describes that cluster's timeline history.
-    other_owners_history = checks[leader.name].other_history
-    if other_owners_history and not take_over:
-        _confirm_take_over(context, other_owners_history)
-    setup.install(leader)
-    _store_settings(context, current_cluster, ordinal, new_repository, retention_patch)
-    needs_restart = any(check.needs_restart for check in checks.values())
-    if needs_restart and not _offer_restart(context, current_cluster, checks, restart):
-        return ExitCode.DONE
-    _report_first_backup(context, current_cluster, ordinal, new_repository, wait=not no_wait)
+    setup = _RepositorySetup(context, ordinal, new_repository)
+    inquiry = _Inquiry(context, cluster, setup, _Permissions(replaces, take_over, restart))
+    latest, checks = consent.obtain(context, inquiry.propose, force=False, ask=inquiry.ask)
+    setup.print_new_passphrase()
+    with context.outbox.carrying_out(setup.title):
+        earlier_runs = setup.install(latest)
+        patch = _patch_to_enable(latest, ordinal, new_repository.location)
+        settings_operations.store(context, latest, {**retention_patch, "postgresql": patch})
+    if members := _members_to_restart(latest, checks):
+        if not inquiry.permissions.restart:
+            command = _restart_command(latest)
+            context.warn(
+                f"there are no backups until the servers restart, for archive_mode: {command}. The first one follows"
+            )
+            return ExitCode.DONE
+        _restart(context, latest, members)
+    also_in_second = "" if ordinal is Ordinal.FIRST else f", also in {new_repository.location}"
+    context.print_message(f"{latest.scope} archives its WAL, and takes backups by itself{also_in_second}.")
+    if no_wait:
+        context.print_message("The first backup is only requested: `pgctl backup list` shows its progress and its result.")
+    else:
+        context.outbox.follow(Change("the first backup", is_followed=True, advice=runs.ADVICE))
+        context.print_message(runs.describe(runs.follow(context, latest, ordinal, INCREMENTAL, earlier_runs)))
     return ExitCode.DONE
 
 
-def _store_settings(
-    context: CommandContext,
-    cluster: Cluster,
-    ordinal: Ordinal,
-    new_repository: Repository,
-    retention_patch: dict[str, object],
-) -> None:
-    """Writes the repository and its retention to the cluster's settings, which turns the backups on."""
-    patch = dict(retention_patch)
+def _patch_to_enable(cluster: Cluster, ordinal: Ordinal, location: str) -> Mapping[str, object]:
+    """Returns the patch of the section `postgresql` that turns the backups on."""
     if ordinal is Ordinal.FIRST:
-        patch["postgresql"] = repository.patch_to_enable(new_repository.location, cluster.settings.postgresql)
-    else:
-        patch["postgresql"] = {repository.SETTINGS[ordinal]: new_repository.location}
-    settings_operations.change(context, cluster, patch, title="backups")  # Ctrl-C reports `action` as requested
-    _set_interrupt_message(context, cluster.scope, ordinal)
-
-
-def _set_interrupt_message(context: CommandContext, scope: str, ordinal: Ordinal) -> None:
-    """Sets what the user is told after Ctrl-C from now on: that backups are on, and how to turn them off."""
-    # The setup is complete, so this one entry replaces those that its single steps have added.
-    context.sent_requests[:] = ["backups, beginning with the first one: see `pgctl backup list`"]
-    second_option = " --second" if ordinal is Ordinal.SECOND else ""
-    context.withdrawal_hint = f"`pgctl backup disable {scope}{second_option}` turns them off."
-
-
-def _report_first_backup(
-    context: CommandContext, cluster: Cluster, ordinal: Ordinal, new_repository: Repository, *, wait: bool
-) -> None:
-    """Says that backups are on, and follows the first one if `wait` is set. `cluster` was read before they were on."""
-    also_in_second = "" if ordinal is Ordinal.FIRST else f", also in {new_repository.location}"
-    context.print_message(f"{cluster.scope} archives its WAL, and takes backups by itself{also_in_second}.")
-    if not wait:
-        context.print_message("The first backup is only requested: `pgctl backup list` shows its progress and its result.")
-    else:
-        earlier_run_count = cluster.backup.of(ordinal).runs
-        first_backup = runs.follow(context, cluster.scope, ordinal, INCREMENTAL, earlier_run_count)
-        context.print_message(runs.describe(first_backup))
+        return repository.patch_to_enable(location, cluster.settings.postgresql)
+    return {repository.SETTINGS[ordinal]: location}
 
 
 def _retention_patch(ordinal: Ordinal, text: str | None) -> dict[str, object]:
@@ -162,16 +148,23 @@ def _retention_patch(ordinal: Ordinal, text: str | None) -> dict[str, object]:
 class _RepositorySetup:
     """Has the members check a repository, and then gives them its keys. The methods raise PgctlError."""
 
-    def __init__(self, context: CommandContext, cluster: Cluster, ordinal: Ordinal, new_repository: Repository) -> None:
+    def __init__(self, context: CommandContext, ordinal: Ordinal, new_repository: Repository) -> None:
         self._context = context
-        self._cluster = cluster
-        self._ordinal = ordinal
+        self.ordinal = ordinal
+        self.title = f"the setup of {new_repository.location}"
         self._is_passphrase_generated = not new_repository.passphrase
         self._repository = new_repository._replace(passphrase=new_repository.passphrase or secrets.token_urlsafe(32))
+        self._checked_by: Collection[str] = ()
 
-    def check(self, leader: Member) -> dict[str, HostCheck]:
+    def check(self, cluster: Cluster) -> dict[str, HostCheck]:
         """Has the leader and then all other members check the repository. Returns their answers by name."""
-        checks = self._propose(leader)
+        leader = _require_primary(cluster)
+        if self.ordinal is Ordinal.SECOND and not repository.location_in_use(cluster.settings):
+            raise RequestRefused(f"{cluster.scope} has no first repository", hint="Leave out --second.")
+        if not self._checked_by:
+            _warn_of_plain_http(self._context, cluster)
+            _warn_of_expiry(self._context, self._repository)
+        checks = self._propose(cluster.scope, leader)
         # `locked` means that the repository has backups under another passphrase, so the user must supply that one.
         if self._is_passphrase_generated and checks[leader.name].locked:
             self._context.print_message(f"{self._repository.location} has backups already.")
@@ -179,26 +172,34 @@ class _RepositorySetup:
             self._repository = self._repository._replace(
                 passphrase=questions.ask_secret("Their passphrase", "--passphrase-file")
             )
-            checks = self._propose(leader)
+            checks = self._propose(cluster.scope, leader)
         self._require_passed(checks)
-        checks |= self._send([member for member in self._cluster.members if member != leader], operations.CHECK_REPOSITORY)
+        checks |= self._send([member for member in cluster.members if member != leader], operations.CHECK_REPOSITORY)
         self._require_passed(checks)
-        self._context.print_message(f"{self._repository.location} can be read and written by {', '.join(sorted(checks))}.")
+        if sorted(checks) != self._checked_by:
+            self._checked_by = sorted(checks)
+            self._context.print_message(
+                f"{self._repository.location} can be read and written by {', '.join(sorted(checks))}."
+            )
         return checks
 
-    def install(self, leader: Member) -> None:
-        """Creates the stanza on the leader, stores the digest of the keys in the DCS, and sends the keys to all members."""
-        context = self._context
-        if self._is_passphrase_generated:  # before anything is encrypted with it
-            context.print_text(f"\nThe passphrase of the backups:\n\n    {self._repository.passphrase}\n\n")
-            context.print_message(
+    def print_new_passphrase(self) -> None:
+        """Prints a generated passphrase. Call it before the first change, while output that is lost ends the command."""
+        if self._is_passphrase_generated:
+            self._context.print_text(f"\nThe passphrase of the backups:\n\n    {self._repository.passphrase}\n\n")
+            self._context.print_message(
                 "Keep it outside the cluster. It cannot be changed, and no backup can be read without it.", ""
             )
-        # After Ctrl-C, the user is told that this was requested.
-        context.sent_requests.append("a part of the setup. The same command, with this passphrase, continues it")
-        self._require_passed(self._send([leader], operations.CREATE_REPOSITORY))
-        update_state(context, self._cluster.scope, self._ordinal, self._with_new_keys)
-        self._require_passed(self._send(self._cluster.members, operations.INSTALL_KEYS))
+
+    def install(self, cluster: Cluster) -> int:
+        """Creates the stanza on the leader, stores the digest of the keys in the DCS, and sends the keys to all members.
+
+        Returns the number of runs before the backup that this requests.
+        """
+        self._require_passed(self._send([_require_primary(cluster)], operations.CREATE_REPOSITORY))
+        state = update_state(self._context, cluster.scope, self.ordinal, self._with_new_keys)
+        self._require_passed(self._send(cluster.members, operations.INSTALL_KEYS))
+        return state.runs
 
     def _with_new_keys(self, state: RepositoryState) -> RepositoryState:
         """Returns the state that names the new keys, and requests the repository's take-over and a backup."""
@@ -211,17 +212,22 @@ class _RepositorySetup:
             requested=base_state.requested or INCREMENTAL,
         )
 
-    def _propose(self, leader: Member) -> dict[str, HostCheck]:
+    def _propose(self, scope: str, leader: Member) -> dict[str, HostCheck]:
         """Stores the digest of the keys in the DCS as a proposal, and has the leader check the repository."""
         digest = self._repository.digest
-        update_state(self._context, self._cluster.scope, self._ordinal, lambda state: state._replace(proposed=digest))
+        self._context.outbox.begin(Change(f"the permission to check {self._repository.location}"))
+        update_state(self._context, scope, self.ordinal, lambda state: state._replace(proposed=digest))
+        self._context.outbox.forget()  # it only lets the members try these keys
         self._context.print_status(f"checking {self._repository.location}")
         return self._send([leader], operations.CHECK_REPOSITORY)
 
-    def _send(self, members: Sequence[Member], step: Operation[Proposal, HostCheck]) -> dict[str, HostCheck]:
+    def _send(self, members: Sequence[Member], step: Operation[operations.Proposal, HostCheck]) -> dict[str, HostCheck]:
         """Sends the repository to the members for one step, and returns their answers. A failed request gives an error."""
         checks = {}
-        for result in member_operations.send(self._context, members, step, Proposal(self._repository, self._ordinal)):
+        request = operations.Proposal(self._repository, self.ordinal)
+        for result in member_operations.send(self._context, members, step, request):
+            if result.outcome is RequestOutcome.UNKNOWN and step.may_change_something(request):
+                raise OutcomeUnknown(f"{result.member} has not confirmed its part of the setup", detail=result.text)
             if check := result.read(step):
                 checks[result.member] = check
             elif result.status == 501:  # Not Implemented
@@ -240,6 +246,78 @@ class _RepositorySetup:
                 detail="; ".join(dict.fromkeys(check.error for check in failed.values())),
                 hint=" ".join(dict.fromkeys(check.hint for check in failed.values())),
             )
+
+
+class _Permissions(NamedTuple):
+    """What the options allow without a question. `restart` is None while that is open."""
+
+    replace_archive_command: bool
+    take_over: bool
+    restart: bool | None
+
+
+class _Inquiry:
+    """Has the two functions that `consent.obtain` needs. There are up to three questions, all before the first change."""
+
+    def __init__(
+        self, context: CommandContext, name: str | None, setup: _RepositorySetup, permissions: _Permissions
+    ) -> None:
+        self._context = context
+        self._name = name
+        self._setup = setup
+        self._can_ask = prompt.is_interactive() or prompt.assumes_yes()
+        self._asks_for_restart = permissions.restart is None and self._can_ask
+        self.permissions = permissions
+        self._questions: list[str] = []
+        """The questions of the last proposal that end the command if the answer is no."""
+
+    def propose(self) -> Proposal[tuple[Cluster, dict[str, HostCheck]]]:
+        """Returns the cluster and the members' checks. Raises RequestRefused for a cost to which nobody can consent."""
+        cluster = self._context.read_cluster(self._name)
+        checks = self._setup.check(cluster)
+        self._questions = []
+        costs = []
+        # Only the first repository is filled by archive_command. The agent forwards WAL to the second.
+        replaces_archive = self._setup.ordinal is Ordinal.FIRST and any(check.foreign_archive for check in checks.values())
+        if replaces_archive and not self.permissions.replace_archive_command:
+            self._add_question(_REPLACE_QUESTION, "the cluster has an archive_command of its own", hint=_REPLACE_HINT)
+            costs.append(Cost("the end of the cluster's own archive_command"))
+        # If another cluster owns the repository, the leader describes that cluster's timeline history.
+        other_history = checks[cluster.leader_name or ""].other_history
+        if other_history and not self.permissions.take_over:
+            question = f"Another cluster owns the repository: {other_history}. {_TAKE_OVER_QUESTION}"
+            self._add_question(question, "another cluster owns the repository", other_history, hint=_TAKE_OVER_HINT)
+            costs.append(Cost("that another cluster loses the repository"))
+        restarted = _members_to_restart(cluster, checks) if self._asks_for_restart or self.permissions.restart else []
+        restarts = forecast.of_restart(cluster, restarted, unready={})
+        restart_question = _RESTART_QUESTION if restarted and self._asks_for_restart else ""
+        announcement = restarts._replace(
+            action="setup of the backups",
+            question=next(iter(self._questions), restart_question),
+            premises=leader_premise(cluster),
+            costs=(*costs, *restarts.costs),
+            keeps_commits=False,  # the wait for the first backup is long, and a failover does not harm it
+            changes=(self._setup.title, *(_RESTART_OPTIONS.title(cluster.scope, member.name) for member in restarted)),
+            if_unfinished="The same command, with the same passphrase, does what is left.",
+        )
+        return Proposal(announcement, (cluster, checks))
+
+    def _add_question(self, question: str, problem: str, detail: str = "", *, hint: str) -> None:
+        if not self._can_ask:
+            raise RequestRefused(f"{problem}, and nothing was changed", detail=detail, hint=hint)
+        self._questions.append(question)
+
+    def ask(self, context: CommandContext, announcement: Announcement) -> None:
+        """Asks each question. After a "no" to the restart, the rest is done."""
+        for question in self._questions:
+            prompt.confirm(question)
+        if announcement.steps and self._asks_for_restart:
+            context.print_message(*announcement.lines)
+            try:
+                prompt.confirm(_RESTART_QUESTION, "Use --restart or --no-restart.")
+            except prompt.Declined:
+                self._asks_for_restart = False
+            self.permissions = self.permissions._replace(restart=self._asks_for_restart)
 
 
 def _require_primary(cluster: Cluster) -> Member:
@@ -265,108 +343,54 @@ def _warn_of_expiry(context: CommandContext, new_repository: Repository) -> None
 
 def update_state(
     context: CommandContext, scope: str, ordinal: Ordinal, change: Callable[[RepositoryState], RepositoryState]
-) -> None:
-    """Changes the state of a repository in the DCS. Raises StoreUnreachable, OutcomeUnknown.
+) -> RepositoryState:
+    """Changes the state of a repository in the DCS, and returns it. Raises PgctlError, StoreUnreachable, OutcomeUnknown.
 
     The agents write the same key, so the write is a compare-and-swap, which is tried several times.
     """
     store = context.store(scope)
     for _ in range(10):
         state, revision = store.read_backup(budget=context.budget())
-        if isinstance(store.write_backup(state.changed(ordinal, change), expect=revision, budget=context.budget()), Applied):
-            return
-    raise OutcomeUnknown("members keep changing the state of the backups", hint="Try again.")
+        changed_state = state.changed(ordinal, change)
+        if isinstance(store.write_backup(changed_state, expect=revision, budget=context.budget()), Applied):
+            return changed_state.of(ordinal)
+    raise PgctlError("members keep changing the state of the backups", hint="Try again.")
 
 
-def _confirm_new_archive_command() -> None:
-    hint = "To stop that, and archive to this repository instead: --replace-archive-command."
-    if not (prompt.is_interactive() or prompt.assumes_yes()):
-        raise RequestRefused("the cluster has an archive_command of its own, and nothing was changed", hint=hint)
-    prompt.confirm("The cluster has an archive_command of its own, whose archive would get no more WAL. Replace it?", hint)
+def _members_to_restart(cluster: Cluster, checks: Mapping[str, HostCheck]) -> list[Member]:
+    """Returns the members whose archive_mode is off, with the leader last."""
+    members = (member for member in cluster.members if checks[member.name].needs_restart)
+    return sorted(members, key=lambda member: (member.name == cluster.leader_name, member.name))
 
 
-def _confirm_take_over(context: CommandContext, other_owners_history: str) -> None:
-    hint = "Name another path. Or, if this cluster is the service and the other one is to stop archiving, add --take-over."
-    if not (prompt.is_interactive() or prompt.assumes_yes()):
-        raise RequestRefused(
-            "another cluster owns the repository, and nothing was changed", detail=other_owners_history, hint=hint
+def _restart_command(cluster: Cluster) -> str:
+    return f"`pgctl restart {cluster.scope} --pending`"
+
+
+def _restart(context: CommandContext, before: Cluster, members: Sequence[Member]) -> None:
+    """Restarts these members' servers for archive_mode, and no other. Raises PgctlError, OutcomeUnknown."""
+    names = {member.name for member in members}
+    hint = f"The first backup follows {_restart_command(before)}."
+
+    def why_not_pending(latest: Cluster) -> str | None:
+        late = [member.name for member in latest.members if member.name in names and not member.pending_restart]
+        return f"no pending restart shows for {', '.join(late)}" if late else None
+
+    # A member whose agent has not applied the new archive_mode yet would be skipped.
+    runner = Runner(context, before)
+    if isinstance(time_up := runner.wait_until(why_not_pending, _APPLIED_WITHIN), TimeUp):
+        raise PgctlError("the servers were not restarted", detail=time_up.reason, hint=hint)
+    seen = runner.wait(lambda seen: seen)
+    if seen.keys.leader_name in names and before.leader_name not in names:
+        raise PgctlError(
+            "the servers were not restarted", detail=f"{seen.keys.leader_name} has become the leader", hint=hint
         )
-    context.print_message(f"Another cluster owns the repository: {other_owners_history}.")
-    prompt.confirm("That one would stop archiving, and restores would get this cluster's data. Take it over?", hint)
-
-
-def _offer_restart(
-    context: CommandContext, cluster: Cluster, checks: dict[str, HostCheck], should_restart: bool | None
-) -> bool:
-    """Restarts the servers whose archive_mode is off, if the user wants that. Returns whether they restarted."""
-    question = "archive_mode needs a restart of the servers. Restart them now, the leader's last? [y/N]: "
-    if should_restart is None and prompt.assumes_yes():
-        should_restart = True
-    elif should_restart is None and prompt.is_interactive():
-        should_restart = prompt.ask(question, "Use --restart or --no-restart.").strip().lower() in ("y", "yes")
-    command = f"pgctl restart {cluster.scope} --pending"
-    if not should_restart:
-        context.warn(f"there are no backups until the servers restart, for archive_mode: `{command}`. The first one follows")
-        return False
-    members_to_restart = [name for name, check in checks.items() if check.needs_restart]
-
-    def is_restart_pending(latest: Cluster) -> bool:
-        return all(member.pending_restart for member in latest.members if member.name in members_to_restart)
-
-    # `restart --pending` skips a member whose agent has not applied the new archive_mode yet.
-    context.read_until(cluster.scope, context.deadline(_APPLIED_WITHIN), is_restart_pending)
-    exit_code = click.get_current_context().invoke(restart_command.restart, words=(cluster.scope,), pending=True, force=True)
-    if exit_code:
-        raise PgctlError("not all servers have restarted", hint=f"The first backup follows `{command}`.")
-    return True
-
-
-@options.command("disable", formatted=False)
-@options.cluster
-@runs.second_option("Stop using the second repository, and keep the first.")
-@options.force
-def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, force: bool) -> None:
-    """Stop archiving and taking backups.
-
-    The repositories keep what they have, and the members keep their keys. The command ends when the primary's agent has
-    stopped using them.
-    """
-    current_cluster = context.read_cluster(cluster)
-    # A paired standby cluster only keeps the setting for its promotion. Its primary cluster takes the backups.
-    if repository.location_after_promotion(current_cluster.settings, ordinal):
-        raise runs.not_enabled_error(current_cluster)
-    if not repository.location_in_use(current_cluster.settings, ordinal):
-        context.print_message(
-            f"{current_cluster.scope} {'takes no backups' if ordinal is Ordinal.FIRST else 'has no second repository'}."
-        )
-        return
-    locations = repository.configured_locations(current_cluster.settings.postgresql)
-    if ordinal is Ordinal.FIRST:
-        ordinals_to_disable = list(locations)  # disabling the first repository disables the second too
-        question = f"What {current_cluster.scope} writes from now on could not be restored. Stop its backups?"
-        patch = repository.patch_to_disable(current_cluster.settings.postgresql)
-        result = f"takes no more backups. Those in {' and '.join(locations.values())} stay until you delete them."
-    else:
-        ordinals_to_disable = [ordinal]
-        question = f"What {current_cluster.scope} writes from now on would be in {locations[Ordinal.FIRST]} alone. Continue?"
-        patch = {repository.SETTINGS[ordinal]: None}
-        result = f"has no second repository any more. The backups in {locations[ordinal]} stay until you delete them."
-    if not force:
-        prompt.confirm(question)
-    # After Ctrl-C, the user is told that `action` was requested, and is shown the hint.
-    settings_operations.change(context, current_cluster, {"postgresql": patch}, title="no backups")
-    context.withdrawal_hint = "`pgctl backup enable` turns them on again."
-    if membership.is_leading(current_cluster.leader_member):
-        _await_disabled(context, current_cluster.scope, ordinals_to_disable)
-    context.print_message(f"{current_cluster.scope} {result}")
-
-
-def _await_disabled(context: CommandContext, scope: str, ordinals: Sequence[Ordinal]) -> None:
-    """Waits until the leader has removed these repositories from the backups' state in the DCS. Raises OutcomeUnknown."""
-
-    def is_disabled(cluster: Cluster) -> bool:
-        return not any(cluster.backup.of(ordinal).repository for ordinal in ordinals)
-
-    if not is_disabled(context.read_until(scope, context.deadline(_APPLIED_WITHIN), is_disabled, 1.0)):
-        hint = "It may be waiting for the repository. `pgctl explain --verbose` lists its tasks."
-        raise OutcomeUnknown("the setting is changed, but the leader has not confirmed that", hint=hint)
+    chosen = [member for member in current_cluster(seen).members if member.name in names]
+    plan = RollingRestart.of(seen, chosen, replace(_RESTART_OPTIONS, leader_only=names <= {seen.keys.leader_name}))
+    rolling_restart.check_no_failure(plan.before, plan.members, plan.options)
+    results = plan.run(context, runner)
+    code = member_operations.exit_code(results) or rolling_restart.await_service(context, plan.before, results)
+    if code is ExitCode.UNKNOWN:
+        raise OutcomeUnknown("it is not known whether all servers have restarted", hint=hint)
+    if code is not ExitCode.DONE:
+        raise PgctlError("not all servers have restarted", hint=hint)

@@ -5,33 +5,82 @@ agent records an event, whose `failed` is the reason if it has failed. The event
 and is told apart by its time.
 """
 
+import shlex
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
+from typing import NamedTuple
 
 from pgctl.backup import operations, repository
 from pgctl.backup.operations import Target
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import jobs, member_operations, switchover
+from pgctl.cli.operations import jobs, member_operations
 from pgctl.cli.operations.jobs import JobState
 from pgctl.cli.operations.member_operations import LONGEST, RequestOutcome
+from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step, TimeUp, Wait
+from pgctl.cli.operations.runner import Runner
+from pgctl.cli.operations.switchover import Switchover
 from pgctl.cli.output import times
 from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.features.backups import Ordinal
 from pgctl.model.members.member import Member, State
-from pgctl.model.reports.explanation import Explanation
+from pgctl.model.reports.explanation import NO_EXPLANATION, Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.stored.premises import Premises
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError
 from pgctl.primitives.units import Seconds
+from pgctl.rest.client import ApiCall, PendingCall
 
-_BEGUN_WITHIN = 15.0
-"""Seconds to wait for the answer, which comes when the member has checked the archive."""
-_INTERVAL = Seconds(1.0)
-_INTERRUPTED_AFTER = 20.0
-"""Seconds without a job and without an event for its end, after which the recovery counts as interrupted."""
+_ANSWER_WITHIN = Seconds((operations.RECOVER.within or 0.0) + 5.0)
+"""The answer comes when the member has checked the archive, or when the agent's own time for that is over."""
+_ARRIVES_WITHIN = 30.0
+"""Seconds for a request whose answer was lost to show in the member's status."""
+
+
+class Recovery(NamedTuple):
+    """What the command is to do, and the reading of the cluster on which that rests."""
+
+    cluster: Cluster
+    member: Member
+    to: datetime
+    only: bool
+    is_resumed: bool = False
+    previous_event_at: str = ""
+    """The time of the event for the member's last recovery; empty if there was none."""
+    backup_size: int = 0
+
+    @property
+    def is_on_leader(self) -> bool:
+        """Whether the cluster's only member recovers, beside its running server."""
+        return self.member.name == self.cluster.leader_name
+
+    @property
+    def command(self) -> str:
+        """The command that continues this recovery. Its time is absolute, because `30 minutes ago` would move."""
+        words = ["pgctl", "recover", self.cluster.scope, "--to", self.to.isoformat(), "--member", self.member.name]
+        return f"`{shlex.join([*words, '--only'] if self.only else words)}`"
+
+    @property
+    def restore_title(self) -> str:
+        return f"the recovery of {self.member.name}"
+
+    @property
+    def handover_title(self) -> str:
+        return f"the promotion of {self.member.name} with the data of {times.to_exact_text(self.to)}"
+
+    @property
+    def advice(self) -> str:
+        """What to do if the command ends early. On a leader that has recovered, the same command would lose data again."""
+        scope = self.cluster.scope
+        name = self.member.name
+        if self.is_on_leader:
+            return f"It cannot be withdrawn. `pgctl explain {scope}` shows its progress, and `pgctl history` its result."
+        return f"While {name} is not the leader, {self.command} continues it, and `pgctl reinit {scope} {name}` undoes it."
 
 
 def has_recovery_target(status: PeerStatus, to: datetime) -> bool:
@@ -52,7 +101,7 @@ def read_progress(
         return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem or 'no reason known'})"
     if (job := member_operations.describe_job(explanation)) is not None:
         return RequestOutcome.STARTED, job
-    last_event = _last_recovery_event(explanation)
+    last_event = last_recovery_event(explanation)
     # No job runs, so a member without the target has given the recovery up.
     if not has_recovery_target(status, to):
         failed = last_event.failed if last_event else ""
@@ -69,82 +118,113 @@ def read_progress(
     return (RequestOutcome.FAILED, failure) if failure else (RequestOutcome.STARTED, status.state)
 
 
-def _last_recovery_event(explanation: Explanation) -> Event | None:
+def read_progress_of_leader(recovery: Recovery, status: PeerStatus, explanation: Explanation) -> JobState:
+    """Returns the progress of a cluster's only member, which stays the leader meanwhile. Only an event shows the end."""
+    if not explanation.answered:
+        return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem or 'no reason known'})"
+    if (job := member_operations.describe_job(explanation)) is not None:
+        return RequestOutcome.STARTED, job
+    event = _own_event(recovery, explanation)
+    if event is None:
+        return RequestOutcome.UNKNOWN, "has not reported the end of its recovery"
+    return (RequestOutcome.FAILED, event.failed) if event.failed else (RequestOutcome.DONE, "has recovered")
+
+
+def last_recovery_event(explanation: Explanation) -> Event | None:
     """Returns the event of the member's last recovery, if it reports one."""
     return next((event for event in reversed(explanation.recent_events) if event.what == EventKind.RECOVER), None)
 
 
-def request_recovery(context: CommandContext, member: Member, to: datetime, *, only: bool = False) -> None:
-    """Requests the recovery, and returns once it has begun. Raises OutcomeUnknown, or PgctlError if nothing was changed."""
-    result = member_operations.call(context, member, operations.RECOVER, Target(to, only=only), _BEGUN_WITHIN)
-    if result.outcome is RequestOutcome.UNKNOWN:
-        if any(has_recovery_target(status, to) for status in member_operations.ask_status(context, [member])):
-            return  # the answer is late because the member is still checking the archive, but it has the request
-        raise OutcomeUnknown(f"{member.name} did not say whether it has begun", detail=result.text)
-    if result.outcome not in member_operations.SUCCESSFUL:
-        raise PgctlError(f"{member.name} did not begin, and is unchanged", detail=result.text)
+def _own_event(recovery: Recovery, explanation: Explanation) -> Event | None:
+    """Returns the event of this recovery, and not that of an earlier one or of one to another target."""
+    event = last_recovery_event(explanation)
+    is_new = event is not None and event.at != recovery.previous_event_at
+    return event if event and is_new and recovery.to.astimezone(UTC).isoformat() in event.why else None
 
 
-def wait_for_recovery(
-    context: CommandContext, scope: str, member: Member, to: datetime, previous_recovery_time: str | None
-) -> str:
-    """Prints the member's progress until it has recovered, and returns its last text. Raises PgctlError, OutcomeUnknown."""
-    results = jobs.follow(
-        context, Cluster(scope), [member], partial(read_progress, to=to, previous_recovery_time=previous_recovery_time)
-    )
-    result = results[member.name]
-    if result.outcome is RequestOutcome.FAILED:
-        (status,) = member_operations.ask_status(context, [member])
-        next_step = "The member tries again by itself"
-        if status.state == State.RESTORED:
-            next_step = "The same command continues with the data as it is"
-        hint = f"{next_step}. `pgctl reinit {scope} {member.name}` makes it a standby again."
-        raise PgctlError(
-            f"{member.name} is not recovered", detail=result.text, hint=hint if has_recovery_target(status, to) else ""
-        )
+@dataclass(frozen=True)
+class _RequestRecovery(Step[JobState]):
+    """The step that requests the recovery. It ends when that has begun, or is refused."""
+
+    recovery: Recovery
+
+    def send(self, context: CommandContext, seen: Observation) -> PendingCall:
+        request = Target(self.recovery.to, only=self.recovery.only)
+        call = ApiCall.for_operation(self.recovery.member, operations.RECOVER, request)
+        return context.client.begin(call, budget=_ANSWER_WITHIN)
+
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return Sources(explained=(self.recovery.member,))
+
+    def end(self, seen: Observation, request: SentRequest) -> Wait | JobState:
+        name = self.recovery.member.name
+        explanation = seen.explanations[name]
+        if not request.answers:
+            wait = seen.wait("answer", f"{name} has not answered", _ANSWER_WITHIN + _ARRIVES_WITHIN)
+            job = member_operations.describe_job(explanation)
+            if isinstance(wait, Wait):
+                return wait._replace(reason=f"{name}: {job}") if job else wait
+            return RequestOutcome.UNKNOWN, wait.reason
+        (answer,) = request.answers
+        if answer.outcome is not RequestOutcome.UNKNOWN:
+            return answer.outcome, answer.text
+        if has_recovery_target(seen.answer(name), self.recovery.to) or _own_event(self.recovery, explanation):
+            return RequestOutcome.STARTED, ""
+        wait = seen.wait("arrival", f"{name} has not confirmed the request", _ARRIVES_WITHIN)
+        return wait.or_else((RequestOutcome.UNKNOWN, answer.text))
+
+
+def restore(context: CommandContext, recovery: Recovery) -> str:
+    """Has the member recover unless it does so already, and prints its progress. Returns the last text of that.
+
+    Raises PgctlError, OutcomeUnknown.
+    """
+    cluster = recovery.cluster
+    member = recovery.member
+    change = Change(recovery.restore_title, is_followed=True, advice=recovery.advice, premises=Premises.of(cluster))
+    if recovery.is_resumed:
+        context.outbox.follow(change)
+    else:
+        context.outbox.begin(change)
+        _request(context, recovery)
+    # Without a request of its own, the command has no result to tell from an older one.
+    previous_time = None if recovery.is_resumed else recovery.previous_event_at
+    judge: jobs.Judge = partial(read_progress, to=recovery.to, previous_recovery_time=previous_time)
+    if recovery.is_on_leader:
+        judge = partial(read_progress_of_leader, recovery)
+    result = jobs.follow(context, cluster, [member], judge)[member.name]
     if result.outcome is RequestOutcome.UNKNOWN:
         raise OutcomeUnknown(f"stopped waiting for {member.name}", detail=result.text)
+    context.outbox.settle(member_operations.settled_outcome(result))
+    if result.outcome is RequestOutcome.FAILED:
+        raise PgctlError(f"{member.name} is not recovered", detail=result.text, hint=_failure_hint(context, recovery))
+    _print_repository(context, cluster, member)
     return result.text
 
 
-def wait_for_only_member(context: CommandContext, member: Member, previous_recovery_time: str, resume_command: str) -> None:
-    """Waits for the recovery of a cluster's only member, which stays the leader meanwhile.
-
-    A recovery event with another time than `previous_recovery_time` marks the end. `resume_command` is quoted in a hint.
-    Raises PgctlError, OutcomeUnknown.
-    """
-    last_answer_at = context.clock.now()
-    idle_since = last_answer_at  # since then the agent has answered every time, and has run no job
-    deadline = context.deadline(LONGEST)
-    while True:
-        (explanation,) = member_operations.explain(context, member)
-        if (job := member_operations.describe_job(explanation)) is not None:
-            context.print_progress(member.name, job)
-        if explanation.answered:
-            last_answer_at = context.clock.now()
-        last_event = _last_recovery_event(explanation)
-        if job is None and last_event is not None and last_event.at != previous_recovery_time:
-            _require_recovered(member, last_event)
-            return
-        if job is not None or not explanation.answered:
-            idle_since = context.clock.now()
-        if context.clock.now() - idle_since > _INTERRUPTED_AFTER:
-            hint = f"Its agent ended meanwhile. To try it again: {resume_command}."
-            raise PgctlError(f"the recovery was cut short, and {member.name} continues with today's data", hint=hint)
-        if context.clock.now() - last_answer_at > jobs.NO_NEWS_TIMEOUT:
-            raise OutcomeUnknown(f"the agent of {member.name} has become unreachable")
-        if context.clock.now() >= deadline:
-            raise OutcomeUnknown(f"the wait for {member.name} timed out, and its recovery continues", detail=job or "")
-        context.clock.sleep(_INTERVAL)
+def _request(context: CommandContext, recovery: Recovery) -> None:
+    """Returns once the recovery has begun. Raises OutcomeUnknown, or PgctlError if nothing was changed."""
+    name = recovery.member.name
+    outcome, text = Runner(context, recovery.cluster).take(_RequestRecovery(recovery))
+    if outcome is RequestOutcome.UNKNOWN:
+        raise OutcomeUnknown(f"{name} did not say whether it has begun", detail=text)
+    if outcome not in member_operations.SUCCESSFUL:
+        raise PgctlError(f"{name} did not begin, and is unchanged", detail=text)
 
 
-def _require_recovered(member: Member, event: Event) -> None:
-    """Raises PgctlError if the event at the end of the only member's recovery reports a failure."""
-    if event.failed:
-        raise PgctlError(f"{member.name} is not recovered, and continues with today's data", detail=event.failed)
+def _failure_hint(context: CommandContext, recovery: Recovery) -> str:
+    """Returns what becomes of a member whose recovery has failed."""
+    scope = recovery.cluster.scope
+    (status,) = member_operations.ask_status(context, [recovery.member])
+    if recovery.is_on_leader or not has_recovery_target(status, recovery.to):
+        return f"`pgctl status {scope}` shows how it stands."
+    next_step = "The member tries again by itself"
+    if status.state == State.RESTORED:
+        next_step = "The same command continues with the data as it is"
+    return f"{next_step}. `pgctl reinit {scope} {recovery.member.name}` makes it a standby again."
 
 
-def print_repository(context: CommandContext, cluster: Cluster, member: Member) -> None:
+def _print_repository(context: CommandContext, cluster: Cluster, member: Member) -> None:
     """Prints which repository the member has restored from, if the cluster has two: the planned one may have failed."""
     if not repository.location_in_use(cluster.settings, Ordinal.SECOND):
         return
@@ -153,29 +233,31 @@ def print_repository(context: CommandContext, cluster: Cluster, member: Member) 
         context.print_progress(member.name, f"restored from {answer.used}")
 
 
-def last_recovery_time(context: CommandContext, member: Member) -> str:
-    """Returns the time of the event for the member's last recovery; empty if there was none."""
-    last_event = _last_recovery_event(*member_operations.explain(context, member))
-    return last_event.at if last_event else ""
+@dataclass(frozen=True, kw_only=True)
+class _HandOver(Switchover):
+    """The switchover to the member that has recovered."""
+
+    recovery: Recovery
+
+    def change(self, seen: Observation) -> Change:
+        return super().change(seen)._replace(title=self.recovery.handover_title)
 
 
-def hand_over(context: CommandContext, cluster: Cluster, member: Member, to: datetime, resume_command: str) -> None:
-    """Makes the recovered member the leader, and waits until all others follow it.
-
-    `resume_command` is the command that retries. Raises PgctlError, OutcomeUnknown.
-    """
-    request = FailoverRequest(leader=None, candidate=member.name, restored_to=to.astimezone(UTC).isoformat())
-    result = switchover.run(context, cluster, request, operation=operations.HAND_OVER)
+def hand_over(context: CommandContext, cluster: Cluster, recovery: Recovery) -> None:
+    """Makes the recovered member the leader, and waits until all others follow it. Raises PgctlError, OutcomeUnknown."""
+    name = recovery.member.name
+    request = FailoverRequest(leader=None, candidate=name, restored_to=recovery.to.astimezone(UTC).isoformat())
+    runner = Runner(context, cluster)
+    result = runner.take(_HandOver(request, operations.HAND_OVER, recovery=recovery))
+    if result.code is ExitCode.UNKNOWN:
+        raise OutcomeUnknown(f"it is not known whether {name} becomes the leader", detail=result.detail)
     if result.code is not ExitCode.DONE:
-        error_type = OutcomeUnknown if result.code is ExitCode.UNKNOWN else PgctlError
-        leader = result.leader or cluster.leader_name
-        raise error_type(
-            f"{member.name} is not the leader: {result.result}",
-            detail=result.detail,
-            hint=f"{leader} is the leader, with today's data. To try it again: {resume_command}.",
-        )
-    context.print_message(f"{member.name} is the leader, and accepts writes.")
-    _wait_for_standbys(context, cluster)
+        raise PgctlError(f"{name} is not the leader: {result.result}", detail=result.detail)
+    context.print_message(f"{name} is the leader, and accepts writes.")
+    standbys = [member for member in cluster.members if member.name != name]
+    if (time_up := runner.wait(partial(_await_standbys, cluster), Detail.KEYS, explained=standbys)) is not None:
+        hint = "`pgctl list` shows how far they are."
+        raise OutcomeUnknown("the wait for the standbys timed out", detail=time_up.reason, hint=hint)
 
 
 def _standbys_not_streaming(before: Cluster, cluster: Cluster) -> list[Member]:
@@ -190,20 +272,12 @@ def _standbys_not_streaming(before: Cluster, cluster: Cluster) -> list[Member]:
     return standbys
 
 
-def _wait_for_standbys(context: CommandContext, before: Cluster) -> None:
-    """Waits until the standbys stream again, except those that were unreachable before. Raises OutcomeUnknown."""
-    deadline = context.deadline(LONGEST)
-    while context.clock.now() < deadline:
-        try:
-            cluster = context.read_cluster(before.scope)
-        except StoreUnreachable:
-            context.clock.sleep(_INTERVAL)
-            continue
-        missing = _standbys_not_streaming(before, cluster)
-        if not missing:
-            return
-        for member in missing:
-            job = member_operations.describe_job(*member_operations.explain(context, member))
-            context.print_progress(member.name, job or "; ".join(member.problems) or member.state)
-        context.wait_for_change(cluster, _INTERVAL)
-    raise OutcomeUnknown("the wait for the standbys timed out", hint="`pgctl list` shows how far they are.")
+def _await_standbys(before: Cluster, seen: Observation) -> Wait | TimeUp | None:
+    """Returns None once the standbys stream again, except those that were unreachable before."""
+    if seen.store_error is not None:
+        return seen.wait("standbys", f"the DCS does not answer ({seen.store_error})", LONGEST)
+    notes = {}
+    for member in _standbys_not_streaming(before, seen.keys):
+        job = member_operations.describe_job(seen.explanations.get(member.name, NO_EXPLANATION))
+        notes[str(member.name)] = job or "; ".join(member.problems) or member.state
+    return seen.wait("standbys", f"no WAL streams to {', '.join(notes)}", LONGEST, notes=notes) if notes else None

@@ -1,33 +1,34 @@
-"""Chooses the recovery target, the member and the backup for `pgctl recover`, and forecasts the recovery.
+"""Chooses the recovery target, the member and the backup for `pgctl recover`, and announces the recovery.
 
-`to` is the recovery target. `only` means that one member is restored for reading, and is not promoted. A *forecast* tells
-the user the steps, how long writes will wait, and which data will be lost.
+`to` is the recovery target. `only` means that one member is restored for reading, and is not promoted.
 """
 
-import shlex
 from collections.abc import Collection
 from datetime import datetime
 from typing import NamedTuple
 
 from pgctl.backup import operations
 from pgctl.backup.cli import follow
+from pgctl.backup.cli.follow import Recovery
 from pgctl.backup.operations import Target
-from pgctl.backup.rules import catalog
+from pgctl.backup.rules import catalog, served
 from pgctl.backup.rules.catalog import Backup
 from pgctl.cli import target
+from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
+from pgctl.cli.operations import member_operations, permission
 from pgctl.cli.operations.member_operations import LONGEST
 from pgctl.cli.output import times
+from pgctl.ha.sync import release as sync_release
 from pgctl.model.event_history.events import EventKind
-from pgctl.model.members.member import Member
-from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, WritesWait
+from pgctl.model.members.member import Member, Role
+from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait, leader_premise
 from pgctl.model.overview.forecast import measured_downtime
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.wal import lsns
-from pgctl.primitives.errors import OutcomeUnknown, PgctlError, UsageError
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused, UsageError
 from pgctl.primitives.units import Wall, show_bytes, show_count, show_duration
 
 
@@ -56,12 +57,44 @@ def parse_target(context: CommandContext, text: str) -> datetime:
     return moment.astimezone()
 
 
-def resume_command(scope: str, member: Member, to: datetime, *, only: bool) -> str:
-    """Returns the command that continues this recovery. Its time is absolute, because `30 minutes ago` would move."""
-    words = ["pgctl", "recover", scope, "--to", to.isoformat(), "--member", member.name]
-    if only:
-        words.append("--only")
-    return f"`{shlex.join(words)}`"
+def propose(
+    context: CommandContext, scope: str | None, name: str | None, to: datetime, *, only: bool, dry_run: bool
+) -> Proposal[Recovery]:
+    """Reads the cluster, chooses the member and the backup, and checks that the recovery is possible. Raises PgctlError."""
+    cluster = context.read_cluster(scope)
+    statuses = member_operations.ask_status(context, cluster.members)
+    member = select_member(cluster, statuses, name, to, only=only)
+    if dry_run:
+        permission.check(context, (member,), operations.RECOVER.path)
+    # The events are read before the status, so a recovery that the status shows cannot have its event among them.
+    (explanation,) = member_operations.explain(context, member)
+    (status,) = member_operations.ask_status(context, [member])
+    is_resumed = follow.has_recovery_target(status, to)
+    recovery_plan = None if is_resumed else make(context, cluster, member, to)
+    if not explanation.answered:
+        raise PgctlError(f"{member.name} did not say what it is doing", hint="`pgctl list` shows the members.")
+    event = follow.last_recovery_event(explanation)
+    backup_size = recovery_plan.backup.size if recovery_plan else 0
+    recovery = Recovery(cluster, member, to, only, is_resumed, event.at if event else "", backup_size)
+    if not only:
+        check_handover(context, cluster, member, to, backup_size)
+    elif not is_resumed:
+        _require_other_copy(cluster, status, statuses)
+    if dry_run and recovery_plan is not None:
+        recovery_plan = check_archive(context, member, to, recovery_plan)
+    return Proposal(announce(recovery, recovery_plan, status.report.restored_to or ""), recovery)
+
+
+def _require_other_copy(cluster: Cluster, status: PeerStatus, statuses: Collection[PeerStatus]) -> None:
+    """Raises RequestRefused if the member with this `status` may have the last copy of some commits."""
+    has_no_commits = status.role == Role.UNINITIALIZED or bool(status.report.restored_to)
+    leader_serves = any(served.serves_as_leader(other) for other in statuses if other.name == cluster.leader_name)
+    if not has_no_commits and not leader_serves:
+        raise RequestRefused(
+            f"{status.name} may have the last copy of some commits, so nothing was changed",
+            detail=f"the leader, {cluster.leader_name}, does not serve" if cluster.leader else "there is no leader",
+            hint="Wait until there is a primary again, or restore on a member without data. `pgctl status` says more.",
+        )
 
 
 def select_member(
@@ -175,7 +208,7 @@ def check_handover(context: CommandContext, cluster: Cluster, member: Member, to
     """Checks that the leader could hand over, and has `needed_bytes` free for a copy of the data. Raises PgctlError."""
     leader = cluster.leader_member
     if leader is None:
-        raise PgctlError("there is no leader to hand over", hint="`pgctl explain` says why; --only restores all the same.")
+        raise PgctlError("there is no leader to hand over", hint="`pgctl explain` says why.")
     request = FailoverRequest(leader=None, candidate=member.name, restored_to=to.isoformat())
     result = member_operations.call(context, leader, operations.CHECK_HANDOVER, request)
     if result.outcome not in member_operations.SUCCESSFUL:
@@ -191,31 +224,77 @@ def check_handover(context: CommandContext, cluster: Cluster, member: Member, to
         )
 
 
-def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan | None, *, only: bool) -> Announcement:
-    """Returns what the recovery would do. `plan` is None if the member has that data already."""
-    target_text = times.to_exact_text(to)
-    leader = cluster.leader_name
-    if plan is None:
-        steps = [f"{member.name} has the data of {target_text}, or is on its way there."]
-    else:
-        steps = _describe_restore(plan, member.name, target_text, is_leader=member.name == leader)
-    if only:
-        steps.append(f"{cluster.scope} continues without {member.name}, which can be read from.")
-        return Announcement("recovery", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
-    handover = "starts on that data." if member.name == leader else f"{member.name} is promoted. All others follow it."
-    steps += [
-        f"After that, {leader} stops and {handover}",
-        f"Today's data is kept on {leader}, beside its data directory.",
-    ]
-    lost_wal = (
-        f" That is about {show_bytes(plan.lost_bytes)} of WAL." if plan is not None and not plan.abandoned_timeline else ""
+def announce(recovery: Recovery, plan: RecoveryPlan | None, former_target: str = "") -> Announcement:
+    """Returns what the recovery would do. `plan` is None if the member has that data already.
+
+    `former_target` is the target of an earlier recovery whose data the member has.
+    """
+    cluster = recovery.cluster
+    name = recovery.member.name
+    target_text = times.to_exact_text(recovery.to)
+    announcement = Announcement(
+        "recovery",
+        (f"{name} has the data of {target_text}, or is on its way there.",),
+        premises={**leader_premise(cluster), "the member to restore on": name},
+        changes=(recovery.restore_title,),
+        if_unfinished=recovery.advice,
+        cluster=cluster,
     )
-    loss = f"Everything that was written after {target_text} will be lost, up to the moment when {leader} stops.{lost_wal}"
-    return Announcement("recovery", tuple(steps), measured_downtime(cluster.event_history, EventKind.SWITCHOVER), loss)
+    if plan is not None:
+        steps = _describe_restore(plan, name, target_text, is_leader=recovery.is_on_leader)
+        data = f"the data of {former_target} on {name}" if former_target else f"the present data of {name}"
+        announcement = announcement._replace(steps=tuple(steps), costs=(Cost(f"the loss of {data}"),))
+    announcement = _for_reading(announcement, recovery) if recovery.only else _with_handover(announcement, recovery, plan)
+    if recovery.is_on_leader or not (cluster.synchronous and sync_release.irreplaceable(cluster, name)):
+        return announcement
+    writes = WritesWait(
+        f"Commits will wait from the moment when {name} stops until a standby streams again, because "
+        "synchronous_mode_strict is on and no other standby can confirm them."
+    )
+    return announcement._replace(writes=writes, costs=(*announcement.costs, Cost("that commits wait for a standby")))
+
+
+def _for_reading(announcement: Announcement, recovery: Recovery) -> Announcement:
+    """Returns the announcement of the restore, with what it means that only this member is restored."""
+    cluster = recovery.cluster
+    name = recovery.member.name
+    return announcement._replace(
+        steps=(*announcement.steps, f"{cluster.scope} continues without {name}, which can be read from."),
+        writes=WritesWait(NO_WAIT),
+        loss=NO_LOSS,
+        keeps_commits=True,
+        question="" if recovery.is_resumed else f"Restore {name}?",
+    )
+
+
+def _with_handover(announcement: Announcement, recovery: Recovery, plan: RecoveryPlan | None) -> Announcement:
+    """Returns the announcement of the restore, with what it means that the whole cluster continues from there."""
+    cluster = recovery.cluster
+    leader = cluster.leader_name
+    target_text = times.to_exact_text(recovery.to)
+    handover = (
+        "starts on that data." if recovery.is_on_leader else f"{recovery.member.name} is promoted. All others follow it."
+    )
+    loss = f"Everything that was written after {target_text} will be lost, up to the moment when {leader} stops."
+    if plan is not None and not plan.abandoned_timeline:
+        loss += f" That is about {show_bytes(plan.lost_bytes)} of WAL."
+    return announcement._replace(
+        steps=(
+            *announcement.steps,
+            f"After that, {leader} stops and {handover}",
+            f"Today's data is kept on {leader}, beside its data directory.",
+        ),
+        writes=measured_downtime(cluster.event_history, EventKind.SWITCHOVER),
+        loss=loss,
+        question=f"Recover {cluster.scope} to {target_text}?",
+        # Another recovery of a cluster's only member changes the timeline, and not the leader.
+        premises={**announcement.premises, "the timeline": str(catalog.current_history(cluster).timeline)},
+        changes=announcement.changes if recovery.is_on_leader else (*announcement.changes, recovery.handover_title),
+    )
 
 
 def _describe_restore(plan: RecoveryPlan, name: str, target_text: str, *, is_leader: bool) -> list[str]:
-    """Returns the lines of the forecast that say from which backup and which WAL the member gets its data."""
+    """Returns the lines of the announcement that say from which backup and which WAL the member gets its data."""
     size = f", {show_bytes(plan.backup.size)}" if plan.backup.size else ""
     replaced = "beside its running server" if is_leader else "in place of its present data"
     lines = [

@@ -6,14 +6,19 @@ command recognizes the run that it requested by a number above the count at the 
 
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar
 
 import click
 
 from pgctl.backup import checks, operations, repository
 from pgctl.backup.operations import RunRequest
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.member_operations import RequestOutcome
+from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
+from pgctl.cli.operations.runner import Runner
 from pgctl.model.features.backups import RESTORE_TEST, Ordinal, Run
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
@@ -21,6 +26,7 @@ from pgctl.primitives.units import show_bytes, show_duration
 
 F = TypeVar("F", bound=Callable[..., Any])
 
+ADVICE = "It cannot be withdrawn, and does not change the cluster's data. `pgctl backup list` shows how it stands."
 _BEGINS_WITHIN = 60.0
 _BAR_WIDTH = 30
 
@@ -45,49 +51,57 @@ def not_enabled_error(cluster: Cluster) -> RequestRefused:
     return RequestRefused(f"{cluster.scope} takes no backups", hint=f"Run `pgctl backup enable REPOSITORY`{where}.")
 
 
-def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str) -> int:
-    """Requests a run, and returns the number of runs before it. Raises PgctlError."""
+def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str, *, is_followed: bool) -> int:
+    """Requests a run, and returns the number of runs before it. Raises PgctlError, OutcomeUnknown."""
     if not repository.location_in_use(cluster.settings):
         raise not_enabled_error(cluster)
     if not repository.location_in_use(cluster.settings, ordinal):
         hint = "Run `pgctl backup enable --second REPOSITORY`."
         raise RequestRefused(f"{cluster.scope} has no second repository", hint=hint)
+    context.outbox.begin(Change(f"the {_run_name(kind)}", is_followed, ADVICE))
     result = member_operations.send_to_any(context, cluster, operations.REQUEST_RUN, RunRequest(kind, ordinal))
     if result is None:
         raise PgctlError("no agent answered", hint="`pgctl list` shows the members.")
+    if result.outcome is RequestOutcome.UNKNOWN:  # only the answer tells this run from one that the schedule has begun
+        raise OutcomeUnknown(f"{result.member} has not confirmed the request", detail=result.text)
     if (answer := result.read(operations.REQUEST_RUN)) is None:
         raise RequestRefused(f"{result.member} refused", detail=result.text)
     if answer.which != ordinal:  # an older agent knows only the first repository
+        context.outbox.settle(Outcome.REFUSED)
         raise PgctlError(f"{result.member} has requested it of the first repository", hint="Update its agent.")
-    context.sent_requests[:] = [f"the {_run_name(kind)}: see `pgctl backup list`"]
-    context.withdrawal_hint = "It cannot be withdrawn, and does not change the cluster's data."
     return answer.runs
 
 
-def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, earlier_runs: int) -> Run:
-    """Waits for the end of a run whose number is above `earlier_runs`, and returns it. Raises PgctlError if it fails."""
-    deadline = context.deadline(member_operations.LONGEST)
-    last_activity_at = context.clock.now()
-    while True:
-        cluster = context.read_cluster(scope, event_history=False)
-        state = cluster.backup.of(ordinal)
-        now = context.clock.now()
-        last_run = state.last_test if kind == RESTORE_TEST else state.last_attempt
-        current_run = state.testing if kind == RESTORE_TEST else state.running
-        if last_run is not None and last_run.number > earlier_runs:
-            return _require_success(cluster, ordinal, kind, last_run)
-        shown_run = current_run or _any_active_run(cluster)  # the requested run waits for any other
-        if shown_run is not None and cluster.member(shown_run.member) is not None:
-            last_activity_at = now
-            _show_progress(context, shown_run)
-        idle_limit_s = _BEGINS_WITHIN + cluster.settings.ttl  # the ttl gives a failover time to complete
-        if now >= deadline or now - last_activity_at > idle_limit_s:
-            problems = "; ".join(problem.text for problem in state.problems)
-            hint = "It stays requested. `pgctl backup list` shows its progress."
-            raise OutcomeUnknown(
-                f"the {_run_name(kind)} has not {'ended' if current_run else 'begun'}", detail=problems, hint=hint
-            )
-        context.wait_for_change(cluster, context.time_left(deadline, 1.0))
+def follow(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str, earlier_runs: int) -> Run:
+    """Waits for the end of a run whose number is above `earlier_runs`, settles the present change, and returns the run.
+
+    Raises PgctlError if the run fails, and OutcomeUnknown if its end is not seen.
+    """
+    runner = Runner(context, cluster)
+    run = runner.wait(partial(_await_run, ordinal, kind, earlier_runs), Detail.KEYS)
+    latest = runner.seen.keys
+    if isinstance(run, TimeUp):
+        problems = "; ".join(problem.text for problem in latest.backup.of(ordinal).problems)
+        raise OutcomeUnknown(f"stopped waiting for the {_run_name(kind)}", detail=problems or run.reason)
+    context.outbox.settle(Outcome.REFUSED if run.error else Outcome.DONE)
+    return _require_success(latest, ordinal, kind, run)
+
+
+def _await_run(ordinal: Ordinal, kind: str, earlier_runs: int, seen: Observation) -> Wait | TimeUp | Run:
+    cluster = seen.keys
+    patience = _BEGINS_WITHIN + cluster.settings.ttl  # the ttl gives a failover time to complete
+    if seen.store_error is not None:
+        return seen.wait("run", f"the DCS does not answer ({seen.store_error})", patience)
+    state = cluster.backup.of(ordinal)
+    last_run = state.last_test if kind == RESTORE_TEST else state.last_attempt
+    if last_run is not None and last_run.number > earlier_runs:
+        return last_run
+    # The requested run waits for any other.
+    active_run = (state.testing if kind == RESTORE_TEST else state.running) or _any_active_run(cluster)
+    if active_run is None or cluster.member(active_run.member) is None:
+        return seen.wait("run", f"the {_run_name(kind)} has not begun", patience)
+    reason = f"the {title(active_run)} runs: {_describe_progress(active_run)}"
+    return seen.wait("run", reason, patience, is_at_work=True, notes={active_run.member: title(active_run)})
 
 
 def _require_success(cluster: Cluster, ordinal: Ordinal, kind: str, run: Run) -> Run:
@@ -125,14 +139,13 @@ def title(run: Run) -> str:
     return run.kind if run.kind == RESTORE_TEST else f"{run.kind} backup"
 
 
-def _show_progress(context: CommandContext, run: Run) -> None:
-    context.print_progress(run.member, title(run))
+def _describe_progress(run: Run) -> str:
     percent = re.search(r"(\d+)%$", run.progress)
     bar = ""
     if percent:
         filled = "#" * (int(percent[1]) * _BAR_WIDTH // 100)
         bar = f"[{filled.ljust(_BAR_WIDTH)}] "
-    context.print_status(bar + (run.progress or "starting"))
+    return bar + (run.progress or "starting")
 
 
 def describe(run: Run) -> str:

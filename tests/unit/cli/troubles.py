@@ -38,6 +38,8 @@ class Script(NamedTuple):
     words: str
     prepare: Callable[[FakeCluster], object]
     is_done: Callable[[FakeCluster], bool]
+    preparations: int = 0
+    """So many requests at its start change nothing that a user could notice, and are spared the trouble."""
 
 
 class _Clock:
@@ -186,7 +188,7 @@ def run_command(cluster, words, run=None, *, at_question=None, is_terminal=False
 
 def play_at_each_request(directory, script, trouble):
     """Plays the trouble at each request of the command in turn, each on a new cluster, and checks how the command ends."""
-    for number in count(1):
+    for number in count(1 + script.preparations):
         (directory / str(number)).mkdir()
         cluster = FakeCluster(directory / str(number))
         try:
@@ -194,7 +196,7 @@ def play_at_each_request(directory, script, trouble):
             script.prepare(cluster)
             run = run_command(cluster, script.words, Run(trouble, number))
             if not run.has_struck:
-                assert number > 1 and run.code == 0 and script.is_done(cluster), run
+                assert number > 1 + script.preparations and run.code == 0 and script.is_done(cluster), run
                 return
             _check_ending(cluster, script, run)
         finally:

@@ -5,9 +5,9 @@ from datetime import UTC, datetime
 import pytest
 
 from pgctl.backup.cli import follow, plan
+from pgctl.backup.cli.follow import Recovery
 from pgctl.backup.cli.plan import RecoveryPlan
 from pgctl.backup.rules.catalog import Backup
-from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.member_operations import RequestOutcome
 from pgctl.model.documents import explanation_document, report_document
 from pgctl.model.members.member import Member, MemberName, Tags
@@ -16,8 +16,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.lsns import Lsn
-from pgctl.primitives.errors import OutcomeUnknown, PgctlError
-from tests.unit.agent.fakes import FakeClock
+from pgctl.primitives.errors import PgctlError
 
 TO = datetime(2026, 12, 18, 14, 5, tzinfo=UTC)
 
@@ -91,58 +90,23 @@ def test_who_cannot_be_restored():
 def test_what_is_said_before_anybody_is_asked():
     backup = Backup("monday", TO.timestamp() - 3600, 1, Lsn(0), 5 * 1024**2)
     found = RecoveryPlan("pgBackRest", backup, 3 * 1024**2, 2 * 1024**2, 600.0)
-    told = plan.forecast(THREE, THREE.members[2], TO, found, only=False)
+    told = plan.announce(Recovery(THREE, THREE.members[2], TO, only=False), found)
     steps = " ".join(told.steps)
     assert "monday" in steps and "5 MB, in pgBackRest" in steps and "After that, a stops and c is promoted" in steps
     assert "about 2 MB of WAL" in told.loss
-    beside = plan.forecast(THREE, THREE.members[2], TO, found, only=True)
+    beside = plan.announce(Recovery(THREE, THREE.members[2], TO, only=True), found)
     assert (beside.loss, beside.writes.text) == ("No data will be lost.", "Writes will not pause.")
 
 
-class Said:
-    """A member's agent that tells the same again and again."""
+def test_only_its_own_event_ends_the_recovery_of_an_only_member():
+    recovery = Recovery(cluster(member("a")), member("a"), TO, only=False, previous_event_at="1")
 
-    def __init__(self, **explanation):
-        self.document = explanation
+    def outcome(**event):
+        explanation = explanation_document.read({"deeds": [{"what": "recover", "why": f"to {TO.isoformat()}", **event}]})
+        return follow.read_progress_of_leader(recovery, PeerStatus("a", True), explanation)[0]
 
-    def call_all(self, calls, budget):
-        return [self]
-
-
-class Impatient(CommandContext):
-    """A command with --timeout 60, whose cluster never changes."""
-
-    def deadline(self, timeout=0):
-        return self.clock.now() + 60
-
-    def read_cluster(self, name=None):
-        return THREE
-
-    def wait_for_change(self, cluster, longest):
-        self.clock.sleep(longest)
-
-
-def told(**explanation):
-    context = Impatient()
-    context.clock, context.client = FakeClock(), Said(**explanation)
-    return context
-
-
-@pytest.mark.timeout(20)
-def test_the_waits_of_a_recovery_keep_to_the_timeout():
-    with pytest.raises(OutcomeUnknown, match="timed out"):
-        follow.wait_for_only_member(told(job={"name": "recover"}), member("a"), "1", "`pgctl recover`")
-    with pytest.raises(OutcomeUnknown, match="timed out"):
-        follow._wait_for_standbys(told(), THREE)
-
-
-def test_the_wait_for_an_only_member_has_an_end():
-    done, failed = ({"what": "recover", "at": "2", "failed": why} for why in ("", "no WAL"))
-    follow.wait_for_only_member(told(deeds=[done]), member("a"), "1", "`pgctl recover`")
-    with pytest.raises(PgctlError, match="continues with today's data: no WAL"):
-        follow.wait_for_only_member(told(deeds=[failed]), member("a"), "1", "`pgctl recover`")
-    with pytest.raises(PgctlError, match="cut short"):
-        follow.wait_for_only_member(told(deeds=[done]), member("a"), "2", "`pgctl recover`")
+    assert outcome(at="2") is RequestOutcome.DONE and outcome(at="2", failed="no WAL") is RequestOutcome.FAILED
+    assert outcome(at="1") is outcome(at="2", why="to 2020-01-01T00:00:00+00:00") is RequestOutcome.UNKNOWN
 
 
 def test_a_member_that_does_not_answer_is_the_last_choice():
