@@ -103,8 +103,10 @@ def test_servers_change_programs_one_by_one_and_an_upgrade_cut_short_goes_on(clu
             assert first.stdout is not None
             next(line for line in first.stdout if "restarted, and streams again" in line)
             first.send_signal(signal.SIGINT)
-            assert "interrupted" in first.stdout.read()
-        assert first.returncode == 1 and new in running(cluster)
+            said = first.stdout.read()
+        is_next_restart_open = "requested, and" in said
+        assert "interrupted" in said and first.returncode == (3 if is_next_restart_open else 1), said
+        assert new in running(cluster)
         cluster.wait_healthy()
         done = cluster.pgctl("upgrade", "--force", timeout=120)
         assert done.returncode == 0 and running(cluster) == [os.path.realpath(old)] * 3, done.stdout + done.stderr

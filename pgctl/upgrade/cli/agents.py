@@ -6,11 +6,11 @@ from contextlib import suppress
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.session import Login, Session
+from pgctl.cli.session import Login, Session, SqlError
 from pgctl.cli.target import server_addresses
 from pgctl.model.members.member import Member
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 from pgctl.rest.operation import DryRun
 from pgctl.upgrade import operations, outdated
 from pgctl.upgrade.outdated import AgentRelease
@@ -39,7 +39,8 @@ def read_outdated(context: CommandContext, cluster: Cluster, login: Login) -> Ou
     names_before_1_0 = [name for name, release in releases.items() if release.is_before_1_0]
     for name in names_before_1_0:
         try:
-            _run_through_server(cluster, name, login, f"{_RESTART_PROGRAM} --dry-run")
+            with _connect(cluster, name, login) as session:
+                session.run(_copy_to_program(f"{_RESTART_PROGRAM} --dry-run"), context.budget(_ANSWER_WITHIN))
         except PgctlError as error:
             # PostgreSQL quotes the command if it ran and failed. Any other error is the session's.
             has_program_failed = _RESTART_PROGRAM in error.message
@@ -48,14 +49,19 @@ def read_outdated(context: CommandContext, cluster: Cluster, login: Login) -> Ou
     return {name: release for name, release in sorted(releases.items()) if release.outdated}
 
 
-def _run_through_server(cluster: Cluster, name: str, login: Login, program: str) -> None:
-    """Runs a program on the member's host, by COPY TO PROGRAM on its server. Raises PgctlError.
-
-    This is how an agent from before 1.0 is restarted, which has no REST request for it.
-    """
+def _connect(cluster: Cluster, name: str, login: Login) -> Session:
+    """Opens a session on the member's server. Raises PgctlError."""
     ((_, host, port),) = server_addresses(cluster, name, None)
-    with Session.open_internal(host, port, login, "postgres") as session:
-        session.run(f"COPY (SELECT WHERE false) TO PROGRAM '{program}'", _ANSWER_WITHIN)
+    return Session.open_internal(host, port, login, "postgres")
+
+
+def _copy_to_program(program: str) -> str:
+    """Returns SQL that runs a program on the server's host. An agent from before 1.0 has no REST request to restart."""
+    return f"COPY (SELECT WHERE false) TO PROGRAM '{program}'"
+
+
+def restart_title(name: str) -> str:
+    return f"the restart of the agent on {name}"
 
 
 def restartable(agents: OutdatedAgents) -> tuple[str, ...]:
@@ -81,8 +87,8 @@ def request_restart(
     An agent that ends may cut its answer off. So only an answer of the new agent proves the restart.
     """
     if agent.is_before_1_0:
-        with suppress(PgctlError):
-            _run_through_server(cluster, member.name, login, _RESTART_PROGRAM)
+        with _connect(cluster, member.name, login) as session, suppress(SqlError, OutcomeUnknown):
+            session.run_change(context.outbox, _copy_to_program(_RESTART_PROGRAM), context.budget(_ANSWER_WITHIN))
         return None
     result = member_operations.call(context, member, operations.RESTART_AGENT, DryRun(False))
     return result if result.outcome in (RequestOutcome.REFUSED, RequestOutcome.UNREACHABLE) else None

@@ -1,10 +1,10 @@
 """`pgctl upgrade`: a minor upgrade to the installed binaries, a major upgrade, or the rollback of one.
 
-A *forecast* lists the steps and blockers of a command before it runs. `cluster.upgrade` is the plan of the last major
-upgrade in the DCS, and its `keeper` is the member that keeps the former version for a rollback.
+`major_plan` and `minor_plan` read the cluster and propose a change, and `major_run` and `minor_run` carry it out.
 """
 
 from collections.abc import Sequence
+from functools import partial
 
 import click
 
@@ -16,23 +16,17 @@ from pgctl.cli.operations import member_operations, outcome, permission
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.session import Login
-from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
+from pgctl.primitives.errors import ExitCode, UsageError
 from pgctl.primitives.units import show_count
 from pgctl.rest import schema
-from pgctl.rest.operation import DryRun
-from pgctl.setup.proxy import behaviours
 from pgctl.upgrade import operations
-from pgctl.upgrade.cli import checks, databases, etcd, major, major_run, minor, minor_run, proxies, read, rollback
-from pgctl.upgrade.cli import hosts as host_checks
+from pgctl.upgrade.cli import checks, databases, etcd, major_plan, major_run, minor_run, proxies, read
 from pgctl.upgrade.cli.checks import Obstacle
+from pgctl.upgrade.cli.minor_plan import MinorUpgrade
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import Method
-from pgctl.upgrade.operations import RollBack, Upgrade
 from pgctl.verdict.finding import PUBLISHED_FIELDS
-
-_IN_PLACE_HINT = " With --in-place there is no blocker; writes then wait for some seconds."
 
 _MIN_FIXES_FOR_SCRIPT = 3
 """--check suggests the script of --sql only if that has at least so many fixes."""
@@ -76,7 +70,7 @@ def upgrade(
     username: str | None,
     ask_password: bool,
     as_json: bool,
-) -> ExitCode:
+) -> CommandOutput | ExitCode:
     """Restart onto installed updates, or upgrade PostgreSQL to a major version.
 
     The standbys restart one by one, each once all others stream. Then a switchover restarts the leader's server as a
@@ -101,26 +95,25 @@ def upgrade(
     context.require_dcs()
     if dry_run:
         permission.check_leader(context, current, schema.RESTART if is_minor else operations.UPGRADE.path)
-    if cancel:
-        return _cancel(context, current, read_only, force)
-    if back:
-        return _roll_back(context, current, read_only, force)
+    scope = current.scope
     if is_minor:
-        return _upgrade_minor(context, current, login, read_only, force)
-    if to is None:  # only --finish is left
-        return _finish(context, current, login, dry_run=read_only, force=force)
-    # The same upgrade is under way, so the command only resumes following it.
-    if not check and current.upgrade.open and current.upgrade.to == to:
-        return _follow(context, current, login, dry_run)
-    _require_no_pending_rollback(current, to)
-    reading = read.read_for_checks(context, current, to, login)
-    if sql:
-        return context.print_output(_render_fix_script(reading))
-    if check:
-        return context.print_output(render(reading, checks.obstacles(reading)))
-    method = Method.IN_PLACE if in_place else Method.LIVE
-    probed_cluster = member_operations.read_picture(context, current).cluster
-    return _upgrade_major(context, probed_cluster, reading, login, method, keep_rollback, dry_run=dry_run, force=force)
+        return _upgrade_minor(context, scope, login, dry_run=read_only, force=force)
+    if cancel:
+        return _cancel(context, current, dry_run=read_only, force=force)
+    if finish:
+        return _finish(context, scope, login, dry_run=read_only, force=force)
+    if to is not None and check:
+        major_plan.require_no_pending_rollback(current, to)
+        reading = read.read_for_checks(context, current, to, login)
+        return _render_fix_script(reading) if sql else render(reading, checks.obstacles(reading))
+    propose = partial(major_plan.propose_rollback, context, scope, dry_run=read_only)
+    if to is not None:
+        method = Method.IN_PLACE if in_place else Method.LIVE
+        propose = partial(major_plan.propose_upgrade, context, scope, to, method, keep_rollback, login, dry_run=read_only)
+    if read_only:
+        return consent.dry_run(scope, propose().announcement)
+    move = consent.obtain(context, propose, force=force, ask=consent.ask_with_steps, always_shows_steps=True)
+    return major_run.carry_out(context, move, login)
 
 
 def _require_one_action(*are_given: bool) -> None:
@@ -141,207 +134,53 @@ def _require_matching_options(
         raise UsageError("--in-place is for another major version", hint="Name it, such as --to 17.")
 
 
-def _require_no_pending_rollback(cluster: Cluster, to: int) -> None:
-    """Raises RequestRefused if a member still keeps the former version from an upgrade to another version than `to`."""
-    if cluster.upgrade.keeper and cluster.upgrade.to != to:
-        raise RequestRefused(
-            f"{cluster.upgrade.keeper} keeps PostgreSQL {cluster.upgrade.former}, for a rollback of {cluster.scope}",
-            hint=f"`pgctl upgrade {cluster.scope} --finish` ends that.",
-        )
-
-
 def _render_fix_script(reading: Reading) -> CommandOutput:
     script = tuple(databases.fix_script(reading))
     return CommandOutput(script, Table(("sql",), tuple((line,) for line in script)), list(script))
 
 
-def _follow(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool) -> ExitCode:
-    """Follows an upgrade that is under way. A dry run only reports it, because following also updates extensions."""
-    if dry_run:
-        return context.print_output(consent.dry_run(cluster.scope, major.forecast_under_way(cluster)))
-    return major_run.follow(context, cluster, login)
-
-
-def _upgrade_major(
-    context: CommandContext,
-    cluster: Cluster,
-    reading: Reading,
-    login: Login,
-    method: Method,
-    keep_rollback: bool | None,
-    *,
-    dry_run: bool,
-    force: bool,
-) -> ExitCode:
-    """Announces a major upgrade, asks for confirmation, requests it from the leader's agent, and follows it to its end."""
-    obstacles = checks.obstacles(reading)
-    is_live = method is Method.LIVE
-    keeps_rollback = is_live and rollback.should_keep(cluster, keep_rollback)
-    if is_live:
-        announcement = major.forecast_live(cluster, reading, obstacles, keeps_rollback)
-    else:
-        announcement = major.forecast_in_place(cluster, reading, obstacles)
-    if dry_run:
-        return context.print_output(consent.dry_run(cluster.scope, announcement))
-    hint = f"`{reading.command('upgrade', '--check', '--to', str(reading.to))}` says more."
-    if is_live and not checks.blockers(obstacles, Method.IN_PLACE):
-        hint += _IN_PLACE_HINT
-    _announce_and_confirm(
-        context, announcement, major.confirmation_question(reading), "nothing was upgraded", hint, force=force
-    )
-    new_primary, copies = major.assign(cluster, reading)
-    request = Upgrade(to=reading.to, method=method)
-    if is_live:
-        request = request._replace(new_primary=new_primary, copies=copies, keeps_rollback=keeps_rollback)
-    major_run.request_change(context, cluster, operations.UPGRADE, request)
-    return major_run.follow(context, context.read_cluster(cluster.scope), login)
-
-
-def _announce_and_confirm(
-    context: CommandContext, announcement: Announcement, question: str, refusal: str, hint: str, *, force: bool
-) -> None:
-    """Prints what will be done, and asks `question`. Raises RequestRefused with `refusal` and `hint` for a blocker."""
-    if announcement.problems:
-        raise RequestRefused(refusal, detail="; ".join(announcement.problems), hint=hint)
-    context.print_message(*announcement.steps, announcement.writes.text)
-    if not force:
-        prompt.confirm(question)
-
-
-def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
-    """Rolls the cluster back to its former major version, or follows a rollback that is under way."""
-    is_falling_back = cluster.upgrade.open and cluster.upgrade.fallback != ""
-    # Without a leader nobody can hand over, so the former leader has to take over with the data that it has.
-    if cluster.leader is None and cluster.upgrade.can_fall_back and not is_falling_back:
-        return _fall_back(context, cluster, dry_run, force)
-    if cluster.upgrade.open and cluster.upgrade.is_rollback:
-        return _follow(context, cluster, _default_login(context), dry_run)
-    members_with_space = rollback.members_with_space(read.read_hosts(context, cluster))
-    announcement = rollback.forecast(cluster, members_with_space)
-    announcement = announcement._replace(
-        problems=announcement.problems or major_run.read_blockers(context, cluster, operations.CHECK_ROLLBACK)
-    )
-    if dry_run:
-        return context.print_output(consent.dry_run(cluster.scope, announcement))
-    question = f"Roll {cluster.scope} back to its former major version?"
-    hint = "`pgctl list` shows the members."
-    _announce_and_confirm(context, announcement, question, "nothing was changed", hint, force=force)
-    major_run.request_change(context, cluster, operations.ROLL_BACK, RollBack(members_with_space))
-    return major_run.follow(context, context.read_cluster(cluster.scope), _default_login(context))
-
-
-def _default_login(context: CommandContext) -> Login:
-    """Returns the login that applies without -U and --password."""
-    return session.login(context, None, None, None)
-
-
-def _fall_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
-    """Has the former leader, with the former version, take over from a lost primary of the new version."""
-    former_leader = cluster.upgrade.leader
-    announcement = rollback.forecast_fallback(cluster)._replace(
-        problems=major_run.read_blockers(context, cluster, operations.FALL_BACK, former_leader)
-    )
-    if dry_run:
-        return context.print_output(consent.dry_run(cluster.scope, announcement))
-    question = f"Give up what only {cluster.upgrade.new_primary} has, and fall back to PostgreSQL {cluster.upgrade.former}?"
-    _announce_and_confirm(
-        context, announcement, question, "nothing was changed", "`pgctl explain` says why there is no leader.", force=force
-    )
-    major_run.request_change(context, cluster, operations.FALL_BACK, DryRun(dry_run=False), former_leader)
-    return major_run.follow(context, context.read_cluster(cluster.scope), _default_login(context))
-
-
-def _cancel(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
-    """Cancels the upgrade or rollback under way. It asks only on a terminal, because only the work so far is lost."""
+def _cancel(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> CommandOutput | ExitCode:
+    propose = partial(major_plan.propose_cancellation, context, cluster.scope, dry_run=dry_run)
+    if dry_run and cluster.upgrade.open:
+        return consent.dry_run(cluster.scope, propose().announcement)
+    if cluster.upgrade.open:
+        cluster = consent.obtain(context, propose, force=force, ask=consent.ask_with_steps, always_shows_steps=True)
     if not cluster.upgrade.open:
         context.print_message("Nothing to do: no upgrade is under way.")
         return ExitCode.DONE
-    announcement = major.forecast_cancel(cluster)._replace(
-        problems=major_run.read_blockers(context, cluster, operations.CANCEL)
-    )
+    return major_run.cancel(context, cluster)
+
+
+def _finish(context: CommandContext, scope: str, login: Login, *, dry_run: bool, force: bool) -> CommandOutput:
+    propose = partial(major_plan.propose_finish, context, scope, dry_run=dry_run)
     if dry_run:
-        return context.print_output(consent.dry_run(cluster.scope, announcement))
-    hint = "`pgctl list` shows how it stands."
-    skip_question = force or not prompt.is_interactive()
-    _announce_and_confirm(
-        context, announcement, f"Cancel it for {cluster.scope}?", "nothing was cancelled", hint, force=skip_question
-    )
-    major_run.request_change(context, cluster, operations.CANCEL, DryRun(dry_run=False))
-    return major_run.follow_cancellation(context, cluster)
+        return consent.dry_run(scope, propose().announcement)
+    cluster = consent.obtain(context, propose, force=force, ask=consent.ask_with_steps, always_shows_steps=True)
+    return _once_serving(context, member_operations.render(major_run.finish(context, cluster, login)), cluster)
 
 
-def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run: bool, force: bool) -> ExitCode:
-    """Removes the remains of the former version. It asks only on a terminal, because scripts call it without --force."""
-    announcement = major.forecast_finish(cluster, read.read_hosts(context, cluster))
-    if dry_run:
-        return context.print_output(consent.dry_run(cluster.scope, announcement))
-    context.print_message(*announcement.steps)
-    if announcement.steps and not force and prompt.is_interactive():
-        prompt.confirm(f"Finish the upgrade of {cluster.scope}?")
-    results = major_run.finish(context, cluster, login)
-    return outcome.conclude(context, member_operations.render(results), cluster)
-
-
-def _upgrade_minor(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool, force: bool) -> ExitCode:
+def _upgrade_minor(context: CommandContext, scope: str, login: Login, *, dry_run: bool, force: bool) -> CommandOutput:
     """Restarts the servers, agents and etcd that do not run what is installed, and turns on new behaviours of proxies."""
-    installed = minor.read_installed(context, cluster, login)
-    plan = _plan_restarts(context, cluster, installed)
-    etcd_hosts = etcd.read(context, cluster)
-    are_members_current = minor.is_done(installed)
-    if are_members_current:
-        # No member restarts, so what would block a restart does not matter.
-        plan = minor.Plan(members=(), blockers=())
-    plan = plan._replace(blockers=(*plan.blockers, *etcd.blockers(etcd_hosts)))
-
-    # Report what is installed and what runs.
-    context.print_message(*minor.describe(cluster, installed), *etcd.describe(etcd_hosts))
-    context.print_message(*proxies.describe_pooler_users(context, cluster))
-    outdated_proxies = proxies.describe_outdated(context, cluster)
-    context.warn(*outdated_proxies)
-    has_restarts = not are_members_current or bool(etcd.hosts_to_restart(etcd_hosts))
-    proxy_changes = behaviours.pending(cluster.settings)
-    if not has_restarts and not proxy_changes:
-        summary = "Only the proxies are left" if outdated_proxies else "Nothing to do"
-        context.print_message(f"{summary}: every server runs what is installed.")
-        return context.print_output(member_operations.render((), already_printed=True))
-
-    # Announce the steps, and ask.
-    announcement = minor.forecast_upgrade(cluster, plan, installed)
-    announcement = announcement._replace(steps=(*announcement.steps, *etcd.describe_steps(etcd_hosts)))
+    upgrade = MinorUpgrade(context, scope, login, dry_run=dry_run)
     if dry_run:
-        announcement = announcement._replace(steps=(*announcement.steps, *proxies.describe_changes(proxy_changes)))
-        return context.print_output(consent.dry_run(cluster.scope, announcement))
-    if plan.blockers:
-        raise RequestRefused(
-            "nothing was restarted", detail="; ".join(plan.blockers), hint="All members must be healthy: `pgctl doctor`."
-        )
-    if has_restarts and not force:
-        context.print_message(*announcement.steps)
-        prompt.confirm(f"Upgrade {cluster.scope}?")
-    may_change_proxies = bool(proxy_changes) and proxies.ask_consent(context, proxy_changes, force=force)
-
-    results = _restart_servers_and_etcd(context, cluster, installed, login)
-    if may_change_proxies and member_operations.exit_code(results) is ExitCode.DONE:
-        proxies.turn_on(context, cluster.scope, proxy_changes)
-    return outcome.conclude(context, member_operations.render(results, already_printed=True), cluster)
-
-
-def _plan_restarts(context: CommandContext, cluster: Cluster, installed: minor.InstalledSoftware) -> minor.Plan:
-    """Plans the members' restarts. An output plugin that the installed binaries would reject is a blocker too."""
-    plan = minor.make_plan(member_operations.read_picture(context, cluster), installed)
-    for finding in host_checks.rejected_plugins(cluster.scope, installed.hosts):
-        plan = plan._replace(blockers=(*plan.blockers, f"{finding.problem}, and {finding.evidence}: `{finding.remedy}`"))
-    return plan
-
-
-def _restart_servers_and_etcd(
-    context: CommandContext, cluster: Cluster, installed: minor.InstalledSoftware, login: Login
-) -> list[member_operations.MemberResult]:
-    """Restarts the outdated members, and then etcd if all of that has succeeded."""
-    results = minor_run.run(context, cluster, installed, login)
+        announcement, plan = upgrade.propose()
+        if plan.has_work:
+            return consent.dry_run(scope, announcement)
+    else:
+        plan = consent.obtain(context, upgrade.propose, force=force, ask=upgrade.ask)
+    if not plan.has_work:
+        return member_operations.render((), already_printed=True)
+    results = minor_run.run(context, plan.cluster, plan.installed, plan.members, login)
     if member_operations.exit_code(results) is ExitCode.DONE:
-        results += etcd.restart_all(context, cluster)
-    return results
+        results += etcd.restart_all(context, plan.cluster, plan.etcd_hosts)
+    if plan.proxy_changes and member_operations.exit_code(results) is ExitCode.DONE:
+        proxies.turn_on(context, scope, plan.proxy_changes)
+    return _once_serving(context, member_operations.render(results, already_printed=True), plan.cluster)
+
+
+def _once_serving(context: CommandContext, output: CommandOutput, before: Cluster) -> CommandOutput:
+    """Returns the output. After a success it first waits until the cluster serves."""
+    return output._replace(code=outcome.confirm(context, before)) if output.code is ExitCode.DONE else output
 
 
 def render(reading: Reading, obstacles: Sequence[Obstacle]) -> CommandOutput:

@@ -3,8 +3,9 @@
 The steps follow from the versions that are running, so the next run continues an interrupted one.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
@@ -64,19 +65,25 @@ def describe_steps(hosts: Hosts) -> tuple[str, ...]:
     return tuple(f"etcd on {name} will restart with version {hosts[name].installed}." for name in names)
 
 
-def restart_all(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
-    """Restarts etcd on each host in turn and prints the result. Stops at the first failure."""
+def restart_title(name: str) -> str:
+    return f"the restart of etcd on {name}"
+
+
+def restart_all(context: CommandContext, cluster: Cluster, announced: Collection[str]) -> list[MemberResult]:
+    """Restarts etcd in turn on those `announced` hosts that still need it, and prints the result. Stops at a failure."""
     results: list[MemberResult] = []
-    while names := hosts_to_restart(read(context, cluster)):
+    remaining = set(announced)
+    while remaining and (names := [name for name in hosts_to_restart(read(context, cluster)) if name in remaining]):
         member = cluster.member(names[0])
         assert member is not None, "only members were asked"
-        # After Ctrl-C the command lists `sent_requests`. Earlier restarts have ended, so this one replaces them there.
-        context.sent_requests[:] = [f"restart of etcd on {member.name}"]
+        remaining.remove(member.name)
+        context.outbox.begin(Change(restart_title(member.name), advice="`pgctl doctor` shows the state of etcd."))
         context.print_status(f"restarting etcd on {', then '.join(names)}")
-        answer = member_operations.call(context, member, RESTART_ETCD, DryRun(False))
-        results.append(_restart_result(answer))
-        context.print_message(member_operations.describe(results[-1]))
-        if results[-1].outcome not in SUCCESSFUL:
+        result = _restart_result(member_operations.call(context, member, RESTART_ETCD, DryRun(False)))
+        context.outbox.settle(member_operations.settled_outcome(result))
+        context.print_message(member_operations.describe(result))
+        results.append(result)
+        if result.outcome not in SUCCESSFUL:
             break
     return results
 

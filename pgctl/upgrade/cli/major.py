@@ -12,7 +12,7 @@ from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member
 from pgctl.model.overview import upgrade_status
-from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, WritesWait
+from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait
 from pgctl.model.overview.forecast import pooler_steps
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import is_leading, is_streaming
@@ -27,6 +27,8 @@ from pgctl.upgrade.rules import assignment
 
 _BYTES_PER_SECOND = 100 * 1024**2
 """Bytes that a typical disk and network copy in a second."""
+_COSTLY_CHECKS = ("unlogged", "physical-slot")
+"""These checks warn of something that the upgrade gives up."""
 _LOSS_IN_FIRST_SECONDS = "No data will be lost, unless the new leader's host is lost in its first seconds."
 _WAIT_IN_PLACE = WritesWait(
     "Writes will pause for as long as pg_upgrade takes. That is about 5 to 30 s, or more with many thousands of tables, "
@@ -34,7 +36,7 @@ _WAIT_IN_PLACE = WritesWait(
 )
 
 
-def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle]) -> Announcement:
+def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Sequence[Obstacle]) -> Announcement:
     """Returns the forecast of an upgrade in place, for --dry-run and the confirmation."""
     leader = reading.leader
     other_names = sorted(member.name for member in cluster.members if member.name != leader)
@@ -51,9 +53,18 @@ def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Iterable[Ob
         )
     else:
         steps.append("There is no standby that could take over, before or after.")
-    return Announcement(
-        "upgrade", tuple(steps), _WAIT_IN_PLACE, LOSS_UNTIL_COPIED, _problems(cluster, obstacles, Method.IN_PLACE)
-    )
+    problems = _problems(cluster, obstacles, Method.IN_PLACE)
+    costs = rollback.clone_costs(other_names)
+    announcement = Announcement("upgrade", tuple(steps), _WAIT_IN_PLACE, LOSS_UNTIL_COPIED, problems, costs=costs)
+    return _with_costly_findings(announcement, obstacles, Method.IN_PLACE)
+
+
+def _with_costly_findings(announcement: Announcement, obstacles: Iterable[Obstacle], method: Method) -> Announcement:
+    """Returns the announcement with a warning and a cost for each thing that this method does not carry over."""
+    findings = [finding for finding, way in obstacles if way in (method, Method.BOTH) and finding.check in _COSTLY_CHECKS]
+    warnings = tuple(f"{finding.problem}: {finding.evidence}. {finding.risk}" for finding in findings)
+    costs = (Cost(f"the loss of {finding.evidence}") for finding in findings)
+    return announcement._replace(warnings=warnings, costs=(*announcement.costs, *costs))
 
 
 def _show_clone_cost(reading: Reading) -> str:
@@ -128,7 +139,7 @@ def assign(cluster: Cluster, reading: Reading) -> assignment.Assignment:
 
 
 def forecast_live(
-    cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle], keep_rollback: bool = False
+    cluster: Cluster, reading: Reading, obstacles: Sequence[Obstacle], keep_rollback: bool = False
 ) -> Announcement:
     """Returns the forecast of a live upgrade. With `keep_rollback` the former leader keeps the old version afterwards."""
     leader = reading.leader
@@ -164,7 +175,14 @@ def forecast_live(
     if cluster.settings.synchronous and cluster.settings.synchronous_mode_strict:
         write_downtime += " Commits will also wait until that standby confirms them."
     problems = _problems(cluster, obstacles, Method.LIVE, copies, new_primary)
-    return Announcement("upgrade", tuple(steps), WritesWait(write_downtime), loss, problems)
+    costs = list(rollback.clone_costs(future_standbys, has_standby_soon=has_standby_soon))
+    if not keep_rollback:
+        costs.append(Cost("that there is no rollback"))
+    premises = {"the new leader": new_primary or ""}
+    announcement = Announcement(
+        "upgrade", tuple(steps), WritesWait(write_downtime), loss, problems, premises=premises, costs=tuple(costs)
+    )
+    return _with_costly_findings(announcement, obstacles, Method.LIVE)
 
 
 def _steps_after_handover(
@@ -188,9 +206,7 @@ def _any_eligible(members: Iterable[Member]) -> bool:
 def forecast_under_way(cluster: Cluster) -> Announcement:
     """Returns the forecast of a command that would only follow the upgrade, or the rollback, that is under way."""
     plan = cluster.upgrade
-    step = (
-        f"{cluster.scope} is already on its way to PostgreSQL {plan.to}. The command would follow that, and request nothing."
-    )
+    step = f"{cluster.scope} is already on its way to PostgreSQL {plan.to}. The command follows that, and requests nothing."
     return Announcement(
         "return" if plan.is_rollback else "upgrade",
         (step,),
@@ -205,9 +221,11 @@ def forecast_cancel(cluster: Cluster) -> Announcement:
     steps = [
         f"The {'rollback' if plan.is_rollback else 'upgrade'} to PostgreSQL {plan.to} ends. {plan.leader} stays the primary."
     ]
+    costs: tuple[Cost, ...] = ()
     if plan.is_upgrade_subscriber(plan.new_primary) and not plan.is_rollback:
         steps.append(f"{plan.new_primary} is cloned from it, and becomes a standby again.")
-    return Announcement("cancellation", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
+        costs = rollback.clone_costs((plan.new_primary,))
+    return Announcement("cancellation", tuple(steps), WritesWait(NO_WAIT), NO_LOSS, costs=costs)
 
 
 def describe_cancellation(cluster: Cluster) -> Iterator[str]:
@@ -238,20 +256,31 @@ def conclusion(cluster: Cluster) -> tuple[str, ...]:
 def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -> Announcement:
     """Returns the forecast of --finish: the remains of former versions that it would remove."""
     plan = cluster.upgrade
-    steps = list[str]()
+    steps = []
+    costs = []
     if plan.keeper and plan.step == Step.DONE:
         steps.append(f"{plan.keeper} gives up PostgreSQL {plan.former}, and becomes a standby. There is no rollback then.")
+        costs.append(Cost("the end of the rollback"))
     for name, host in reports.items():
         if isinstance(host, str):  # instead of a report, this is why the host gave none
             steps.append(f"{name} removes what it keeps, which is not known: {host}")
+            costs.append(Cost(f"the removal of unknown directories on {name}"))
         else:
             steps += [f"{name} removes {path}" for path in host.kept]
+            costs += [Cost(f"the removal of {path} on {name}") for path in host.kept]
     return Announcement(
         "finish",
         tuple(steps),
         WritesWait(NO_WAIT),
         "The former version's files will be gone. All data of the present version is kept.",
+        problems=(f"the upgrade to PostgreSQL {plan.to} is not over: {plan.step}",) if plan.open else (),
+        costs=tuple(costs),
+        if_unfinished=finish_advice(cluster.scope),
     )
+
+
+def finish_advice(scope: str) -> str:
+    return f"`pgctl upgrade {scope} --finish` does what is left."
 
 
 def streaming_standbys(cluster: Cluster) -> set[str]:

@@ -1,187 +1,243 @@
-"""Requests a major upgrade or its rollback, and follows it through the DCS. A later run can resume following it.
+"""Requests a major upgrade, its rollback or its cancellation, and follows it through the DCS.
 
-In the upgrade's plan in the DCS, `keeper` is the member that keeps the former version for a rollback, and `fault` is the
-error that has ended the upgrade or made the rollback impossible.
+A later run can resume following it. In the upgrade's plan in the DCS, `keeper` is the member that keeps the former version
+for a rollback, and `fault` is the error that has ended the upgrade or made the rollback impossible.
+
+An answer may be lost, and the request may arrive later. So the plan in the DCS says something about a request only once it
+shows that this has arrived.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, NamedTuple
 
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations, outcome
 from pgctl.cli.operations.member_operations import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.monitor import ClusterMonitor
+from pgctl.cli.operations.procedure import Observation, TimeUp
+from pgctl.cli.operations.runner import Phases, Runner
 from pgctl.cli.session import Login
 from pgctl.model.features.upgrade import IN_PLACE, Step, UpgradePlan
 from pgctl.model.overview import upgrade_status
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, PgctlError
-from pgctl.rest.operation import DryRun, Operation, Q
+from pgctl.model.stored.premises import Premises
+from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError
+from pgctl.rest.operation import DryRun, Operation
 from pgctl.upgrade import operations
 from pgctl.upgrade.cli import major, post_upgrade
 from pgctl.upgrade.operations import Upgrade
 
-_POLL_INTERVAL = 5.0
+END_OF_ROLLBACK = "the end of the rollback"
+REMOVAL = "the removal of the former version's files"
+
+_ANSWER_WITHIN = 30.0
 _PROGRESS_EVERY = 30.0
 """Seconds between two lines of progress. A terminal also shows the latest one."""
 _STREAMS_WITHIN = 15.0
 """Seconds in which a standby streams again after its primary was restarted."""
 
 
-def request_change(
-    context: CommandContext, cluster: Cluster, operation: Operation[Q, str], body: Q, recipient: str = ""
-) -> None:
-    """Asks an agent to begin, roll back or cancel an upgrade. Raises PgctlError if it refuses.
+class Request(NamedTuple):
+    """A request to the agent of `recipient`, by default the leader's."""
 
-    `recipient` is the member whose agent is asked, by default the leader. An unknown outcome is no error, because the caller
-    next reads in the DCS what has happened.
-    """
-    new_primary = body.new_primary if isinstance(body, Upgrade) else None
-    if new_primary:
-        # The leader's agent refuses a new primary that does not stream, so give it some time after a restart.
-        deadline = context.deadline(_STREAMS_WITHIN)
-        context.read_until(
-            cluster.scope, deadline, lambda current: membership.is_streaming(current.member(new_primary)), _POLL_INTERVAL
-        )
-    result = _send_request(context, cluster, operation, body, recipient)
-    if result.outcome not in SUCCESSFUL and result.outcome is not RequestOutcome.UNKNOWN:
-        verb = "cancel" if operation is operations.CANCEL else "begin"
-        raise PgctlError(f"{recipient or cluster.leader_name} did not {verb} the upgrade", detail=result.text)
+    operation: Operation[Any, str]
+    body: object
+    recipient: str = ""
+
+
+class Move(NamedTuple):
+    """An upgrade or a rollback, and the reading of the cluster on which it rests."""
+
+    cluster: Cluster
+    plan: UpgradePlan
+    """The plan that the DCS has, or is to get."""
+    request: Request | None = None
+    """It is None if the move is under way, and the command only follows it."""
+
+
+def title(scope: str, plan: UpgradePlan) -> str:
+    return f"the {'rollback' if plan.is_rollback else 'upgrade'} of {scope} to PostgreSQL {plan.to}"
 
 
 def read_blockers(
     context: CommandContext, cluster: Cluster, operation: Operation[DryRun, str], recipient: str = ""
 ) -> tuple[str, ...]:
     """Returns what blocks a rollback or a cancellation, by a dry run on the agent of `recipient` or of the leader."""
-    if cluster.member(recipient or cluster.leader_name or "") is None:
+    member = cluster.member(recipient or cluster.leader_name or "")
+    if member is None:
         return (f"{recipient}, which has the former version, is unreachable" if recipient else "there is no leader",)
-    result = _send_request(context, cluster, operation, DryRun(dry_run=True), recipient, timeout=125.0)
+    result = member_operations.call(context, member, operation, DryRun(dry_run=True), timeout=125.0)
     return () if result.outcome in SUCCESSFUL else (result.text,)
 
 
-def _send_request(
-    context: CommandContext,
-    cluster: Cluster,
-    operation: Operation[Q, str],
-    body: Q,
-    recipient: str = "",
-    timeout: float = 30.0,
-) -> MemberResult:
-    """Sends a request to the agent of `recipient`, by default the leader's. Raises PgctlError if there is no such member."""
-    member = cluster.member(recipient or cluster.leader_name or "")
+def carry_out(context: CommandContext, move: Move, login: Login) -> ExitCode:
+    """Requests the move, and follows it until all members follow the new leader. Raises PgctlError if it is given up.
+
+    After an upgrade it also gathers statistics, and updates the extensions unless a rollback is still possible.
+    """
+    scope = move.cluster.scope
+    runner = Runner(context, move.cluster)
+    change = Change(title(scope, move.plan), is_followed=True, advice=_advice(move), premises=Premises.of(move.cluster))
+    if move.request is None:
+        context.outbox.follow(change)
+    else:
+        if isinstance(move.request.body, Upgrade) and (new_primary := move.request.body.new_primary):
+            # The leader's agent refuses a new primary that does not stream, so give it some time after a restart.
+            runner.wait_until(partial(_why_not_streaming, new_primary), _STREAMS_WITHIN)
+        context.outbox.begin(change)
+        _send(context, runner, move.request, f"begin {change.title}", lambda plan: _is_same_move(plan, move.plan))
+
+    phases = partial(_phases, move.plan)
+    latest = _await(runner, partial(_why_not_ended, move.plan), phases)
+    if latest.upgrade.to == 0:
+        raise OutcomeUnknown(f"the DCS has lost the plan of {change.title}", hint="`pgctl list` shows the members.")
+    is_done = _is_same_move(latest.upgrade, move.plan) and latest.upgrade.step == Step.DONE
+    context.outbox.settle(Outcome.DONE if is_done else Outcome.REFUSED)
+    if not is_done:
+        raise _failure(scope, latest.upgrade, move.plan)
+
+    warnings: list[str] = []
+    if not move.plan.is_rollback:  # a rollback needs no new statistics and no updates of extensions
+        for line in post_upgrade.run(context, latest, login, warnings.append, extensions=not latest.upgrade.keeper):
+            runner.print_phase(line)
+    context.warn(*warnings)
+    latest = _await(runner, _why_not_following, phases)
+    if not _is_same_move(latest.upgrade, move.plan):
+        raise PgctlError(
+            f"{change.title} was complete, but another change of version has followed", detail=latest.upgrade.fault
+        )
+    context.print_message(*major.conclusion(latest))
+    return outcome.confirm(context, latest)
+
+
+def _send(
+    context: CommandContext, runner: Runner, request: Request, action: str, is_result: Callable[[UpgradePlan], bool]
+) -> None:
+    """Sends a request that changes the plan, and returns once the DCS shows that. Raises PgctlError, OutcomeUnknown.
+
+    `action` follows "did not" in an error. `is_result` recognizes the request's own plan, in case its answer is lost.
+    """
+    before = runner.seen.keys
+    member = before.member(request.recipient or before.leader_name or "")
     if member is None:
         raise PgctlError("there is no leader, so nothing was changed", hint="`pgctl list` shows the members.")
-    return member_operations.call(context, member, operation, body, timeout)
+    result = member_operations.call(context, member, request.operation, request.body, _ANSWER_WITHIN)
+    is_accepted = result.outcome in SUCCESSFUL
+    if not is_accepted and result.outcome is not RequestOutcome.UNKNOWN:
+        raise PgctlError(f"{member.name} did not {action}", detail=result.text)
+
+    def why_not_shown(latest: Cluster) -> str | None:
+        was_written = latest.revision("upgrade") != before.revision("upgrade")
+        has_arrived = was_written and (is_accepted or is_result(latest.upgrade))
+        return None if has_arrived else "the DCS does not show the request"
+
+    # An agent drops a request that has waited in its queue for a ttl.
+    if isinstance(time_up := runner.wait_until(why_not_shown, before.settings.ttl), TimeUp):
+        reasons = (time_up.reason,) if is_accepted else (result.text, time_up.reason)
+        raise OutcomeUnknown(f"it is not known whether {member.name} will {action}", detail="; ".join(reasons))
 
 
-def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
-    """Follows the upgrade until all members follow the new leader. Raises PgctlError if it is given up.
-
-    Once the plan is DONE, it also gathers statistics, and updates the extensions unless a rollback is still possible.
-    """
-    requested = cluster.upgrade
-    # The command prints these two if it is interrupted.
-    context.sent_requests.append(f"the upgrade, which continues; `{_resume_command(cluster.scope, requested)}` follows it")
-    context.withdrawal_hint = f"Until the other version takes over, `pgctl upgrade {cluster.scope} --cancel` withdraws it."
-    started_at = context.clock.now()
-    deadline = context.deadline(LONGEST)
-    needs_post_upgrade = not requested.is_rollback  # a rollback needs no new statistics and no updates of extensions
-    monitor = ClusterMonitor(context, cluster, started_at, lambda current: _phases(current, requested))
-    warnings: list[str] = []
-    while True:
-        current = monitor.read()
-        _show_progress(monitor)
-        _require_not_given_up(cluster.scope, current.upgrade, requested)
-        plan = current.upgrade
-        if plan.step == Step.DONE and needs_post_upgrade:
-            needs_post_upgrade = False
-            for line in post_upgrade.run(current, login, warnings.append, extensions=not plan.keeper):
-                context.print_message(f"{context.clock.now() - started_at:6.1f}s  {line}")
-            continue  # that took time, so read the cluster again
-        awaited_members = major.not_yet_following(current)
-        if plan.step == Step.DONE and not awaited_members:
-            context.print_message(*major.conclusion(current))
-            for line in warnings:
-                context.warn(line)
-            return outcome.confirm(context, current)
-        if context.clock.now() >= deadline:
-            context.warn(f"stopped waiting for: {', '.join(sorted(awaited_members)) or plan.step}")
-            return ExitCode.UNKNOWN
-        context.wait_for_change(current, context.time_left(deadline, _POLL_INTERVAL))
+def _await(runner: Runner, missing: Callable[[Cluster], str | None], phases: Phases = lambda _: {}) -> Cluster:
+    """Returns the cluster once nothing is `missing`. Raises OutcomeUnknown if the time is up before."""
+    latest = runner.wait_until(missing, LONGEST, phases)
+    if isinstance(latest, TimeUp):
+        raise OutcomeUnknown("the command has stopped waiting", detail=latest.reason)
+    return latest
 
 
-def _require_not_given_up(scope: str, stored_plan: UpgradePlan, requested: UpgradePlan) -> None:
-    """Raises PgctlError if the plan in the DCS shows that the `requested` upgrade or rollback will not complete."""
-    has_plan = stored_plan.to != 0
-    plan = stored_plan if has_plan else UpgradePlan(step=Step.GIVEN_UP, fault="the DCS lost the plan")
-    is_other_plan = plan.to != requested.to  # a failed rollback restores the plan of the earlier upgrade
-    if plan.step == Step.GIVEN_UP or is_other_plan:
-        failure = "was not rolled back" if requested.is_rollback else "was not upgraded"
-        raise PgctlError(
-            f"{scope} {failure}, and runs as before",
-            detail=plan.fault,
-            hint="`pgctl list` shows the members. Fix what has failed, and run the same command again.",
-        )
+def _is_same_move(stored: UpgradePlan, expected: UpgradePlan) -> bool:
+    """Returns whether both are plans of one move. A failed rollback, for one, restores the plan of the earlier upgrade."""
+    return (stored.to, stored.method, stored.leader) == (expected.to, expected.method, expected.leader)
 
 
-def _show_progress(monitor: ClusterMonitor) -> None:
-    """Prints a line when a member begins a phase, and then from time to time."""
-    current = monitor.cluster
-    context = monitor.context
-    is_advancing = current.upgrade.open and not current.upgrade.fault
-    if is_advancing and (line := upgrade_status.progress(current)) is not None:
-        phases = [(member.name, member.upgrade.phase) for member in current.members if member.upgrade]
-        interval_number = (context.clock.now() - monitor.started) // _PROGRESS_EVERY
-        key = f"{phases} {interval_number}"  # the monitor prints one line for each key
-        monitor.print(f"  {line}", key)
-        context.print_status(f"           {line}")
+def _why_not_streaming(name: str, cluster: Cluster) -> str | None:
+    return None if membership.is_streaming(cluster.member(name)) else f"{name} does not stream"
 
 
-def follow_cancellation(context: CommandContext, before: Cluster) -> ExitCode:
-    """Waits until all members follow the leader again. Raises PgctlError if the switchover came first."""
-    cancelled_plan = before.upgrade
-    context.sent_requests.append("the cancellation, which continues")
+def _why_not_ended(expected: UpgradePlan, cluster: Cluster) -> str | None:
+    plan = cluster.upgrade
+    if not plan.open or not _is_same_move(plan, expected):
+        return None
+    return _progress(cluster) or f'its step is "{plan.step}"'
 
-    def is_undone(current: Cluster) -> bool:
-        return not current.upgrade.open and not major.not_yet_following(current)
 
-    monitor = ClusterMonitor(context, before, context.clock.now(), major.describe_cancellation)
-    deadline = context.deadline(LONGEST)
-    while not is_undone(current := monitor.read()):
-        if context.clock.now() >= deadline:
-            context.warn(
-                f"stopped waiting for: {', '.join(sorted(major.not_yet_following(current))) or current.upgrade.step}"
-            )
-            return ExitCode.UNKNOWN
-        context.wait_for_change(current, context.time_left(deadline, _POLL_INTERVAL))
-    if current.upgrade.handed_over and current.upgrade.to == cancelled_plan.to:
-        raise PgctlError(f"the cancellation came too late: {before.scope} runs PostgreSQL {cancelled_plan.to}")
+def _why_not_following(cluster: Cluster) -> str | None:
+    names = sorted(major.not_yet_following(cluster))
+    return f"the leader is not followed yet by {', '.join(names)}" if names else None
+
+
+def _progress(cluster: Cluster) -> str | None:
+    is_advancing = cluster.upgrade.open and not cluster.upgrade.fault
+    return upgrade_status.progress(cluster) if is_advancing else None
+
+
+def _phases(expected: UpgradePlan, seen: Observation) -> Mapping[str, str]:
+    """Returns the move's phases, with a line of progress when a member begins a phase, and then from time to time."""
+    cluster = seen.keys
+    if not _is_same_move(cluster.upgrade, expected):
+        return {}
+    sentences = {sentence: sentence for sentence in major.describe(cluster.upgrade, cluster)}
+    if (progress := _progress(cluster)) is not None:
+        member_phases = [(member.name, member.upgrade.phase) for member in cluster.members if member.upgrade]
+        sentences[f"{member_phases} {seen.now // _PROGRESS_EVERY}"] = f"  {progress}"
+    return sentences
+
+
+def _failure(scope: str, stored: UpgradePlan, expected: UpgradePlan) -> PgctlError:
+    """Returns the error for a move that has ended without success. `stored` is the plan that the DCS has now."""
+    is_undone = _is_same_move(stored, expected) or (stored.to == expected.former and stored.fault != "")
+    if not is_undone:
+        detail = f"the DCS has the plan of {title(scope, stored)} now"
+        return PgctlError(f"another request has replaced {title(scope, expected)}", detail=detail)
+    return PgctlError(
+        f"{scope} {'was not rolled back' if expected.is_rollback else 'was not upgraded'}, and runs as before",
+        detail=stored.fault,
+        hint="`pgctl list` shows the members. Fix what has failed, and run the same command again.",
+    )
+
+
+def _advice(move: Move) -> str:
+    """Returns how to follow or withdraw the move after the command has ended."""
+    command = f"pgctl upgrade {move.cluster.scope}"
+    in_place = " --in-place" if move.plan.method == IN_PLACE else ""
+    options = "--back" if move.plan.is_rollback else f"--to {move.plan.to}{in_place}"
+    advice = f"If `pgctl list` shows it as under way, `{command} {options}` follows it."
+    if move.plan.revocable:
+        advice += f" Until the other version takes over, `{command} --cancel` withdraws it."
+    return advice
+
+
+def cancel(context: CommandContext, before: Cluster) -> ExitCode:
+    """Cancels the move, and waits until all members follow the leader again. Raises PgctlError if the move came first."""
+    cancelled = before.upgrade
+    subject = title(before.scope, cancelled)
+    advice = "`pgctl list` shows whether it is still under way."
+    context.outbox.begin(Change(f"the cancellation of {subject}", True, advice, Premises.of(before)))
+    runner = Runner(context, before)
+    request = Request(operations.CANCEL, DryRun(dry_run=False))
+    _send(context, runner, request, f"cancel {subject}", lambda plan: not plan.open or plan.fault != "")
+    plan = _await(runner, partial(_why_not_ended, cancelled)).upgrade
+    if plan.to == cancelled.to and plan.step == Step.DONE:
+        context.outbox.settle(Outcome.REFUSED)
+        raise PgctlError(f"the cancellation came too late: {before.scope} runs PostgreSQL {cancelled.to}")
+    context.outbox.settle(Outcome.DONE)
+    latest = _await(runner, _why_not_following, lambda seen: {line: line for line in major.describe_cancellation(seen.keys)})
     context.print_message(f"{before.scope} runs as before.")
-    return outcome.confirm(context, current)
-
-
-def _phases(current: Cluster, requested: UpgradePlan) -> Iterable[str]:
-    """Returns the phases of the requested upgrade. Ignores another plan, such as the one that a failed rollback leaves."""
-    return major.describe(current.upgrade, current) if current.upgrade.to == requested.to else ()
-
-
-def _resume_command(scope: str, requested: UpgradePlan) -> str:
-    """Returns the command that follows this upgrade or rollback again after an interruption."""
-    if requested.is_rollback:
-        return f"pgctl upgrade {scope} --back"
-    in_place = " --in-place" if requested.method == IN_PLACE else ""
-    return f"pgctl upgrade {scope} --to {requested.to}{in_place}"
+    return outcome.confirm(context, latest)
 
 
 def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[MemberResult]:
     """Gives up the rollback, and has every member remove what it keeps of former versions."""
-    if cluster.upgrade.keeper and cluster.upgrade.step == Step.DONE:
+    if cluster.upgrade.keeper:
         cluster = _end_rollback(context, cluster)
     plan = cluster.upgrade
     # Extensions are not updated while a rollback is possible. So do it now, also if the rollback was given up earlier.
     if plan.step == Step.DONE and plan.rollback_step and not plan.is_rollback:
-        for line in post_upgrade.run(cluster, login, context.warn, statistics=False):
+        for line in post_upgrade.run(context, cluster, login, context.warn, statistics=False):
             context.print_message(line)
+    context.outbox.begin(Change(REMOVAL, advice=major.finish_advice(cluster.scope), premises=Premises.of(cluster)))
     results = member_operations.send(context, cluster.members, operations.FINISH, None)
     return [
         result.with_sentence_if(RequestOutcome.DONE, f"The upgrade is finished on {result.member}: {result.text}.")
@@ -191,22 +247,17 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
 
 def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
     """Gives up the rollback, and waits until its member is a standby of the new version. Raises PgctlError."""
-    plan = cluster.upgrade
-    result = _send_request(context, cluster, operations.FINISH, None)
-    if result.outcome not in SUCCESSFUL:
-        raise PgctlError(f"{cluster.leader_name} did not give up the rollback", detail=result.text)
-    context.sent_requests.append(f"giving up the rollback: {plan.keeper} gets PostgreSQL {plan.to} all the same")
-    context.print_message(f"{plan.keeper} is cloned from {cluster.leader_name}, and becomes a standby.")
+    keeper = cluster.upgrade.keeper
+    context.outbox.begin(Change(END_OF_ROLLBACK, True, major.finish_advice(cluster.scope), Premises.of(cluster)))
+    runner = Runner(context, cluster)
+    request = Request(operations.FINISH, None)
+    _send(context, runner, request, "give up the rollback", lambda plan: plan.rollback_step == Step.GIVEN_UP)
+    context.print_message(f"{keeper} is cloned from {cluster.leader_name}, and becomes a standby.")
 
-    def is_keeper_a_standby(current: Cluster) -> bool:
-        has_plan = current.upgrade.to > 0
-        is_rollback_given_up = has_plan and current.upgrade.keeper == ""
-        return is_rollback_given_up and plan.keeper not in major.not_yet_following(current)
+    def why_no_standby(latest: Cluster) -> str | None:
+        is_given_up = latest.upgrade.rollback_step == Step.GIVEN_UP
+        return None if is_given_up and keeper not in major.not_yet_following(latest) else f"{keeper} is not a standby yet"
 
-    latest = context.read_until(cluster.scope, context.deadline(LONGEST), is_keeper_a_standby, _POLL_INTERVAL)
-    if not is_keeper_a_standby(latest):
-        raise PgctlError(
-            f"{plan.keeper} is not a standby yet", hint="`pgctl list` shows why; then run the same command again."
-        )
-    context.sent_requests.clear()
+    latest = _await(runner, why_no_standby)
+    context.outbox.settle(Outcome.DONE)
     return latest

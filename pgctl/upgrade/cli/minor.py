@@ -4,7 +4,7 @@ Each member restarts once all others are healthy. The leader is the last, and fi
 The plan follows from the servers' current state, so the next run continues an interrupted one.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
@@ -12,7 +12,7 @@ from pgctl.cli.session import Login
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.members.member import Member, State
 from pgctl.model.overview import agent_advice, forecast
-from pgctl.model.overview.announcement import Announcement
+from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.stored.cluster import Cluster
@@ -33,6 +33,11 @@ class InstalledSoftware(NamedTuple):
     """Each member's report, or why it gave none. Agents from before 1.0 that pgctl can restart are not asked for one."""
     agents: OutdatedAgents
     """The agents that run another release of pgctl than the one installed on their host."""
+
+    @property
+    def unreported(self) -> tuple[str, ...]:
+        """The members that have not said which binaries they have."""
+        return tuple(name for name, host in self.hosts.items() if isinstance(host, str))
 
     @property
     def outdated_servers(self) -> tuple[str, ...]:
@@ -62,10 +67,15 @@ class Plan(NamedTuple):
         return tuple(member.name for member in self.members)
 
 
-def make_plan(picture: Picture, installed: InstalledSoftware) -> Plan:
-    """Returns which members must restart because their server or agent is outdated, and what prevents that."""
+def make_plan(picture: Picture, installed: InstalledSoftware, announced: Collection[str] | None = None) -> Plan:
+    """Returns which members must restart because their server or agent is outdated, and what prevents that.
+
+    Once some members are `announced`, no other one is restarted, and each stays in the plan until it is known to be current.
+    """
     cluster = picture.cluster
     outdated_names = {*installed.outdated_servers, *agents.restartable(installed.agents)}
+    if announced is not None:
+        outdated_names = {*outdated_names, *installed.unreported} & set(announced)
     outdated_members = [member for member in cluster.members if member.name in outdated_names]
     restart_order = tuple(sorted(outdated_members, key=lambda member: (member.name == cluster.leader_name, member.name)))
     blockers = (
@@ -174,6 +184,8 @@ def forecast_upgrade(cluster: Cluster, plan: Plan, installed: InstalledSoftware)
     restart_forecast = forecast.of_restart(cluster, plan.members, unready={}, moves=True)
     agent_hosts = [name for name in plan.names if name in agents.restartable(installed.agents)]
     agent_steps = []
+    costs = (*restart_forecast.costs, *(Cost(agents.restart_title(name)) for name in agent_hosts))
     if agent_hosts:
         agent_steps.append(f"On {show_list(agent_hosts)} the agent will restart too, while its server is a standby.")
-    return restart_forecast._replace(action="upgrade", steps=(*restart_forecast.steps, *agent_steps), problems=plan.blockers)
+    steps = (*restart_forecast.steps, *agent_steps)
+    return restart_forecast._replace(action="upgrade", steps=steps, problems=plan.blockers, costs=costs)

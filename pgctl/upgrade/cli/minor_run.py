@@ -7,15 +7,16 @@ The runner takes each step through three methods: `precondition` says whether th
 `end` is asked until the outcome is known. A `Wait` means "ask again", and a `Turn` is the step's result.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar
 
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations, outcome
 from pgctl.cli.operations.leader_restart import RestartBySwitchover
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Step, Wait
+from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Step, TimeUp, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.session import Login
@@ -30,8 +31,10 @@ _HEALTHY_WITHIN = 120.0
 """After a restart the members have so many seconds to become healthy, which includes streaming and catching up."""
 
 
-def run(context: CommandContext, cluster: Cluster, installed: InstalledSoftware, login: Login) -> list[MemberResult]:
-    """Restarts each member in turn and prints the result. Stops at the first failure."""
+def run(
+    context: CommandContext, cluster: Cluster, installed: InstalledSoftware, announced: Collection[str], login: Login
+) -> list[MemberResult]:
+    """Restarts each of the `announced` members in turn and prints the result. Stops at the first failure."""
     runner = Runner(context, cluster)
 
     def report_and_read_again(turn: Turn) -> None:
@@ -41,7 +44,11 @@ def run(context: CommandContext, cluster: Cluster, installed: InstalledSoftware,
             installed = minor.read_installed(context, runner.seen.keys, login)
 
     def choose_step(seen: Observation, earlier_turns: Sequence[Turn]) -> Step[Turn] | None:
-        return next_step(installed, login, seen, earlier_turns)
+        plan = minor.make_plan(seen.picture, installed, announced)
+        if seen.keys.leader_name in plan.names and cluster.leader_name not in announced:
+            blocker = f"{seen.keys.leader_name} has become the leader, and no switchover was announced"
+            plan = plan._replace(blockers=(*plan.blockers, blocker))
+        return next_step(plan, installed, login, seen, earlier_turns)
 
     turns = runner.run(choose_step, report_and_read_again)
     if turns:
@@ -49,13 +56,14 @@ def run(context: CommandContext, cluster: Cluster, installed: InstalledSoftware,
     return _merge_results_by_member([turn.result for turn in turns])
 
 
-def next_step(installed: InstalledSoftware, login: Login, seen: Observation, turns: Sequence[Turn]) -> Step[Turn] | None:
+def next_step(
+    plan: minor.Plan, installed: InstalledSoftware, login: Login, seen: Observation, turns: Sequence[Turn]
+) -> Step[Turn] | None:
     """Returns the step that restarts the next member, or None after the last one or after a failure.
 
     If both the server and the agent of a member are outdated, the server is restarted first and by itself, because that
     restart checks whether the new binaries start.
     """
-    plan = minor.make_plan(seen.picture, installed)
     if not plan.members or any(turn.result.outcome not in SUCCESSFUL for turn in turns):
         return None
     member = plan.members[0]
@@ -63,7 +71,7 @@ def next_step(installed: InstalledSoftware, login: Login, seen: Observation, tur
     later_members = plan.names[1:]
     if member.name == seen.keys.leader_name:
         return UpgradeLeader(member, options, turns, later_members, blockers=plan.blockers)
-    if member.name in installed.outdated_servers:
+    if member.name in (*installed.outdated_servers, *installed.unreported):
         return UpgradeStandby(member, options, turns, later_members, blockers=plan.blockers)
     return UpgradeAgent(
         member, options, turns, later_members, blockers=plan.blockers, agent=installed.agents[member.name], login=login
@@ -83,12 +91,13 @@ class _UpgradeStep(RestartServer):
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         name = self.member.name
-        if seen.store_error is not None:
-            raise seen.store_error
+        if seen.store_error is not None:  # it waits for the DCS, and then skips the member
+            return super().precondition(seen)
         problems = minor.health_problems(seen.picture)
         # After an earlier turn the members get some time to recover, before their problems block this one.
-        if self.earlier and problems and (wait := _wait_for_health(seen, "; ".join(problems))):
-            return wait
+        if self.earlier and problems:
+            reason = "; ".join(problems)
+            return _wait_for_health(seen, reason).or_else(Turn.skipped(name, reason))
         if self.blockers:
             return Turn.skipped(name, "; ".join(self.blockers))
         turns_of_member = [turn for turn in self.earlier if turn.result.member == name]
@@ -113,8 +122,8 @@ class UpgradeStandby(_UpgradeStep):
         if not has_restarted:
             return restart_state
         if (problem := _why_not_healthy(seen, name)) is not None:
-            failed_turn = Turn(MemberResult(name, RequestOutcome.FAILED, f"restarted, but {problem}"))
-            return _wait_for_health(seen, problem) or failed_turn
+            unconfirmed = MemberResult(name, RequestOutcome.UNKNOWN, f"restarted, but {problem}")
+            return _wait_for_health(seen, problem).or_else(Turn(unconfirmed))
         text = "restarted, and streams again" if seen.picture.members[name].streams else "restarted"
         return Turn(MemberResult(name, RequestOutcome.DONE, text, sentence=f"The server on {name} was {text}."))
 
@@ -128,6 +137,10 @@ class UpgradeAgent(_UpgradeStep):
     login: Login = field(kw_only=True)
     max_earlier_turns: ClassVar[int] = 1
     """The member's server may have had a turn already."""
+
+    def change(self, seen: Observation) -> Change:
+        advice = f"`pgctl status {seen.keys.scope}` shows which release it runs."
+        return super().change(seen)._replace(title=agents.restart_title(self.member.name), is_followed=True, advice=advice)
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         refusal = agents.request_restart(context, seen.keys, self.member, self.agent, self.login)
@@ -151,7 +164,7 @@ class UpgradeAgent(_UpgradeStep):
             )
         if problem is not None:
             text = f"{problem}. On its host: journalctl -u {agent_advice.unit(seen.keys, name)}"
-            return _wait_for_health(seen, problem) or Turn(MemberResult(name, RequestOutcome.FAILED, text))
+            return _wait_for_health(seen, problem).or_else(Turn(MemberResult(name, RequestOutcome.UNKNOWN, text)))
         sentence = f"The agent on {name} runs the installed release now."
         return Turn(MemberResult(name, RequestOutcome.DONE, "its agent runs the installed release", sentence=sentence))
 
@@ -167,9 +180,8 @@ def _why_not_healthy(seen: Observation, name: str) -> str | None:
     return None if seen.answer(name).answered and streams_if_expected else f"{name} does not stream"
 
 
-def _wait_for_health(seen: Observation, problem: str) -> Wait | None:
-    """Returns the wait for the problem to end, or None once the time for that is over."""
-    return seen.wait("health", problem, _HEALTHY_WITHIN, distances=outcome.replay_lags(seen)).or_else(None)
+def _wait_for_health(seen: Observation, problem: str) -> Wait | TimeUp:
+    return seen.wait("health", problem, _HEALTHY_WITHIN, distances=outcome.replay_lags(seen))
 
 
 def _merge_results_by_member(results: Sequence[MemberResult]) -> list[MemberResult]:

@@ -3,13 +3,21 @@
 Source: PostgreSQL 18, pg_upgrade (Post-upgrade processing) and vacuumdb --analyze-in-stages.
 """
 
+import math
 from collections.abc import Callable, Iterator
 
+from pgctl.cli.changes.record import Change, Outcome
+from pgctl.cli.context import CommandContext
 from pgctl.cli.session import Login, Session, SqlError
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.pg_syntax import quoted
+from pgctl.primitives.errors import TimeIsUp
 from pgctl.upgrade.cli import read
 
+STATISTICS = "the planner's statistics"
+ANALYZE_COMMAND = "`vacuumdb --all --analyze-in-stages`"
+
+_QUERY_TIMEOUT = 60.0
 _DATABASES = "SELECT datname FROM pg_catalog.pg_database WHERE datallowconn AND datname <> 'template0' ORDER BY 1"
 _VERSION = "SELECT current_setting('server_version_num')::int / 10000"
 _OLD_EXTENSIONS = """SELECT name FROM pg_catalog.pg_available_extensions
@@ -25,9 +33,15 @@ _KEEPS_STATISTICS_SINCE = 18
 
 
 def run(
-    cluster: Cluster, login: Login, warn: Callable[[str], None], *, extensions: bool = True, statistics: bool = True
+    context: CommandContext,
+    cluster: Cluster,
+    login: Login,
+    warn: Callable[[str], None],
+    *,
+    extensions: bool = True,
+    statistics: bool = True,
 ) -> Iterator[str]:
-    """Updates the extensions and analyzes the tables of every database, and yields a line for each step.
+    """Updates the extensions and analyzes the tables of every database, and yields a line for each step. Raises TimeIsUp.
 
     After an SQL error it calls `warn` with what the operator has left to do. With `extensions=False` the extensions keep
     their versions, because a former major version that follows for a rollback does not have the new ones.
@@ -35,33 +49,47 @@ def run(
     connect = read.leader_connector(cluster, login)
     try:
         with connect("postgres") as session:
-            databases = [str(row[0]) for row in session.run(_DATABASES).rows]
-            ((major,),) = session.run(_VERSION).rows
+            databases = [str(row[0]) for row in session.run(_DATABASES, context.budget(_QUERY_TIMEOUT)).rows]
+            ((major,),) = session.run(_VERSION, context.budget(_QUERY_TIMEOUT)).rows
         if extensions:
             for database in databases:
-                yield from _update_extensions(connect, database)
+                yield from _update_extensions(context, connect, database)
         if statistics:
-            yield from _analyze_in_stages(connect, databases, int(str(major)))
+            yield from _analyze_in_stages(context, connect, databases, int(str(major)))
     except SqlError as error:
-        todo = "Run `vacuumdb --all --analyze-in-stages`" if statistics else "Run ALTER EXTENSION ... UPDATE"
+        if context.seconds_until_timeout() <= 0:
+            raise TimeIsUp("--timeout has expired", detail=error.message) from None
+        todo = f"Run {ANALYZE_COMMAND}" if statistics else "Run ALTER EXTENSION ... UPDATE"
         warn(f"{'extensions and statistics' if statistics else 'extensions'} are left to you: {error}. {todo}.")
 
 
-def _analyze_in_stages(connect: Callable[[str], Session], databases: list[str], major: int) -> Iterator[str]:
+def _analyze_in_stages(
+    context: CommandContext, connect: Callable[[str], Session], databases: list[str], major: int
+) -> Iterator[str]:
     stages = _ANALYZE_STAGES[-1:] if major >= _KEEPS_STATISTICS_SINCE else _ANALYZE_STAGES
+    context.outbox.begin(Change(STATISTICS, has_steps=True))
     for quality, settings in stages:
         for database in databases:
             with connect(database) as session:
-                session.run(settings)
-                session.run("ANALYZE")
+                session.run(settings, context.budget(_QUERY_TIMEOUT))
+                _run_change(context, session, "ANALYZE")
         yield f"ANALYZE has gathered {quality} statistics for the planner."
+    context.outbox.settle(Outcome.DONE)
 
 
-def _update_extensions(connect: Callable[[str], Session], database: str) -> Iterator[str]:
+def _update_extensions(context: CommandContext, connect: Callable[[str], Session], database: str) -> Iterator[str]:
     with connect(database) as session:
-        for (extension,) in session.run(_OLD_EXTENSIONS).rows:
+        for (extension,) in session.run(_OLD_EXTENSIONS, context.budget(_QUERY_TIMEOUT)).rows:
+            subject = f"extension {extension} in the database {database}"
+            context.outbox.begin(Change(f"the update of the {subject}", advice="psql's \\dx shows the version."))
             try:
-                session.run(f"ALTER EXTENSION {quoted(str(extension))} UPDATE")
-                yield f"The extension {extension} in the database {database} was updated."
+                _run_change(context, session, f"ALTER EXTENSION {quoted(str(extension))} UPDATE")
+                yield f"The {subject} was updated."
             except SqlError as error:
-                yield f"The extension {extension} in the database {database} could not be updated: {error}"
+                yield f"The {subject} could not be updated: {error}"
+
+
+def _run_change(context: CommandContext, session: Session, sql: str) -> None:
+    """Runs a statement for as long as --timeout allows. Raises SqlError, OutcomeUnknown and TimeIsUp."""
+    seconds = context.seconds_until_timeout()
+    session.run_change(context.outbox, sql, 0.0 if seconds == math.inf else seconds)

@@ -9,17 +9,16 @@ from collections.abc import Sequence
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations, settings_operations
-from pgctl.cli.output import prompt
 from pgctl.cli.session import Login, Session, SqlError
 from pgctl.model.settings.proxy_setting import POOLER_PORT, WRITE_PORT
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import UsageError
 from pgctl.primitives.units import show_list
 from pgctl.rest import schema
 from pgctl.setup.cli import proxy_members
 from pgctl.setup.proxy.behaviours import Behaviour
 from pgctl.upgrade import outdated
 
+CHANGE = "the change of the proxies"
 _ADMIN_DATABASE = "pgbouncer"
 """The virtual database of PgBouncer's admin console."""
 _ANSWER_WITHIN = 5.0
@@ -76,26 +75,10 @@ def describe_changes(changes: Sequence[Behaviour]) -> tuple[str, ...]:
     return tuple(f"{change.setting}: {change.effect}" for change in changes)
 
 
-def ask_consent(context: CommandContext, changes: Sequence[Behaviour], *, force: bool) -> bool:
-    """Names the changes, and returns whether to make them. Without a yes the rest of the upgrade continues."""
-    context.print_message("This release has changes to the proxies that clients can notice:")
-    context.warn(*describe_changes(changes))  # as a warning, so that --quiet does not hide it
-    try:
-        if not force:
-            prompt.confirm("Change the proxies?")
-    except (prompt.Declined, UsageError):
-        context.print_message(
-            "The proxies stay as they are, and `pgctl upgrade` will ask again. "
-            "To decide on one change, run `pgctl edit-config -s NAME=on`, or `NAME=off`."
-        )
-        return False
-    return True
-
-
 def turn_on(context: CommandContext, scope: str, changes: Sequence[Behaviour]) -> None:
     """Turns these behaviours on in the settings, and waits until the hosts' proxies have them. Raises PgctlError."""
     cluster = context.read_cluster(scope)
     names = [change.setting for change in changes]
-    settings_operations.change(context, cluster, dict.fromkeys(names, True), "a change of the proxies")
+    settings_operations.change(context, cluster, dict.fromkeys(names, True), CHANGE)
     context.print_message(f"The cluster's settings have {show_list(names)} turned on now.")
     proxy_members.wait_for_behaviours(context, cluster, names)

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import Step, UpgradePlan
-from pgctl.model.overview.announcement import Announcement, WritesWait
+from pgctl.model.overview.announcement import Announcement, Cost, WritesWait
 from pgctl.model.overview.forecast import pooler_steps
 from pgctl.model.stored.cluster import Cluster
 from pgctl.upgrade.host_report import HostReport
@@ -69,7 +69,15 @@ def forecast(cluster: Cluster, may_clone: Collection[str] = ()) -> Announcement:
         problems.append(cluster_view.rollback_state(cluster) or _NO_ROLLBACK_MEMBER)
     if blocker := assignment.strict_mode_blocker(cluster, copies, plan.keeper):
         problems.append(blocker)
-    return Announcement("return", steps, WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, tuple(problems))
+    cloned = [member.name for member in cluster.members if member.name != plan.keeper]
+    costs = clone_costs(cloned, has_standby_soon=bool(copies))
+    return Announcement("return", steps, WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, tuple(problems), costs=costs)
+
+
+def clone_costs(names: Collection[str], *, has_standby_soon: bool = True) -> tuple[Cost, ...]:
+    """Returns the costs of giving these members the data of another version."""
+    without_standby = () if has_standby_soon else (Cost("that no member can take over until a clone is done"),)
+    return (*(Cost(f"a new clone for {name}") for name in sorted(names)), *without_standby)
 
 
 def _rollback_steps(cluster: Cluster, copies: Collection[str]) -> tuple[str, ...]:
@@ -107,6 +115,5 @@ def forecast_fallback(cluster: Cluster) -> Announcement:
         "Sequences are moved past the values in their columns. Materialized views may be stale.",
         f"If {plan.new_primary} returns, its data are set aside, and it becomes a standby.",
     )
-    return Announcement(
-        "return", steps, WritesWait(f"Writes will resume when {plan.leader} is promoted."), f"The cluster loses {loss}."
-    )
+    writes = WritesWait(f"Writes will resume when {plan.leader} is promoted.")
+    return Announcement("return", steps, writes, f"The cluster loses {loss}.", costs=(Cost(f"the loss of {loss}"),))

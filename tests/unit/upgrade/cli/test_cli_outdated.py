@@ -4,9 +4,7 @@ import os
 import shutil
 import subprocess
 import time
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -18,29 +16,7 @@ from pgctl.upgrade.cli import minor
 from pgctl.upgrade.outdated import AgentRelease
 from tests.unit.agent import site
 from tests.unit.cli.fake_cluster import FakeCluster
-from tests.unit.upgrade.cli.installations import installed, restarts
-
-
-def reports(cluster: FakeCluster, name: str, **own: object) -> None:
-    answers = cluster.agent(name).answers
-    answers["GET", "/patroni"] = (200, {**answers["GET", "/patroni"][1], "pgctl": own})
-
-
-def updated(cluster: FakeCluster, *names: str, problem: str = "") -> list[str]:
-    """These agents run 1.0.0 beside an installed 1.1.0; the list fills with those that restart."""
-    done: list[str] = []
-    for name in names:
-
-        def answer(body: Mapping[str, Any], name: str = name) -> tuple[int, object]:
-            running = "1.1.0" if name in done else "1.0.0"
-            if not body.get("dry_run"):
-                done.append(name)
-                reports(cluster, name, version="1.1.0", installed="1.1.0")
-            return 200, AgentRelease(running, "1.1.0", problem)._asdict()
-
-        reports(cluster, name, version="1.0.0", installed="1.1.0")
-        cluster.agent(name).answers["POST", "/restart-agent"] = answer
-    return done
+from tests.unit.upgrade.cli.installations import installed, reports, restarts, updated
 
 
 def test_status_names_outdated_agents_and_servers_and_stays_healthy(prod: FakeCluster) -> None:

@@ -1,28 +1,23 @@
 """upgrade: what is read becomes findings, each with its way and its remedy."""
 
 import json
-from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName, RejectedParameter
 from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.primitives.errors import Failure
-from pgctl.upgrade import operations
-from pgctl.upgrade.cli import checks, command, databases, etcd, major, major_run
+from pgctl.upgrade.cli import checks, command, databases, etcd, major
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import PLUGINS_PARAMETER, HostReport, write_host_report
 from pgctl.upgrade.objects import Method
-from pgctl.upgrade.operations import Upgrade
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster
-from tests.unit.upgrade.cli.installations import ASKED, installed, restarts
+from tests.unit.upgrade.cli.installations import ASKED, etcd_installed, installed, restarts
 
 GB = 1024**3
 HOST = HostReport("/pg/17/bin", 170005, ("/pg/17/bin",), 9 * GB, True, {"hstore": "1.8"}, pg_upgrade="", fixed="")
@@ -371,22 +366,6 @@ def test_consumers_that_the_new_programs_would_not_serve_are_named(prod: FakeClu
     assert "edit-config prod -p output_plugin_libraries=pgoutput,test_decoding,wal2json" in refused.stderr, refused.output
 
 
-def etcd_installed(cluster: FakeCluster, leader: str, *, cured: bool = True, **problem: str) -> list[str]:
-    """Each host has etcd 3.5, and 3.4 runs; the list fills with those that restart it."""
-    done: list[str] = []
-    for name in ("a", "b", "c"):
-
-        def answer(body: Mapping[str, Any], name: str = name) -> tuple[int, object]:
-            if not body.get("dry_run"):
-                done.append(name)
-            running = "3.5.16" if name in done and cured else "3.4.23"
-            older = tuple({"a", "b", "c", "w"} - set(done))
-            return 200, EtcdHost("3.5.16", running, name == leader, problem.get(name, ""), older)._asdict()
-
-        cluster.agent(name).answers["POST", "/restart-etcd"] = answer
-    return done
-
-
 def test_etcd_restarts_after_the_servers_and_its_leader_last(prod: FakeCluster) -> None:
     installed(prod, "b")
     done = etcd_installed(prod, "a")
@@ -536,43 +515,6 @@ def test_who_can_make_room_for_the_new_version_gets_it() -> None:
     hosts = {"a": HOST, "b": replace(HOST, fixed="a volume"), "c": replace(HOST, fixed=None)}
     assert major.assign(three, replace(CLEAR, hosts=hosts)) == ("c", ())
     assert checks.obstacles(replace(CLEAR, hosts=hosts)) == ()
-
-
-class Waiting:
-    """A command's context whose store shows these clusters, one after another; each wait takes a second."""
-
-    read_until = CommandContext.read_until
-
-    def __init__(self, *readings: Cluster) -> None:
-        self.readings, self.clock, self.time = list(readings), self, 0.0
-
-    def now(self) -> float:
-        return self.time
-
-    def deadline(self, seconds: float) -> float:
-        return self.time + seconds
-
-    def time_left(self, deadline: float, most: float) -> float:
-        return min(most, deadline - self.time)
-
-    def read_cluster(self, scope: str) -> Cluster:
-        return self.readings.pop(0) if len(self.readings) > 1 else self.readings[0]
-
-    def wait_for_change(self, cluster: Cluster, longest: float) -> None:
-        self.time += 1
-
-
-@pytest.mark.parametrize(("back_after", "waited"), [(0, 0), (2, 2), (99, 15)])
-def test_a_standby_whose_primary_was_just_restarted_is_waited_for(
-    monkeypatch: pytest.MonkeyPatch, back_after: int, waited: int
-) -> None:
-    leader, away, back = member("a", "primary", 1), member("b", "replica", 1), member("b", "replica", 1, "streaming")
-    context = Waiting(*[state(leader, away)] * back_after, state(leader, back))
-    asked = []
-    accepted = member_operations.MemberResult("a", member_operations.RequestOutcome.DONE)
-    monkeypatch.setattr(major_run, "_send_request", lambda *request: asked.append(context.time) or accepted)
-    major_run.request_change(context, state(leader, back), operations.UPGRADE, Upgrade(17, new_primary="b"))
-    assert asked == [waited]
 
 
 def test_only_a_standby_on_the_new_timeline_counts_as_back() -> None:
