@@ -26,5 +26,5 @@ def test_the_drop_in_supervises_the_agent_as_its_own_unit_does() -> None:
         set(re.findall(r"(?m)^\w+=.*", (ROOT / "systemd" / name).read_text(encoding="utf-8")))
         for name in ("pgctl-agent.service", "pgctl.conf")
     )
-    of_the_team = {"Description", "Wants", "After", "WantedBy", "User", "Group", "ExecReload", "RuntimeDirectoryMode"}
+    of_the_team = {"Description", "Wants", "After", "WantedBy", "User", "Group", "RuntimeDirectoryMode"}
     assert {line.partition("=")[0] for line in own - drop_in} == of_the_team | {"ExecStart", "TimeoutStopSec"}
