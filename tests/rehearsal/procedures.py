@@ -13,7 +13,7 @@ from typing import NamedTuple
 from pgctl.verdict.alerts import TROUBLE_DELAY_S
 from tests.docs.pages import blocks
 from tests.hosts.shell import Failed, wait_for
-from tests.rehearsal import hosts, pages
+from tests.rehearsal import hosts, pages, restores
 from tests.rehearsal.pages import HOSTS, LAPTOP, STAGING, Section
 from tests.rehearsal.reader import Reader
 
@@ -249,6 +249,68 @@ def recover_cluster(stage, section):
     stage.may_lose_since = restore_table(stage, section)
 
 
+def restore_database(stage, section):
+    """The rows that the clients write into `shop` meanwhile must stay."""
+    hosts.sql("db1", "CREATE DATABASE reports OWNER shop")
+    hosts.sql("db1", "CREATE TABLE totals AS SELECT generate_series(1, 1000)", "reports")
+    time.sleep(1)
+    stage.instead = {pages.TARGET: time.strftime('--to "%Y-%m-%d %H:%M:%S"', time.gmtime())}
+    time.sleep(1)
+    hosts.sql("db1", "DROP DATABASE reports")
+    stage.play(section.commands)
+    if hosts.sql("db1", "SELECT count(*) FROM totals", "reports") != "1000":
+        raise Failed("the database reports is not whole")
+    hosts.sql("db1", "DROP DATABASE reports")
+
+
+def move_data(stage, section):
+    """The files must be moved, and not replaced by a clone. As the primary, the member must archive from the new place."""
+    hosts.run("db3", "mkdir -p /mnt/data && mount -t tmpfs -o mode=755 disk /mnt/data")
+    hosts.run("db3", "runuser -u postgres -- touch /var/lib/postgresql/data/own")
+    stage.play(section.commands)
+    hosts.run("db3", f"test -e {hosts.sql('db3', 'SHOW data_directory')}/own && test ! -e /var/lib/postgresql/data")
+    hosts.run("db1", "pgctl switchover --force --candidate db3")
+
+
+def move_wal(stage, section):
+    """It continues `move_data`. The link must outlast a clone."""
+    hosts.run("db3", "mkdir -p /mnt/wal && mount -t tmpfs -o mode=755 disk /mnt/wal")
+    stage.play(section.commands)
+    hosts.run("db1", "pgctl reinit db3 --force --wait")
+    if hosts.run("db3", "realpath /mnt/data/postgresql/data/pg_wal").strip() != "/mnt/wal/postgresql/pg_wal":
+        raise Failed("the clone has its pg_wal elsewhere")
+    stage.await_healthy()
+    hosts.run("db1", "pgctl switchover --force --candidate db3")
+
+
+def new_passphrase(stage, section):
+    """The new passphrase must restore all archived rows."""
+    before = stage.noted("passphrase")
+    stage.play(section.commands)
+    if stage.noted("passphrase") == before:
+        raise Failed("the passphrase is the same")
+    restores.check(stage)
+
+
+def stolen_host(stage, section):
+    """The repositories whose passphrase the host knew must get nothing once the backups are disabled."""
+    stage.has_fault = True
+    new_host("db3")
+    disable, *rotations, enable = section.commands
+
+    def stored():
+        return {path: path.stat().st_mtime for path in (stage.outside / "objects").rglob("*") if path.is_file()}
+
+    stage.play([disable])
+    before = stored()
+    stage.play(rotations)
+    stage.give_clients_the_ca()
+    stage.play([enable])
+    if written := [path for path, _ in stored().items() - before.items() if "prod-3" not in path.parts]:
+        raise Failed(f"a former repository has got {written[0]}")
+    hosts.run("db3", f"{hosts.run('db1', 'pgctl token new 2>/dev/null').strip()} --yes")
+
+
 def staging_copy(stage, section):
     """The page's cron job must bring production's later changes, and drop those of the copy."""
     new_host(STAGING)
@@ -363,11 +425,14 @@ ORDER = {
     "restart-cron": restart_from_cron,
     "move-primary": as_printed,
     "reboot": patch_and_reboot,
-    "replace-member": replace_member,
+    "move-data": move_data,
+    "move-wal": move_wal,
+    "replace-member": replace_member,  # db3 has its data in the usual place again
     "remove-member": remove_member,
     "add-member": add_member,
     "backup-now": as_printed,
     "restore-table": restore_table,
+    "restore-database": restore_database,
     "pitr": recover_cluster,
     None: as_printed,  # those with any other name
     "restart-agent": restart_agent,
@@ -380,6 +445,8 @@ ORDER = {
     "new-release": new_release,
     "minor-upgrade": minor_upgrade,
     "major-upgrade": major_upgrade,
+    "new-passphrase": new_passphrase,  # these two are last, because the other pages name the first repository
+    "stolen-host": stolen_host,
 }
 
 

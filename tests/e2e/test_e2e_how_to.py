@@ -1,0 +1,82 @@
+"""Steps of the how-to that can lose data, and that the rehearsal's three hosts cannot play."""
+
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.backups import data_dir
+from tests.e2e.editing import edit
+from tests.e2e.writer import Writer
+
+pytestmark = [pytest.mark.e2e, pytest.mark.store("sqlite")]
+
+AS_BY_SETUP = {"synchronous_mode": True, "failsafe_mode": True}
+
+
+def run(cluster, *words):
+    done = cluster.pgctl(*words)
+    assert done.returncode == 0, done
+
+
+def stop_agent(cluster, name):
+    cluster.signal_agent(name, signal.SIGTERM)
+    cluster.agents[name].wait(timeout=60)
+
+
+@pytest.mark.parametrize("nodes", [1, pytest.param(2, marks=pytest.mark.slow)])
+def test_members_are_renamed_while_their_servers_run(build, nodes):
+    """docs/how-to/members.md#rename-the-only-member"""
+    cluster = build(nodes=nodes, settings=AS_BY_SETUP).start()
+    cluster.wait_settled()
+    servers = [cluster.server(name) for name in cluster.names]
+    with Writer(cluster) as writer:
+        for name in cluster.names:
+            run(cluster, "pause", "--wait")
+            edit(cluster.plan, name, lambda file: file.update(name=f"new_{file['name']}"))
+            stop_agent(cluster, name)
+            cluster.end_lease(name)  # which lasts for minutes here
+            cluster.start_agent(name)
+            cluster.wait("it has its new name", lambda name=name: cluster.member(f"new_{name}") is not None)
+            cluster.wait("it is the leader", lambda: cluster.leader() == "new_pg1")
+            run(cluster, "resume", "--wait")
+            run(cluster, "forget", name, "--yes")
+            writer.wait_more(5)
+        if nodes > 1:
+            synchronous = "SELECT application_name FROM pg_stat_replication WHERE sync_state = 'sync'"
+            cluster.wait("commits wait for the new name", lambda: cluster.query("pg1", synchronous) == [("new_pg2",)])
+    assert writer.failed == 0
+    assert [cluster.server(name) for name in cluster.names] == servers
+
+
+@pytest.mark.slow  # test_e2e_bad_input.py and test_e2e_emptied_dcs.py show its two halves
+@pytest.mark.expiry  # with an empty DCS, the member first waits for two leases
+def test_after_a_rebuild_the_cluster_continues_with_the_chosen_data(build, tmp_path):
+    """Both rows of docs/how-to/troubleshooting.md#system-id-mismatch-the-data-belong-to-another-cluster"""
+    cluster = build(nodes=2, settings=AS_BY_SETUP).start()
+    cluster.query("pg1", "CREATE TABLE old ()")
+    for name in ("pg2", "pg1"):
+        stop_agent(cluster, name)
+    rebuilt = data_dir(cluster, "pg1")
+    rebuilt.rename(tmp_path / "old-pg1")
+    initdb = [Path(cluster.plan.bin_dir, "initdb"), "--no-sync", "--auth=trust", "--username=postgres", rebuilt]
+    subprocess.run(initdb, check=True, capture_output=True)
+    passwords = cluster.plan.passwords
+    roles = (
+        f"ALTER ROLE postgres PASSWORD '{passwords['superuser']}'\n"
+        f"CREATE ROLE replicator LOGIN REPLICATION PASSWORD '{passwords['replication']}'\n"
+    )
+    single_user = [Path(cluster.plan.bin_dir, "postgres"), "--single", "-D", rebuilt]
+    subprocess.run(single_user, input=roles, text=True, check=True, capture_output=True)
+    cluster.start_agent("pg1")
+    assert cluster.agents["pg1"].wait(timeout=60) != 0
+    assert "this data directory belongs to another cluster" in cluster.log("pg1")
+
+    run(cluster, "remove", cluster.plan.scope, "--yes")
+    cluster.start_agent("pg1")
+    assert cluster.wait_leader() == "pg1"
+    data_dir(cluster, "pg2").rename(tmp_path / "old-pg2")
+    cluster.start_agent("pg2")
+    cluster.wait_healthy()
+    assert cluster.query("pg2", "SELECT to_regclass('old')") == [(None,)]
