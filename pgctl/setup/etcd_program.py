@@ -77,6 +77,6 @@ def restart(config: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
             new_report = _probe(config, clock)
             if is_restarted and new_report.running == report.installed and not new_report.problem:
                 return new_report
-    raise PgctlError(
+    raise OutcomeUnknown(
         f"etcd {report.installed} is not up after {_START_TIMEOUT:.0f} s", hint="On that host: journalctl -u pgctl-etcd."
     )

@@ -24,7 +24,7 @@ from pgctl.agent.api.routes import HttpRequest
 from pgctl.agent.api.validation import request as validation
 from pgctl.agent.api.waits import Steps, Turns, Wait
 from pgctl.agent.api.wire import Wire
-from pgctl.agent.shared.command_queue import Refused, Reply
+from pgctl.agent.shared.command_queue import INTERNAL_ERROR, Refused, Reply
 from pgctl.primitives.units import Instant
 from pgctl.rest import schema
 
@@ -111,7 +111,7 @@ class Connection:
             raise
         except Exception:
             log.exception("an unexpected error kept %s %s from being answered", self._head.method, self._head.path)
-            reply = Reply(500, "internal error: the member's log has the details")
+            reply = INTERNAL_ERROR
         self._is_closing = True
         return reply
 

@@ -234,6 +234,8 @@ class RequestHandler:
         try:
             forward = partial(member_calls.forward, self._services, request, requester)
             return (yield from self._run_in_lane(Lane.FORWARDING, forward, member_calls.FORWARD_TIMEOUT + 1))
+        except Refused:  # the time is up, and the call may have left
+            return Reply(503, f"{request.for_member} has not answered in time; {ApiAnswer.MAY_STILL_HAPPEN}")
         finally:
             self._forwarding_turns.release()
 

@@ -40,8 +40,7 @@ def forward(services: SharedServices, request: HttpRequest, requester: Requester
     try:
         answer = services.client.call(call, budget=FORWARD_TIMEOUT)
     except PgctlError as error:
-        detail = f": {error.detail}" if error.detail else ""
-        return Reply(503, f"{error}{detail}")
+        return Reply.of_error(503, error)
     return Reply(answer.status, answer.text)
 
 

@@ -18,7 +18,7 @@ from pgctl.agent.commands.member_requests import MemberRequests, WithdrawableJob
 from pgctl.agent.commands.restart_schedule import RestartSchedule
 from pgctl.agent.reload import Reloaded
 from pgctl.agent.shared import premise_check
-from pgctl.agent.shared.command_queue import Command, Refused, Reply
+from pgctl.agent.shared.command_queue import INTERNAL_ERROR, Command, Refused, Reply
 from pgctl.agent.shared.handlers import Handler, Handlers
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Applied, Rejected
@@ -32,7 +32,7 @@ from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.premises import Premises
-from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import operations, schema
 from pgctl.rest.operation import Document
@@ -139,7 +139,7 @@ class CommandExecutor:
             reply = _error_reply(error)
         except Exception:
             log.exception("an unexpected error in %s", operation.path)
-            reply = Reply(500, "internal error: the member's log has the details")
+            reply = INTERNAL_ERROR
         if reply is not None:
             command.reply(reply)
 
@@ -224,8 +224,8 @@ class CommandExecutor:
             # If the request names only a site, one of that site's members becomes its candidate.
             request = sites.with_candidate(cluster, request, statuses)
         outcome = self.write_request(cluster, request)
-        if not isinstance(outcome, Applied):
-            return Reply(503, "failed to write failover key into DCS")
+        if not isinstance(outcome, Applied):  # without a reason, Patroni's text would leave the outcome open
+            return Reply(503, f"{ApiAnswer.REQUEST_NOT_CONFIRMED}: another request was stored or ended meanwhile")
         if is_scheduled:
             return Reply(202, "Switchover scheduled")
         return self.await_new_leader(command, request, cluster.leader_name)
@@ -397,8 +397,6 @@ def _error_reply(error: PgctlError) -> Reply:
     """Returns the reply to a command that has failed with this error."""
     if isinstance(error, StoreUnreachable):
         return Reply(503, f"the DCS cannot be reached: {error}")
-    if isinstance(error, OutcomeUnknown):
-        return Reply(503, f"the DCS did not answer, the outcome is not known: {error}")
     return Reply.of_error(400 if isinstance(error, ConfigError) else 503, error)
 
 

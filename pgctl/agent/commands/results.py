@@ -2,8 +2,9 @@
 
 from pgctl.agent.reload import Reloaded
 from pgctl.agent.shared.command_queue import Reply
+from pgctl.ha.failover import failover_requests
 from pgctl.ha.types.view import JobState, View
-from pgctl.model.members.member import Role
+from pgctl.model.members.member import Role, State
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import Instant
@@ -27,6 +28,10 @@ def switchover_reply(view: View, close_reason: str, request: FailoverRequest, fo
     if leader == former_leader:
         if cluster.failover_request is not None:
             return None  # the request is still open
+        # A request that another member has deleted does not call back a leader that is already stopping for it.
+        is_stopping = cluster.leader_member is not None and cluster.leader_member.state in (State.STOPPING, State.STOPPED)
+        if not close_reason and (is_stopping or failover_requests.is_handing_over(view)):
+            return None
         return Reply(503, f"{failure}: {close_reason}" if close_reason else failure)
     member = cluster.leader_member
     if member is None or (cluster.settings.standby_cluster is None and member.role != Role.PRIMARY):

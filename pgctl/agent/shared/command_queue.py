@@ -9,9 +9,10 @@ from dataclasses import dataclass, field
 from typing import Any, Generic
 
 from pgctl.agent.shared.wakeup import Wakeup
+from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.premises import Premises
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.errors import NoReply, OutcomeUnknown, PgctlError
 from pgctl.primitives.units import Instant
 from pgctl.rest import schema
 from pgctl.rest.operation import Operation, Q
@@ -35,10 +36,19 @@ class Reply:
 
     @classmethod
     def of_error(cls, status: int, error: PgctlError) -> "Reply":
-        """Returns a reply with the error as its text. A header has the error's parts as JSON, for `pgctl` to read."""
+        """Returns a reply with the error as its text. A header has the error's parts as JSON, for `pgctl` to read.
+
+        An error that leaves open whether something was done gets 503 and says so, because a client takes any other text for
+        a refusal.
+        """
         fields = json_values.dump(error.failure._asdict())
         headers = {schema.FAILURE: fields} if len(fields) <= _MAX_FAILURE_HEADER_BYTES else {}
+        if isinstance(error, OutcomeUnknown | NoReply):
+            return cls(503, f"{ApiAnswer.OUTCOME_UNKNOWN}: {error.with_hint}", headers=headers)
         return cls(status, error.with_hint, headers=headers)
+
+
+INTERNAL_ERROR = Reply(500, f"internal error, so {ApiAnswer.OUTCOME_UNKNOWN}: the member's log has the details")
 
 
 class Refused(Exception):

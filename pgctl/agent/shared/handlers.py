@@ -12,6 +12,7 @@ from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.agent.shared.services import SharedServices
 from pgctl.ha import premises
 from pgctl.ha.types.view import View
+from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.failsafe import Ping
 from pgctl.primitives.units import Instant, Wall
 from pgctl.rest.operation import A, Operation, Q
@@ -30,7 +31,7 @@ class TimeLimit(NamedTuple):
     """If a command has no reply after `seconds`, the client gets 503 with `text`, in which `{}` stands for the seconds."""
 
     seconds: float
-    text: str = "no answer within {} seconds; the request may still be carried out"
+    text: str = f"no answer within {{}} seconds; {ApiAnswer.MAY_STILL_HAPPEN}"
 
     @property
     def reply(self) -> Reply:

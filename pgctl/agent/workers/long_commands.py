@@ -6,7 +6,7 @@ from collections import defaultdict
 from functools import partial
 
 from pgctl.agent.shared import premise_check
-from pgctl.agent.shared.command_queue import JSON, Command, Refused, Reply
+from pgctl.agent.shared.command_queue import INTERNAL_ERROR, JSON, Command, Refused, Reply
 from pgctl.agent.shared.handlers import Handler
 from pgctl.agent.shared.services import SharedServices
 from pgctl.model.values import json_values
@@ -58,5 +58,5 @@ class LongCommands:
                 reply = Reply.of_error(403 if isinstance(error, RequestRefused) else 503, error)
             except Exception:
                 log.exception("an unexpected error in %s", command.operation.path)
-                reply = Reply(500, "internal error: the member's log has the details")
+                reply = INTERNAL_ERROR
             command.reply(reply)

@@ -23,7 +23,7 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import Configuration
 from pgctl.model.settings.proxy_setting import MEMBER_PORT, POOLER_PORT
 from pgctl.model.values import addresses, json_values
-from pgctl.primitives.errors import PgctlError, RequestRefused
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
 from pgctl.setup import admission, ca, etcd_program, host, operations, renewal
 from pgctl.setup.operations import Rotate
@@ -104,7 +104,7 @@ class _Rotation:
         deadline = clock.now() + _APPLY_TIMEOUT
         while (problem := find_problem()) is not None:
             if clock.now() > deadline or self._services.tasks.stopped():
-                raise PgctlError(problem, hint="On that host: journalctl -u pgctl-agent -u pgctl-proxy.")
+                raise OutcomeUnknown(problem, hint="On that host: journalctl -u pgctl-agent -u pgctl-proxy.")
             clock.sleep(_POLL_INTERVAL)
 
     def _reload(self, is_applied: Callable[[Configuration], bool] = lambda _: True) -> None:
