@@ -76,6 +76,8 @@ def obtain(
         context.warn(f"the cluster has changed while the question waited: {reasons}")
     if always_shows_steps:
         context.print_message(*proposal.announcement.lines)
+    elif any(cost.amount for cost in proposal.announcement.costs):  # data is known to be lost
+        context.warn(proposal.announcement.loss)
     context.warn(*proposal.announcement.warnings)
     return _proceed(context, proposal)
 

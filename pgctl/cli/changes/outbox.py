@@ -69,12 +69,14 @@ class Outbox:
         """
         outer = self._enclosing
         self.begin(Change(title, has_steps=True))
-        entry = self._enclosing = self.entries[-1]
+        entry = self.entries[-1]
+        self._enclosing = entry
         try:
             yield
             entry.seen_outcome = Outcome.DONE
         finally:
-            self._current = self._enclosing = outer
+            self._enclosing = outer
+            self._current = outer
 
     def forget(self) -> None:
         """Drops the record of the requests so far, which have turned out to be no change."""

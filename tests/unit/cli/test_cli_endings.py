@@ -142,3 +142,11 @@ def test_the_document_of_an_interrupted_command_calls_its_outcome_unknown(prod):
     run = run_command(prod, "restart b --force -f json", Run("SIGTERM", 1))
     assert (run.code, json.loads(run.stdout)["result"]) == (3, "outcome unknown")
     assert "requested, and may still happen: the restart of b" in run.stderr
+
+
+@pytest.mark.parametrize("lag", [0, 4096])
+def test_a_forced_failover_warns_of_the_wal_that_it_loses(prod, lag):
+    prod.member("b", lag=lag)
+    prod.agent("a").answers["POST", "/failover"] = hand_over(prod)
+    run = run_command(prod, "failover b --force")
+    assert run.code == 0 and ("will be lost. At present that is 4 kB" in run.stderr) is bool(lag), run
