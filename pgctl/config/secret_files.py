@@ -78,7 +78,10 @@ def _read_secret(path: str) -> str:
         raise ValueError("it is not UTF-8 text")
     if not text.strip():
         raise ValueError("it is empty")
-    return text.removesuffix("\n").removesuffix("\r")
+    secret = text.removesuffix("\n").removesuffix("\r")
+    if "\n" in secret:  # no login would work with it
+        raise ValueError("it has more than one line")
+    return secret
 
 
 def _with_secret(section: Mapping[str, Any], key_path: str, secret: str) -> dict[str, Any]:
