@@ -281,6 +281,18 @@ def test_a_crashed_primary_does_not_head_for_the_timeline_of_its_lost_successor(
     assert beta.sql("SELECT count(*) FROM public.t") == [(2001,)]
 
 
+def test_what_is_given_up_is_counted_across_a_segment_that_a_promotion_has_renamed(pair, tmp_path):
+    alpha, beta = pair
+    (tmp_path / "archive").mkdir()
+    fail_over(alpha, beta, segments_ahead=0)
+    alone = replace(with_archive(alpha.standby_conf(beta), tmp_path / "archive"), upstream=None)
+    alpha.server.start(alone, deadline=soon())
+    assert promoted(alpha, timeline=3) == 3
+    alpha.sql("INSERT INTO public.t VALUES (4)")
+    alpha.sql("CHECKPOINT")
+    assert alpha.server.own_wal(beta.upstream(), Seconds(60)).commits == 2
+
+
 @pytest.mark.parametrize("segments_ahead", [0, 2])
 def test_a_false_history_of_another_program_is_seen_through(pair, segments_ahead):
     """The leader has no segment of the timeline that its history claims to have gone through."""

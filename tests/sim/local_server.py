@@ -14,7 +14,7 @@ from typing import Any, Self
 from pgctl.model.event_history.events import LostWal
 from pgctl.model.failover.holdups import CHECKPOINT_STEP
 from pgctl.model.members.member import FailedStart
-from pgctl.model.server import permissions
+from pgctl.model.server import history_files, permissions
 from pgctl.model.server.clone_plan import ClonePlan
 from pgctl.model.server.hot_pages import Region
 from pgctl.model.server.permissions import Permission, Removal
@@ -31,7 +31,6 @@ from pgctl.model.server.server_config import (
 from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
 from pgctl.model.server.serving import Cause
 from pgctl.model.stored.drains import Closing, Sessions
-from pgctl.model.wal import history_files
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.process import serving

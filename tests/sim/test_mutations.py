@@ -19,9 +19,9 @@ from pgctl.ha.replication import foreign_timeline
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, HoldLease, RefuseRequest, StartJob, WriteSync
 from pgctl.ha.types.jobs import Rebuild, StartStandby, Stop
+from pgctl.model.server import history_files
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.failsafe import Ping, Promise
-from pgctl.model.wal import history_files
 from tests.sim import generators, modes
 from tests.sim.generators import LEADER, Act, Plan
 from tests.sim.history import run

@@ -20,7 +20,7 @@ from pgctl.model.server.server_state import Postmaster
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
-from pgctl.postgresql.config import config_files
+from pgctl.postgresql.config import config_files, recovery_target
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.process.progress import STARTUP, ProgressDeadline
@@ -38,11 +38,16 @@ _SIGNAL_FILE = "promote"
 
 def history_to_restart_with(instance: Instance, lsn: Lsn | None) -> TimelineHistory | None:
     """Returns the standby's true history if a promotion would now write a false one, or else None. Raises ServerError."""
+    if not cluster_timelines.may_await_later_timeline(instance, lsn):
+        return None  # the usual case, which is told quickly because clients wait
+    control = controldata.read(instance)
+    if control is None or recovery_target.target_time(instance.data_dir):
+        return None  # a point-in-time recovery has chosen its own timeline
 
     def is_archived(segment: str) -> bool:
         return reserved_timelines.is_archived(instance, config_files.restore_command(instance), segment)
 
-    return cluster_timelines.history_for_promotion(instance, lsn, is_archived)
+    return cluster_timelines.history_for_promotion(instance, control, is_archived)
 
 
 def promote(

@@ -186,7 +186,6 @@ class Probe:
         control = controldata.read(self._instance) if is_down else controldata.read_if_possible(self._instance)
         if is_down and control is None:
             return ServerState(Phase.UNREADABLE, problem=self._why_unreadable())
-        timeline = control.checkpoint_timeline if is_down and control else None
         has_crashed = is_down and control is not None and control.state in ("in production", "in crash recovery")
         logs_hint_bits = control is not None and (control.checksums or control.wal_log_hints)
         wal_end = self._find_wal_end(control) if phase in (Phase.DOWN, Phase.STARTING) else None
@@ -196,11 +195,11 @@ class Probe:
             control=control,
             version=files.known_major(self._instance.data_dir) * 10000,
             system_identifier=control.system_identifier if control else None,
-            timeline=timeline,
+            timeline=control.last_timeline if is_down and control else None,
             wal_end=wal_end,
             next_record_end=waldump.next_record_end(self._instance, wal_end) if wal_end else None,
             wal_written_at=segments.last_write(self._instance) if has_crashed else None,
-            checkpoint_timeline=timeline,
+            checkpoint_timeline=control.checkpoint_timeline if is_down and control else None,
             redo_lsn=control.redo_lsn if control else None,
             can_rewind=self._can_rewind(logs_hint_bits),
             problem=problem or (self._describe_wal_wait() if phase is Phase.STARTING else ""),

@@ -10,7 +10,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import rewind_undo
 from pgctl.postgresql.process import controldata, rewinding
 from pgctl.postgresql.sql.connection import NoAnswer
-from pgctl.postgresql.wal import resets, same_log, waldump
+from pgctl.postgresql.wal import cluster_timelines, resets, same_log, waldump
 from pgctl.postgresql.wal import timeline_history as timeline_histories
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
@@ -57,9 +57,11 @@ def own_wal(instance: Instance, source: Upstream, deadline: Instant) -> LostWal 
     if control is None:
         return None
     source_history = timeline_histories.remote(instance, source, control.system_identifier, deadline)
-    local_history = timeline_histories.local(instance, control.last_timeline) or TimelineHistory(control.last_timeline)
+    timeline = cluster_timelines.end_of_wal(instance, control).timeline
+    local_history = timeline_histories.local(instance, timeline) or TimelineHistory(timeline)
+    ranges = timelines.diverged_ranges(local_history, source_history)
     parts = [
-        waldump.measure_own_branch(instance, part, deadline)
-        for part in timelines.diverged_ranges(local_history, source_history)
+        waldump.measure_own_branch(instance, part, [later.timeline for later in ranges[index + 1 :]], deadline)
+        for index, part in enumerate(ranges)
     ]
     return LostWal(sum(part.size for part in parts), sum(part.commits or 0 for part in parts)) if parts else None

@@ -249,7 +249,9 @@ class Server:
         # A streaming standby gets the history files from its upstream. One that is about to start, or that follows only an
         # archive, needs them from the DCS.
         if conf.standby and (conf.archive_timeline or not reload):
-            cluster_timelines.write_history_files(self._instance, controldata.read(self._instance), conf.timelines)
+            has_target = bool(recovery_target.target_time(self._instance.data_dir))
+            control = controldata.read(self._instance)
+            cluster_timelines.write_history_files(self._instance, control, conf.timelines, has_recovery_target=has_target)
         if changed and reload:
             if conf.standby:
                 physical_slots.try_create_on_upstream(self.configured(conf), conf.upstream)

@@ -8,8 +8,8 @@ last checkpoint, would say nothing about the WAL after it.
 A primary that was restored to stale data may also continue its timeline. A standby that has more of that timeline than the
 primary has written then has WAL that the primary lost.
 
-The other server's history may also be false, if pgctl did not promote it (`model.wal.history_files`). That server then has
-no segment of the local timeline, so a missing segment does not show that the two agree.
+The other server's history may also be false, if pgctl did not promote it (`model.server.history_files`). That server then
+has no segment of the local timeline, so a missing segment does not show that the two agree.
 
 Source: PostgreSQL 15, xlogrecord.h, pg_rewind.c (findCommonAncestorTimeline).
 """

@@ -12,6 +12,7 @@ import re
 import struct
 import sys
 from bisect import bisect_left
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -72,17 +73,31 @@ def dump(
     )
 
 
-def measure_own_branch(instance: Instance, wal_range: WalRange, deadline: Instant) -> LostWal:
+def measure_own_branch(
+    instance: Instance, wal_range: WalRange, later_timelines: Sequence[int], deadline: Instant
+) -> LostWal:
     """Counts the bytes and commits in a range of WAL that only this server has. Raises ServerError.
 
     The caller counts them before anything repairs or replaces the data. Comparing LSNs would not be enough: the last LSN of
-    a crashed server is unknown, and WAL also grows without commits.
+    a crashed server is unknown, and WAL also grows without commits. `later_timelines` followed that of the range here.
     """
-    result = dump(instance, wal_range.timeline, wal_range.begin, deadline, "--stats=record", until=wal_range.end)
+    timeline = _timeline_of_files(instance, wal_range, later_timelines)
+    result = dump(instance, timeline, wal_range.begin, deadline, "--stats=record", until=wal_range.end)
     lost_wal = _parse_statistics(result.lines)
     if lost_wal is None:
         raise ServerError("could not count the WAL that only this server has", detail=result.quote)
     return lost_wal
+
+
+def _timeline_of_files(instance: Instance, wal_range: WalRange, later_timelines: Sequence[int]) -> int:
+    """Returns a timeline whose segments have the whole range. Raises ServerError, as a part would give too low a count.
+
+    A promotion copies its segment to the new timeline, and a server that archives renames the former one.
+    """
+    for timeline in (wal_range.timeline, *later_timelines):
+        if wal_range.end is None or segments.end_of_files(instance, timeline, wal_range.begin) >= wal_range.end:
+            return timeline
+    raise ServerError(f"a segment of timeline {wal_range.timeline} is missing")
 
 
 def _parse_statistics(lines: tuple[str, ...]) -> LostWal | None:

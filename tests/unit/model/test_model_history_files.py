@@ -2,9 +2,10 @@
 
 import pytest
 
+from pgctl.model.server import history_files
 from pgctl.model.server.server_config import KnownTimelines
 from pgctl.model.server.server_state import WalEnd
-from pgctl.model.wal import history_files, timelines
+from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Switch, TimelineHistory, WalRange
 
