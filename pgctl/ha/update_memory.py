@@ -21,7 +21,7 @@ from pgctl.ha.failover import (
 from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress, upstreams
 from pgctl.ha.reporting import downtime, exhaustion, leader_loss, own_events
 from pgctl.ha.slots import logical_slots, lost_slots, wanted_slots
-from pgctl.ha.sync import candidates, evidence, host_loss, next_step, release, slow
+from pgctl.ha.sync import candidates, evidence, host_loss, namesakes, next_step, release, slow
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 
@@ -51,6 +51,7 @@ OBSERVERS: tuple[Observer, ...] = (
     failover_requests.observe,
     failover_requests.observe_handover,
     preferred.observe,
+    namesakes.observe,
     evidence.observe,
     next_step.observe,
     candidates.observe,

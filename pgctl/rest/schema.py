@@ -190,11 +190,13 @@ def _wal_sender(sender: Sender) -> WalSender:
     return WalSender(
         usename="",
         application_name=sender.name,
-        client_addr=None,
+        client_addr=sender.client_addr,
         state=sender.state,
         sync_state="",
         sync_priority=0,
         flush_lsn=sender.flush_lsn,
+        pid=sender.pid,
+        slot=sender.slot,
     )
 
 

@@ -13,7 +13,7 @@ from enum import StrEnum
 from functools import partial
 from typing import NamedTuple
 
-from pgctl.model.failover import hazards, promotion_losses, sync_eligibility
+from pgctl.model.failover import ambiguous_names, hazards, promotion_losses, sync_eligibility
 from pgctl.model.failover.promotion_losses import Kind, Loss
 from pgctl.model.overview import agent_advice
 from pgctl.model.overview.pictures import Source
@@ -160,6 +160,8 @@ def _observe_sync_standby(reading: Reading) -> Observation:
     cluster = reading.picture.cluster
     if not cluster.settings.synchronous:
         return fails("replication is asynchronous")
+    if ambiguous_names.voids_sync(cluster, reading.leader_answer):
+        return fails("another receiver has the name of a synchronous standby")
     is_standby_listed = cluster.synchronous and bool(cluster.sync.standbys)
     has_sync_standby = is_standby_listed and not promotion.primary_with_only_copy(reading)
     return HOLDS if has_sync_standby else fails("no standby is synchronous")
@@ -281,7 +283,9 @@ def no_candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if cluster.leader_name is None or observe(CANDIDATE, reading).seen is not Seen.FAILS:
         return
     problem = f"no member could take over from {cluster.leader_name}"
-    follows = (("standby", ANY_MEMBER),)  # any finding of the check `standby` explains this one, and hides it
+    # Any finding of the check `standby` explains this one, and hides it. So does a name that cannot be synchronous.
+    ambiguous = (("standby-name", name) for name in reading.outcome.blockers if cluster.settings.synchronous)
+    follows = (("standby", ANY_MEMBER), *ambiguous)
     if len(cluster.members) < 2 and not membership.silent_members(cluster):
         remedy = f"{agent_advice.how_to_start(cluster, '', reading.answers)}. {accepted.how_to_accept(reading, 'successor')}"
         yield Finding(problem, "it is the only member", remedy, severity=Severity.WARNING, follows=follows)

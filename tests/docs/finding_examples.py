@@ -72,6 +72,10 @@ def answering(name, **changes) -> Reading:
     )
 
 
+_TWO_NAMED_DB2 = [
+    {"name": "db2", "state": "streaming", "client_addr": HOSTS["db2"], "pid": 4711, "slot": "db2"},
+    {"name": "db2", "state": "streaming", "client_addr": "198.51.100.2", "pid": 4725, "slot": ""},
+]
 _AGENTS_LINES = (("ExecStart", "pgctl-agent"), ("KillMode", "process"), ("Restart", "always"))
 _AGENTS_UNIT = LocalUnit(Unit("pgctl-agent", _AGENTS_LINES, True, True), is_own=True)
 _PATRONIS_UNIT = Unit("patroni", (("EnvironmentFile", "-/etc/patroni_env.conf"), ("LimitNOFILE", "65536")))
@@ -224,6 +228,10 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     ),
     "quorum": (consul("db1"), consul("db2", "db3"), consul("db2")),
     "store-mismatch": (read(dcs=_CONSUL_OF_FIVE),),
+    "standby-name": tuple(
+        read(cluster(settings=Settings(synchronous_mode=mode)), own={"db1": {"senders": _TWO_NAMED_DB2}})
+        for mode in (SyncMode.ON, SyncMode.OFF)
+    ),
     "local-commits": (
         read(
             cluster(

@@ -6,9 +6,11 @@ The judge is a client that writes all the time: what it was told is committed mu
 import logging
 import signal
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
+import psycopg2
 import pytest
+from psycopg2.extras import PhysicalReplicationConnection
 
 from pgctl.postgresql.process import os_processes
 from tests.e2e.cluster import Cluster
@@ -90,6 +92,23 @@ def test_strict_mode_holds_commits_back_until_somebody_confirms(build: Build) ->
         cluster.start_agent(leader)
         writer.wait_more(20)
     assert writer.lost() == ()
+
+
+def test_a_member_whose_name_another_receiver_uses_is_not_synchronous(build: Build) -> None:
+    """Both come from one address. The other standby takes its place, and it returns when the name is its own again."""
+    cluster = build(settings={"synchronous_mode": "quorum"}).start()
+    cluster.wait("both standbys are published", synchronous(cluster, 2))
+    leader, (doubled, other) = cluster.wait_leader(), cluster.replicas()
+    ((lsn,),) = cluster.query(leader, "SELECT pg_current_wal_flush_lsn()")
+    login = {"user": "replicator", "password": cluster.plan.passwords["replication"], "application_name": doubled.upper()}
+    port = cluster.plan.node(leader).port
+    receiver = psycopg2.connect(host="127.0.0.1", port=port, connection_factory=PhysicalReplicationConnection, **login)
+    with closing(receiver):
+        receiver.cursor().start_replication_expert(f"START_REPLICATION {lsn}")
+        cluster.wait("only the other is synchronous", lambda: synchronous(cluster, 1)() and standbys(cluster) == (other,))
+        connections = (f"(pid {receiver.get_backend_pid()}, no slot)", f", slot {doubled})")
+        cluster.wait("status names both", lambda: all(each in cluster.pgctl("status").stdout for each in connections))
+    cluster.wait("both standbys are published again", synchronous(cluster, 2))
 
 
 @contextmanager

@@ -34,7 +34,7 @@ def confirming(draw: st.DrawFn) -> RequiredStandbys:
     return RequiredStandbys(names, draw(st.integers(1, len(names)))) if names else RequiredStandbys()
 
 
-standings = st.builds(CurrentSync, published(), confirming(), st.just(frozenset()), some)
+standings = st.builds(CurrentSync, published(), confirming(), st.just(frozenset()), some, ambiguous=st.just(False))
 
 
 @st.composite
@@ -70,7 +70,7 @@ class World:
             self.now = self.now._replace(published=step)
         else:
             self.commits |= set(holders_of(step))
-            self.now = self.now._replace(required=step, proven=frozenset())
+            self.now = self.now._replace(required=step, proven=frozenset(), ambiguous=False)
         assert not promises_too_much(self.now.published, self.commits), (step, self)
         voters, names = self.now.published.voters, self.now.required.names
         assert voters <= names or names <= voters, (step, self)
@@ -106,6 +106,14 @@ def test_the_goal_is_reached_from_any_state_in_a_few_steps(now: CurrentSync, dat
         assert step is None or isinstance(step, PublishedVoters), "first of all it promises less"
         now = now._replace(published=PublishedVoters())
     settle(World(now), goal)
+
+
+@given(standings.filter(lambda now: now.required.names), st.data())
+def test_an_ambiguous_name_withdraws_every_promise_until_it_is_replaced(now: CurrentSync, data: st.DataObject) -> None:
+    """The other receiver has confirmed a commit that no standby has."""
+    doubled = data.draw(st.sampled_from(sorted(now.required.names)))
+    goal = data.draw(goals(now.streaming - {doubled}))
+    settle(World(now._replace(ambiguous=True), {frozenset()}), goal)
 
 
 @given(st.data())

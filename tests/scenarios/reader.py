@@ -379,6 +379,8 @@ def walsender(draft: Draft, words: Words) -> None:
     state = next((state for state in ("sync", "quorum", "potential") if words.flag(state)), "async")
     number = 1 if state != "async" or words.flag("stale") else 0
     sender = WalSender("replicator", name, words.value("from", "10.0.0.2"), "streaming", state, number, at, at, at)
+    if words.flag("slotless"):
+        sender = replace(sender, slot="")
     draft.server = replace(draft.server, senders=(*draft.server.senders, sender))
 
 

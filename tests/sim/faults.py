@@ -167,6 +167,7 @@ class Injector:
             "late fence": lambda: self._span(node.fence, "late", lasts, 0.25, 0.0),
             modes.FREEZE: lambda: self._freeze_machine(node, lasts),
             modes.STALL: lambda: self._span(node.server, "stalled", lasts, True, False),
+            "namesake": lambda: self._span(self._leading().server, "namesake", lasts, node.name, ""),
             modes.OPEN: lambda: self._open_transaction(node, lasts),
             modes.SLOW_STORE: self._each(lambda each: self._span(each, "slow_store", lasts, min(1.0, act.number / 15), 0.0)),
             modes.SLOW_CHECKPOINT: lambda: self._span(node, "slow_checkpoints", lasts, True, False),

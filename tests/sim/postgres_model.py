@@ -105,6 +105,8 @@ class Server:
     """Its whole machine stands still."""
     stalled: bool = False
     """As a standby it receives and writes, and flushes nothing."""
+    namesake: str = ""
+    """A receiver that is no member streams from it under this member's name, and confirms at once."""
     torn_at: int | None = None
     """Records after which a part of the next one is flushed. Its positions include that part until it crashes."""
     cut_at: int | None = None

@@ -175,7 +175,8 @@ class Replication:
             self._world.record.acknowledged.append((at, waiting.pop(0)[1], server.name))
 
     def _confirmations(self, server: Server) -> dict[str, int]:
-        return {other.name: other.flushed for other in self.followers(server)}
+        of_namesake = {server.namesake: server.flushed} if server.namesake else {}
+        return {other.name: other.flushed for other in self.followers(server)} | of_namesake
 
     # --- who streams from whom --------------------------------------------------------------------------------------
 
@@ -242,8 +243,9 @@ class Replication:
     def senders(self, server: Server) -> tuple[WalSender, ...]:
         """Rows of pg_stat_replication."""
         streaming = {other.name: other for other in self.followers(server)}
+        rows = [*streaming.items(), *([(server.namesake, server)] if server.namesake else [])]
         return tuple(
             WalSender("r", name, None, "streaming", server.names.state(name, streaming), server.names.priority(name),
                       other.end(len(other.wal)), other.end(other.flushed), position(other.flushed))
-            for name, other in streaming.items()
+            for name, other in rows
         )  # fmt: skip

@@ -17,6 +17,7 @@ from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.workers.lease_renewal import LeaseRenewer
 from pgctl.ha.replication import foreign_timeline
 from pgctl.ha.retries import Retries
+from pgctl.ha.sync import namesakes
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, HoldLease, RefuseRequest, StartJob, WriteSync
 from pgctl.ha.types.jobs import Rebuild, StartStandby, Stop
 from pgctl.model.server import history_files
@@ -149,6 +150,12 @@ def standby_returns(seed: int) -> Plan:
         Act(48.0, "failover", "c"),
     )
     return Plan(5.0, "", acts, first="a")
+
+
+def namesake_confirms(seed: int) -> Plan:
+    """Another receiver takes the name of the synchronous standby, which is cut off soon before the leader is lost."""
+    acts = (Act(10.0, "namesake", "c", 12.0), Act(19.0, "cut link", "a", 5.0, "c"), Act(20.0, "lose host", "a", 30.0))
+    return Plan(9.0, "", acts, Mode.SYNCHRONOUS, tags=(("c", "sync_priority", 2), ("b", "nosync", True)), first="a")
 
 
 def with_fast_failover(*acts: Act) -> Plan:
@@ -302,7 +309,12 @@ def takes_checkpoint_for_position(monkeypatch):
     promotes_with_any_target(monkeypatch)
 
 
+def believes_every_name(monkeypatch):
+    monkeypatch.setattr(namesakes, "ambiguous", lambda view: {})
+
+
 MUTATIONS = [
+    (believes_every_name, namesake_confirms, "synchronous commits kept"),
     (takes_checkpoint_for_position, first_primary_returns, "timeline histories are true"),
     (promotes_with_any_target, standby_returns, "timeline histories are true"),
     (ignores_lease, late_start, "promoted only within the lease"),

@@ -169,7 +169,10 @@ def _standby_positions(own_status: PeerStatus) -> tuple[Sender, ...] | None:
     """Returns how far each of this primary's standbys has flushed its WAL. None on a standby, or if that is not known."""
     if not own_status.primary or own_status.senders is None:
         return None
-    return tuple(Sender(sender.application_name, sender.state, sender.flush_lsn) for sender in own_status.senders)
+    return tuple(
+        Sender(sender.application_name, sender.state, sender.flush_lsn, sender.client_addr, sender.pid, sender.slot)
+        for sender in own_status.senders
+    )
 
 
 def _with_server(report: MemberReport, server: ServerState) -> MemberReport:

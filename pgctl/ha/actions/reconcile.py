@@ -218,7 +218,7 @@ def is_server_unchanged(view: View, server: ServerState) -> bool:
 
 def _state_without_positions(server: ServerState) -> tuple[object, ...]:
     """Returns all of the server's state that a leader acts upon, except the WAL positions."""
-    senders = {(sender.application_name, sender.client_addr, sender.state) for sender in server.senders}
+    senders = {(sender.pid, sender.application_name, sender.client_addr, sender.state) for sender in server.senders}
     return (
         server.phase,
         server.postmaster,

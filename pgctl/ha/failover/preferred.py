@@ -70,9 +70,9 @@ def blocker(view: ReadView, member: Member) -> Blocker | None:
     )
     if election_blocker := election.blocker(switchover_election, election.stored_status(member)):
         return election_blocker
-    senders = own_data.status(view).senders_to(member.name)
-    replayed_lsn = max((sender.replay_lsn or Lsn(0) for sender in senders), default=Lsn(0))
-    replay_lag = lag(view.server.lsn or Lsn(0), replayed_lsn)
+    sender = own_data.status(view).sender_to(member.name)
+    replayed_lsn = member.replay_lsn if sender is None else sender.replay_lsn
+    replay_lag = lag(view.server.lsn or Lsn(0), replayed_lsn or Lsn(0))
     return Blocker(Reason.LAG, f"has {show_bytes(replay_lag)} to replay") if replay_lag > MAX_REPLAY_LAG else None
 
 

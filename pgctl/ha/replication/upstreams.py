@@ -52,7 +52,7 @@ def member_as_upstream(view: View, member: Member, *, slot: bool = True) -> Upst
     address = addresses.host_port(member.conn_url or "")
     if address is None:
         return None
-    own_slot = slot_name(view.me) if slot and wanted_slots.uses_slots(view) else None
+    own_slot = slot_name(view.me) if slot and view.settings.uses_slots else None
     host, port = address
     return Upstream(name=member.name, host=host, port=port, slot=own_slot, database=view.host.database)
 

@@ -369,7 +369,7 @@ def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | No
     A standby needs hot_standby_feedback and slot synchronization. A primary needs the standbys that consumers wait for.
     """
     logical = [slot for slot in wanted_slots.permanent(view).values() if slot.type == wanted_slots.LOGICAL]
-    if not logical or not wanted_slots.uses_slots(view) or view.settings.standby_cluster is not None:
+    if not logical or not view.settings.uses_slots or view.settings.standby_cluster is not None:
         return conf
     uses_failover_slots = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
     if not conf.standby:

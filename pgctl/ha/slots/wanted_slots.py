@@ -101,13 +101,9 @@ def should_stream_from_here(view: ReadView, member: Member, *, leading: bool) ->
     return relay is None or not relay.relays_wal
 
 
-def uses_slots(view: View) -> bool:
-    return view.settings.postgresql.get("use_slots", True) is not False
-
-
 def wanted(view: ReadView, *, leading: bool) -> dict[str, WantedSlot]:
     """Returns the slots that should exist here, by name. A member's slot wins over a permanent one of the same name."""
-    if not uses_slots(view):
+    if not view.settings.uses_slots:
         return {}
     names = _wanted_member_slots(view, leading=leading)
     may_be_primary = leading or not view.host.never_leads
@@ -171,7 +167,7 @@ def permanent_logical(view: ReadView) -> dict[str, WantedSlot]:
 
 def permanent_logical_of_primary(view: ReadView) -> dict[str, WantedSlot]:
     """Returns the permanent logical slots that the primary keeps, or that a standby cluster would keep once promoted."""
-    if not uses_slots(view) or not view.settings.slots:
+    if not view.settings.uses_slots or not view.settings.slots:
         return {}
     member_slots = {*owners(view), slot_name(view.me)}
     return {slot.name: slot for slot in _defined_logical_slots(view.settings) if slot.name not in member_slots}

@@ -9,6 +9,8 @@ takes at least three probes of the server, and any change in between starts them
 2. A probe at which every process has taken up the names notes the server's WAL position, the *mark*.
 3. A probe finds that the standby has flushed up to the mark.
 
+An ambiguous name among the names voids the proof of every standby, as its connections may confirm a commit that none has.
+
 Not every process of a server reads its configuration at once. A walsender goes by the names that it has read, which its
 sync_priority shows. Only the checkpointer switches on the waiting for standbys, and it may be busy with a checkpoint. So if
 commits did not wait before, the checkpointer must have been seen idle after the names came into effect.
@@ -17,6 +19,7 @@ Source: PostgreSQL 15, src/backend/replication/syncrep.c (SyncRepUpdateSyncStand
 
 from typing import NamedTuple
 
+from pgctl.ha.sync import namesakes
 from pgctl.ha.sync.planner import Names
 from pgctl.ha.types.view import View
 from pgctl.model.server.server_state import Phase, WalSender
@@ -58,6 +61,9 @@ def observe(view: View) -> SyncEvidence:
         return _after_change(view, previous, server_run)
     if server.problem:  # its state is an old answer, and the names may have changed since
         return previous._replace(switched_on=False, wal_mark=None, proven=frozenset())
+    if lists_ambiguous_name(view):
+        switched_on = previous.switched_on or previous.wal_mark is not None
+        return previous._replace(switched_on=switched_on, wal_mark=None, proven=frozenset())
     if previous.wal_mark is None:
         all_use_names = previous.switched_on or server.checkpointer_idle
         return previous._replace(wal_mark=server.lsn or Lsn(0)) if all_use_names else previous
@@ -96,34 +102,31 @@ def provable(view: View) -> bool:
     return not view.server.problem and (waiting_is_on or view.server.checkpointer_idle)
 
 
+def lists_ambiguous_name(view: View) -> bool:
+    """Returns whether the names in effect let a receiver that is no member confirm commits."""
+    listed = parse_sync_names(view.server.sync_names).names
+    return any(name in member_spellings(view, listed) for name in namesakes.ambiguous(view))
+
+
 def _caught_up(view: View, mark: Lsn) -> frozenset[str]:
     """Returns the listed members that have flushed past the mark, or none while a walsender still uses other names."""
     listed = member_spellings(view, parse_sync_names(view.server.sync_names).names)
-    senders = streaming(view)
     # A sync_priority above 0 means that the names which this walsender has read list its standby.
-    if any(sender.sync_priority > 0 and name not in listed for name, sender in senders.items()):
+    confirming = (sender for sender in view.server.senders if sender.state == "streaming" and sender.sync_priority > 0)
+    if any(member_spelling(view, sender.application_name) not in listed for sender in confirming):
         return frozenset()
     return frozenset(
         name
-        for name, sender in senders.items()
+        for name, sender in streaming(view).items()
         if name in listed and sender.sync_priority > 0 and (sender.flush_lsn or 0) >= mark
     )
 
 
 def streaming(view: View) -> dict[str, WalSender]:
-    """Returns the most advanced walsender of each standby that streams, by the member's name.
-
-    A name under which several hosts stream is left out, because none of them alone has all that is confirmed in that name.
-    """
-    senders_by_name: dict[str, list[WalSender]] = {}
-    for sender in view.server.senders:
-        if sender.state == "streaming":
-            senders_by_name.setdefault(member_spelling(view, sender.application_name), []).append(sender)
-    return {
-        name: max(senders, key=lambda sender: sender.flush_lsn or 0)
-        for name, senders in senders_by_name.items()
-        if len({sender.client_addr for sender in senders}) == 1
-    }
+    """Returns the walsender of each standby that streams, by the member's name. An ambiguous name is left out."""
+    senders = (sender for sender in view.server.senders if sender.state == "streaming")
+    by_name = {member_spelling(view, sender.application_name): sender for sender in senders}
+    return {name: sender for name, sender in by_name.items() if name not in namesakes.ambiguous(view)}
 
 
 def position(view: View, sender: WalSender) -> Lsn | None:

@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync import evidence as sync_evidence
-from pgctl.ha.sync import host_loss, planner, slow
+from pgctl.ha.sync import host_loss, namesakes, planner, slow
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import CurrentSync, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.effects import Answer, EffectOutcome, NudgeStandbys, WriteSync
@@ -175,6 +175,7 @@ def current_sync(view: ReadView) -> CurrentSync:
         proven=view.recall(SyncEvidence).proven,
         streaming=frozenset(sync_evidence.streaming(view)) - host_loss.lost(view),
         provable=sync_evidence.provable(view),
+        ambiguous=sync_evidence.lists_ambiguous_name(view),
     )
 
 
@@ -226,10 +227,16 @@ def _describe(view: ReadView, current: CurrentSync) -> tuple[str, bool]:
     listed = ", ".join(sorted(current.published.voters))
     if returning := sync_candidates.returning(view, current.published):
         return f"commits wait until {', '.join(sorted(returning))} has connected again", False
-    if view.settings.synchronous_mode_strict and not sync_candidates.chosen_names(view):
-        return "no synchronous standby: commits wait for one", True
+    commits_wait = view.settings.synchronous_mode_strict and not sync_candidates.chosen_names(view)
+    state = f"synchronous with {listed}" if listed else "no synchronous standby"
+    if commits_wait:
+        state = "no synchronous standby: commits wait for one"
+    if ambiguous := ", ".join(sorted(namesakes.ambiguous(view).keys() - {view.me})):
+        return f"{state}; another receiver streams under the name {ambiguous}", True
+    if commits_wait:
+        return state, True
     if stalled := ", ".join(sorted(slow.stalled(view))):
         return f"synchronous with {listed or 'no standby'}; connected, but confirming nothing: {stalled}", True
     if too_slow := ", ".join(sorted(slow.standbys(view))):
         return f"synchronous with {listed or 'no standby'}; too slow to confirm: {too_slow}", True
-    return f"synchronous with {listed}" if listed else "no synchronous standby", False
+    return state, False

@@ -24,6 +24,9 @@ Priority mode is the case q = 0: each voter may be promoted alone, so all of S m
   by at least the number of added voters, because whoever wins then has enough votes from the former voters too.
 * Publish no voters, with q = 0. This is always safe, because then only P may win.
 
+Condition 1 assumes that each name in S stands for one server, which is that member's. While that is not so (`ambiguous`),
+nothing overlaps with S, so no voters are published.
+
 Through the last step, any state leads to the goal in three steps, even a broken or interrupted one. Its price is a moment
 without a candidate, so it is taken only where no other way is open. If commits wait for a lost standby anyway, they wait a
 moment longer, until its replacement is proven; one write then exchanges the two. Worked sequences are in
@@ -65,6 +68,8 @@ class CurrentSync(NamedTuple):
     streaming: Names = NONE
     provable: bool = True
     """A standby that catches up can be proven without a long wait."""
+    ambiguous: bool = False
+    """A receiver that is no member can confirm commits under one of the names in effect."""
 
 
 class Goal(NamedTuple):
@@ -91,6 +96,8 @@ def next_step(current: CurrentSync, goal: Goal) -> PublishedVoters | RequiredSta
 
     It returns None at the goal, and while the names in effect have yet to be proven.
     """
+    if current.ambiguous:
+        return PublishedVoters() if current.published.voters else _unless_in_effect(goal.required, current)
     if (current.published, current.required) == goal:
         return None
     if current.published != goal.published and may_publish(goal.published, current):

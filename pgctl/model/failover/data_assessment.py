@@ -89,8 +89,9 @@ def received_lsn(member: PeerStatus, leader: PeerStatus | None) -> Lsn:
 
     The member's own answer is up to a loop_wait old, so the leader's pg_stat_replication may show a later position.
     """
-    senders = leader.senders_to(member.name) if leader else ()
-    return max([member.lsn or Lsn(0), *(sender.flush_lsn or Lsn(0) for sender in senders)])
+    sender = leader.sender_to(member.name) if leader else None
+    flushed = sender.flush_lsn if sender else None
+    return max(member.lsn or Lsn(0), flushed or Lsn(0))
 
 
 def lost_wal_bytes(cluster: Cluster, member: PeerStatus) -> int:

@@ -22,7 +22,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from pgctl.model.event_history.events import BY_AGENT_EXIT
-from pgctl.model.failover import data_assessment, hazards, sync_candidate, sync_eligibility
+from pgctl.model.failover import ambiguous_names, data_assessment, hazards, sync_candidate, sync_eligibility
 from pgctl.model.failover.data_assessment import Assessment, DataState
 from pgctl.model.members.member import Member, MemberName, State, state_phrase
 from pgctl.model.reports.peer_status import PeerStatus
@@ -505,12 +505,13 @@ def _streaming_blockers(cluster: Cluster, leader: PeerStatus, member: PeerStatus
         yield Blocker(Reason.NOT_STREAMING, state_phrase(member.state))
     if member_key is not None and member_key.tags.replicatefrom not in (None, leader.name):
         return  # a cascading standby is not meant to stream from the leader
-    if leader.senders is None:
-        # The primary's pg_stat_replication is unknown, so the standby's member key is believed. That is safe, because the
+    if leader.senders is None or member.name in ambiguous_names.find(cluster, leader.senders):
+        # The primary's pg_stat_replication does not tell, so the standby's member key is believed. That is safe, because the
         # stopped leader still checks that the candidate has all WAL.
         is_connected = membership.is_streaming(member_key)
     else:
-        is_connected = any(sender.state == "streaming" for sender in leader.senders_to(member.name))
+        sender = leader.sender_to(member.name)
+        is_connected = sender is not None and sender.state == "streaming"
     if not is_connected:
         yield Blocker(Reason.NOT_STREAMING, "does not stream from the leader")
 

@@ -29,7 +29,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.model.failover import data_assessment
+from pgctl.model.failover import ambiguous_names, data_assessment
 from pgctl.model.failover import election as elections
 from pgctl.model.failover.election import Assume, Blocker, Election, Reason
 from pgctl.model.members.member import Role, State, slot_name
@@ -106,14 +106,15 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
     blockers = {contender.member.name: contender.blocker for contender in after_fetching}
     winner_lacked_wal = before_fetching[after_fetching.index(winner)].source is not None
     runners_up = (other for other, blocker in blockers.items() if blocker is None and other != name)
+    # `local_commits` means that some commits wait for no standby.
+    all_commits_reach_them = not cluster.local_commits and not ambiguous_names.voids_sync(cluster, election.leader)
     return Outcome(
         blockers,
         candidates=(name, *runners_up),
         source=_source_of_winner(leaderless, winner.member, standbys, lacked_wal=winner_lacked_wal),
         awaited=tuple(member.name for member in winner.awaited),
         behind=lsns.lag(_last_leader_position(election), winner.member.position),
-        # `local_commits` means that some commits wait for no standby.
-        lossless=cluster.synchronous and bool(cluster.sync.standbys) and not cluster.local_commits,
+        lossless=cluster.synchronous and bool(cluster.sync.standbys) and all_commits_reach_them,
     )
 
 

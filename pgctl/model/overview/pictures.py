@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterable, Mapping
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
 
+from pgctl.model.failover import data_assessment
 from pgctl.model.members.member import Member, MemberName, Role, State, slot_name
 from pgctl.model.overview import expectations
 from pgctl.model.overview.expectations import Expected
@@ -22,7 +23,6 @@ from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored import membership, sync
 from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.wal import lsns
-from pgctl.model.wal.lsns import Lsn
 
 if TYPE_CHECKING:  # `pgctl list` in a pipe asks no member, and starts faster without this import
     from pgctl.model.reports.peer_status import PeerStatus
@@ -270,9 +270,7 @@ def _lag_from_answers(cluster: Cluster, standby: PeerStatus, answers: Answers) -
     if standby.name == cluster.leader_name or standby.primary or not standby.lsn:
         return WalLag()
     leader = answers.get(cluster.leader_name or "") or next((answer for answer in answers.values() if answer.primary), None)
-    # The leader's pg_stat_replication may show more than the standby's own answer.
-    flushed = (sender.flush_lsn or Lsn(0) for sender in leader.senders_to(standby.name)) if leader else ()
-    received = max((standby.lsn, *flushed))
+    received = data_assessment.received_lsn(standby, leader)
     at_least = lsns.lag(cluster.status.optime, received)
     if leader is None or not leader.lsn or _has_old_positions(leader):
         return WalLag(at_least=at_least)

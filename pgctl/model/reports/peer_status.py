@@ -10,7 +10,6 @@ from enum import Enum, auto
 from pgctl.model.members.member import State, Tags
 from pgctl.model.reports.member_report import NO_REPORT, MemberReport
 from pgctl.model.server.server_state import WalEnd, WalSender
-from pgctl.model.stored import sync
 from pgctl.model.wal import lsns
 from pgctl.model.wal.history import History
 from pgctl.model.wal.lsns import Lsn
@@ -127,9 +126,10 @@ class PeerStatus:
         is_before_first_cycle = self.report.rule is None and self.report.looked_age_s is not None
         return bool(self.state) and not (is_before_first_cycle and self.state == State.STOPPED)
 
-    def senders_to(self, name: str) -> tuple[WalSender, ...]:
-        """Returns this member's WAL senders that serve the standby with that name."""
-        return tuple(sender for sender in self.senders or () if sync.is_shown_as(name, sender.application_name))
+    def sender_to(self, name: str) -> WalSender | None:
+        """Returns this member's WAL sender for the standby with that name. Of several, none is known to be that one's."""
+        senders = [sender for sender in self.senders or () if sender.confirms_as(name)]
+        return senders[0] if len(senders) == 1 else None
 
     def lacks(self, position: int) -> int:
         """Returns how many bytes of WAL the member lacks up to `position`, which another server has flushed.

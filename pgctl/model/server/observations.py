@@ -35,6 +35,9 @@ class Sender(NamedTuple):
     name: str = ""
     state: str = ""
     flush_lsn: Lsn | None = None
+    client_addr: str | None = None
+    pid: int | None = None
+    slot: str | None = None
 
 
 class Lag(NamedTuple):

@@ -11,6 +11,7 @@ from typing import NamedTuple
 from pgctl.model.members.member import FailedStart, PendingParameter, RejectedParameter
 from pgctl.model.server.observations import Subscription
 from pgctl.model.server.serving import ProbeResult, Wraparound
+from pgctl.model.stored import sync
 from pgctl.model.wal.history import History
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
@@ -138,6 +139,13 @@ class WalSender:
     write_lsn: Lsn | None = None
     flush_lsn: Lsn | None = None
     replay_lsn: Lsn | None = None
+    pid: int | None = None
+    slot: str | None = None
+    """The replication slot that it streams through. It is empty without one, and None if that is unknown."""
+
+    def confirms_as(self, name: str) -> bool:
+        """Returns whether PostgreSQL takes this connection for the standby of that name, now or once it has caught up."""
+        return self.state not in ("startup", "backup") and sync.is_shown_as(name.lower(), self.application_name.lower())
 
 
 @dataclass(frozen=True, slots=True)

@@ -102,6 +102,11 @@ class Settings(NamedTuple):
         return self.failover_site_first
 
     @property
+    def uses_slots(self) -> bool:
+        """Whether each standby streams through a replication slot of its own."""
+        return self.postgresql.get("use_slots", True) is not False
+
+    @property
     def margin(self) -> float:
         """How many seconds before the end of its lease a primary is stopped, if the lease was not renewed."""
         return margin(self.ttl)

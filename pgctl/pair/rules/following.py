@@ -8,7 +8,6 @@ from collections.abc import Mapping
 
 from pgctl.ha import superseded
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.view import ReadView
 from pgctl.model.settings import config_owners, pair_setting, settings_document
 from pgctl.model.settings.pair_setting import OWN_SETTINGS, Pair, Step
@@ -71,7 +70,7 @@ def _standby_cluster_section(view: ReadView, pair: Pair, stored_section: Documen
         # The operator's own keys stay. Those that the agents have set are removed, and added again if still needed.
         values_set_by_agents = (RESTORE_COMMAND, pair_setting.SLOT)
         section = {key: value for key, value in stored_section.items() if value not in values_set_by_agents}
-        section |= leader_section(pair, slot=wanted_slots.uses_slots(view))
+        section |= leader_section(pair, slot=view.settings.uses_slots)
         if _needs_repository(view):
             section["restore_command"] = RESTORE_COMMAND
         return section

@@ -65,8 +65,9 @@ _REPLICATION_FIELDS = """
                     WHERE split_part(item, '=', 1) = 'synchronous_commit'),
   'senders', (SELECT json_agg(json_build_array(coalesce(usename, ''), coalesce(application_name, ''), client_addr,
                               coalesce(state, ''), coalesce(sync_state, ''), coalesce(sync_priority, 0),
-                              write_lsn, flush_lsn, replay_lsn) ORDER BY application_name, pid)
-              FROM pg_stat_replication),
+                              write_lsn, flush_lsn, replay_lsn, pid, coalesce(slot_name, ''))
+                              ORDER BY application_name, pid)
+              FROM pg_stat_replication LEFT JOIN pg_replication_slots ON active_pid = pid AND NOT temporary),
   'checkpointer', (SELECT coalesce(wait_event, 'busy') FROM pg_stat_activity WHERE backend_type = 'checkpointer'),
   'commits_wait', EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep')"""
 """These show whether commits are replicated synchronously. `c` is the row of pg_control_checkpoint().
@@ -227,8 +228,8 @@ def local_commits(state: Mapping[str, Any]) -> str:
 
 
 def senders(rows: list[list[Any]] | None) -> tuple[WalSender, ...]:
-    """Converts the rows of pg_stat_replication. The last three columns are the write, flush and replay LSNs."""
-    return tuple(WalSender(*row[:6], *map(parse_lsn, row[6:])) for row in rows or ())
+    """Converts the rows of pg_stat_replication. Three of the columns are the write, flush and replay LSNs."""
+    return tuple(WalSender(*row[:6], *map(parse_lsn, row[6:9]), *row[9:]) for row in rows or ())
 
 
 def slots(rows: list[Mapping[str, Any]] | None) -> tuple[Slot, ...]:

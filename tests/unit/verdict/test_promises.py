@@ -187,3 +187,53 @@ def test_whatever_denies_a_failover_is_a_finding(condition):
     verdict = judge.judge(DENIED[condition]())
     assert next(each for each in verdict.conditions if each.seen is not Seen.HOLDS).condition.id == condition
     assert not verdict.failover.candidates and verdict.needs_person
+
+
+def with_receivers(cluster, *senders, patroni=False):
+    """The leader a answers with these walsenders."""
+    body = site.answer(cluster.leader_member, cluster, **OBSERVED, senders=senders)
+    body["replication"] = [
+        {"application_name": row["name"], "client_addr": row["client_addr"], "state": row["state"], "sync_state": "sync"}
+        for row in senders
+    ]
+    if patroni:
+        del body["pgctl"]
+        body["patroni"] = {"version": "4.1.0"}
+    reading = read(cluster)
+    return judge.judge(replace(reading, answers=(schema.read_status("a", json.dumps(body)), *reading.answers[1:])))
+
+
+OWN = {"name": "b", "state": "streaming", "client_addr": "192.0.2.2", "pid": 7, "slot": "b"}
+OTHER = {**OWN, "name": "B", "pid": 8, "slot": ""}
+
+
+@pytest.mark.parametrize(
+    ("patroni", "connections"),
+    [
+        (False, "one from 192.0.2.2 (pid 7, slot b) and one from 192.0.2.2 (pid 8, no slot)"),
+        (True, "one from 192.0.2.2 and one from 192.0.2.2"),
+    ],
+)
+def test_a_doubled_name_voids_the_promise_and_is_a_finding(patroni, connections):
+    verdict = with_receivers(healthy(**SYNCHRONOUS), OWN, OTHER, patroni=patroni)
+    (finding,) = verdict.needs_person
+    assert (finding.check, finding.member) == ("standby-name", "b") and finding.problem.endswith(connections)
+    assert not verdict.failover.lossless and "the last commits may be lost" in verdict.failover.text
+
+
+def test_a_receiver_that_is_alone_under_the_name_of_a_member_is_told_by_its_slot():
+    cluster = healthy(**SYNCHRONOUS)
+    assert with_receivers(cluster, OTHER).failover.lossless
+    verdict = with_receivers(site.changed(cluster, "b", replication_state=None), OTHER)
+    assert "standby-name" in checks(verdict) and not verdict.failover.lossless
+
+
+@pytest.mark.parametrize("state", ["startup", "backup"])
+def test_a_connection_that_confirms_nothing_doubles_no_name(state):
+    verdict = with_receivers(healthy(**SYNCHRONOUS), OWN, {**OTHER, "state": state})
+    assert verdict.level is Level.HEALTHY and verdict.failover.lossless
+
+
+def test_without_synchronous_replication_a_doubled_name_is_only_advice():
+    verdict = with_receivers(healthy(), OWN, OTHER)
+    assert verdict.level is Level.HEALTHY and [finding.check for finding in verdict.advice] == ["standby-name"]
