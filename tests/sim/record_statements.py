@@ -93,6 +93,7 @@ class MemberTruth(NamedTuple):
     loop_hangs: bool = False
     has_logical_slot: bool = False
     has_job: bool = False
+    is_drained: bool = False
     has_fault: bool = False
     """A fault is at work on its host, its server, its agent or its links."""
 
@@ -112,7 +113,6 @@ class Truth(NamedTuple):
     is_paused: bool = False
     is_lease_broken: bool = False
     """The DCS has ended the leader's lease early, within the last ttl. It then says that a primary has stopped that runs."""
-    has_drain: bool = False
 
 
 @dataclass(frozen=True, slots=True)

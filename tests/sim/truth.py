@@ -51,14 +51,13 @@ class TruthLog:
         is_broken = any(
             isinstance(each, LeaseEndedEarly) and world.now - each.at < self._ttl for each in world.record.events
         )
-        marks = world.shared_store.rows.get(keys.DRAINS)
-        has_drain = marks is not None and bool(drains.read(marks.value))
-        return Truth(members, self._cycle, self._ttl, _lags(world), etcd_members(world), is_paused, is_broken, has_drain)
+        return Truth(members, self._cycle, self._ttl, _lags(world), etcd_members(world), is_paused, is_broken)
 
     def _state_of(self, node: Any) -> MemberTruth:
         world = self._world
         server = node.server
         missing = max(other.flushed for other in world.servers.values()) - server.flushed
+        marks = world.shared_store.rows.get(keys.DRAINS)
         return MemberTruth(
             phase=server.phase,
             timeline=server.timeline,
@@ -75,6 +74,7 @@ class TruthLog:
             loop_hangs=node.alive and world.now < node.agent.process.held_until.get(LOOP, 0.0),
             has_logical_slot=bool(server.logical),
             has_job=node.alive and node.agent.services.jobs.running is not None,
+            is_drained=marks is not None and node.name in drains.read(marks.value),
             has_fault=node.has_fault
             or server.changes.has_failed
             or bool(node.slow_store or world.cut_links or world.cut_ways),

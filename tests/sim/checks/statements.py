@@ -269,7 +269,7 @@ def _is_sound_and_answers(asked: Questioned, record: Record) -> bool:
     is_open = asked.place.reaches_dcs and not asked.place.closed_ports
     is_reconfigured = any(isinstance(each, ConfigSet) and 0 <= asked.at - each.at <= age for each in record.events)
     drains = (act for act in record.events if isinstance(act, ActBegan) and act.kind == DRAIN)
-    if truth.has_drain or any(act.at <= asked.at <= act.until + 2 * age for act in drains):
+    if any(act.at <= asked.at <= act.until + 2 * age for act in drains):
         return False
     ends = (end for end in record.events if isinstance(end, WritesEnded) and end.at <= asked.at)
     crashed = [end.member for end in ends if end.how == "started over"]
@@ -278,7 +278,7 @@ def _is_sound_and_answers(asked: Questioned, record: Record) -> bool:
     is_calm = not truth.is_paused and not is_reconfigured and _is_steady(truth) and all(truth.etcd.values())
     standbys = {name for name in truth.members if not _is_leader(truth, name)}
     leader = min(truth.members.keys() - standbys, default=None)
-    has_candidate = bool(record.may_confirm(leader, standbys) - record.nofailover)
+    has_candidate = bool(record.may_confirm(leader, standbys) - record.nofailover - _drained(truth))
     lacks_member = any(isinstance(act, ActBegan) and act.kind == "gone member" for act in record.events)
     are_sound = all(_stayed(truth, name, _is_sound, age) for name in truth.members)
     return is_open and is_calm and has_candidate and are_sound and not lacks_member
@@ -294,6 +294,15 @@ def _reports_lost_slot(text: str, asked: Questioned, record: Record) -> bool:
     return Mode.LOGICAL in record.modes and is_lost and f"logical slot {FEED} is lost" in text
 
 
+def _drained(truth: Truth) -> set[str]:
+    return {name for name in truth.members if _was(truth, name, lambda member: member.is_drained, 0.0)}
+
+
+def _reports_drain(text: str, asked: Questioned) -> bool:
+    """Returns whether the text reports the drain of a member that is marked so. The operator forgets some on purpose."""
+    return any(re.search(rf"\b{name} is (still|marked as) drained", text) for name in _drained(asked.truth))
+
+
 def _doubts(asked: Questioned, record: Record) -> Iterator[str]:
     for said in asked.said:
         for doubt in _doubts_in(said, asked, record):
@@ -302,13 +311,16 @@ def _doubts(asked: Questioned, record: Record) -> Iterator[str]:
 
 def _doubts_in(said: Said, asked: Questioned, record: Record) -> Iterator[str]:
     needs_every_host = said.command == MAY_REBOOT and Mode.STRICT in record.modes
-    reports_slot = _reports_lost_slot(said.text, asked, record)
-    other_problems = [problem for problem in said.problems if not _reports_lost_slot(problem, asked, record)]
-    if (other_problems or (said.code and not reports_slot)) and not needs_every_host:
+
+    def has_true_finding(text: str) -> bool:
+        return _reports_lost_slot(text, asked, record) or _reports_drain(text, asked)
+
+    other_problems = [problem for problem in said.problems if not has_true_finding(problem)]
+    if (other_problems or (said.code and not has_true_finding(said.text))) and not needs_every_host:
         yield f"exits with {said.code}, and finds {said.problems}"
     if found := re.search(".*unknown(?!.*no site is known).*", said.text):  # not every host is given a site
         yield f'says "{found[0]}"'
-    level = "degraded" if reports_slot else "healthy"
+    level = "degraded" if has_true_finding(said.text) else "healthy"
     if said.command in (STATUS, PAGE, ALERT) and not _verdict(said).startswith(f"{level}, with failover ready"):
         yield f"says {_verdict(said)}"
     if said.command not in (LIST_ALL, CHECK_ALL, MAY_REBOOT, ALERT) and _roles(said).keys() != asked.truth.members.keys():
