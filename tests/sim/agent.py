@@ -25,6 +25,7 @@ from tests.sim.fence_model import HostFence
 from tests.sim.local_server import LocalServer
 from tests.sim.observe import Observer
 from tests.sim.record import Promised
+from tests.sim.recovery_model import RecoverableServer
 from tests.sim.scheduler import Process
 from tests.sim.watchdog_model import HostWatchdog
 
@@ -68,7 +69,7 @@ class Agent:
         self.process = Process(node.world, node.name)
         self.observer = Observer(self)
         self.store = MemberStore(node, self.observer)
-        server = LocalServer(node, self.observer)
+        server = RecoverableServer(node, self.observer)
         platform = Platform(
             node.clock,
             self.store,

@@ -13,7 +13,9 @@ from tests.sim.checks import (
     bootstrap,
     busy,
     choice,
+    consent,
     data,
+    endings,
     failsafe,
     guards,
     journal,
@@ -41,7 +43,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     *pause.INVARIANTS, *requests.INVARIANTS, *liveness.INVARIANTS, *journal.INVARIANTS, *agents.INVARIANTS,
     *bootstrap.INVARIANTS, *recovery.INVARIANTS, *sync_writes.INVARIANTS, *standby.INVARIANTS, *outages.INVARIANTS,
     *guards.INVARIANTS, *upgrades.INVARIANTS, *choice.INVARIANTS, *status.INVARIANTS, *restarts.INVARIANTS,
-    *busy.INVARIANTS, *statements.INVARIANTS, *procedures.INVARIANTS,
+    *busy.INVARIANTS, *statements.INVARIANTS, *procedures.INVARIANTS, *consent.INVARIANTS, *endings.INVARIANTS,
 )  # fmt: skip
 
 

@@ -1,72 +1,103 @@
 """Runs the real program `pgctl` as a simulated process on the operator's host, in virtual time.
 
-It gets a list of arguments, and leaves an exit code and its output. Only its clock, the DCS, the network and its streams are
-simulated. Each question is answered with yes.
+It gets a list of arguments, and leaves an exit code and its output. Only its clock, the DCS, the network, its streams and
+its signals are simulated. Each question is answered with yes. The `Caller` says when, and which trouble befalls the run.
 """
 
+import errno
 import io
 import json
+import math
+import os
+import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
+from types import SimpleNamespace
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
 import click.globals
 from greenlet import getcurrent
 
-from pgctl.cli import program
+from pgctl.cli import context, program, signals
 from pgctl.cli.context import CommandContext
+from pgctl.cli.output import prompt
 from pgctl.config.layout import Layout
-from pgctl.config.sections import CtlConfiguration, StoreSection
+from pgctl.config.sections import CtlConfiguration, CtlSection, StoreSection
 from pgctl.dcs import keys
-from pgctl.dcs.store import Listener, Snapshot, Store, WriteResult
+from pgctl.dcs.store import Applied, Listener, Snapshot, Store, WriteResult
 from pgctl.model.stored.cluster import Revision
-from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.net import Response
 from pgctl.primitives.units import Seconds
-from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
 from tests.inproc import InprocStore
-from tests.sim import dcs_model, fleet_model, modes, network, patroni_member, scheduler, truth
+from tests.sim import callers, dcs_model, fleet_model, network, patroni_member, request_kinds, scheduler, truth
+from tests.sim.callers import Caller
 from tests.sim.host_clock import HostClock
-from tests.sim.network import OPERATOR
-from tests.sim.record import RequestSent
+from tests.sim.network import OPERATOR, Fate
+from tests.sim.record_procedures import Request, RequestAccepted
 from tests.sim.scheduler import Event, Fiber, Process
 from tests.sim.world import World
 
 T = TypeVar("T")
-_KINDS_OF_REQUEST = {
-    schema.RESTART: "restart",
-    schema.SWITCHOVER: "switchover",
-    schema.FAILOVER: "failover",
-    schema.REINITIALIZE: "reinitialize",
-    schema.DRAIN: modes.DRAIN,
-    "/stop": "stop",
-}
+DCS = "the DCS"
+_LATER_ANSWERS_AFTER = 1.0
+"""Seconds that a person takes for each question but the first."""
 
 
 class Run(Process):
-    """One run of the program. It begins at once, and `code` stays None if it is killed."""
+    """One run of the program. It begins at once, and `code` stays None if it is killed.
 
-    def __init__(self, world: World, arguments: Sequence[str]) -> None:
+    On a terminal its first question is answered at `answers_at`. `on_consent` hears of each yes.
+    """
+
+    def __init__(
+        self,
+        world: World,
+        arguments: Sequence[str],
+        caller: Caller = Caller(),
+        answers_at: float = 0.0,
+        on_consent: Callable[[], None] = lambda: None,
+    ) -> None:
         super().__init__(world, OPERATOR)
+        self.label = f"run{len(world.processes)}"
+        """The name of its host, as it tells the agents. So their work can be traced back to it."""
+        self.command = arguments[0]
+        self.caller = caller
         self.code: int | None = None
         self.ended = Event()
-        self.stdout = io.StringIO()
-        self.stderr = io.StringIO()
-        self.restart_requests: list[tuple[float, str]] = []
-        self._stdin = io.StringIO("y\n" * 5)
+        self.output = io.StringIO()
+        """All that it has written or tried to write, to both streams."""
+        self.stdout = _Output(self, callers.OF_OUTPUT)
+        self.stderr = _Output(self, (callers.OUTPUT_FAILS,))
+        self.requests: list[Request] = []
+        self.consented_at: float | None = None
+        self.announcement = ""
+        """What it had printed since the question before, when it got its last yes."""
+        self.troubled_at: float | None = None
+        self._is_trouble_due = False
+        self._on_consent = on_consent
+        self._answered_length = 0
+        self._assumes_yes = "--yes" in arguments
+        self._stdin = _Input(self, answers_at)
         self._click_contexts: list[click.Context] = []
+        self._ignores_signals = False
         self._main: Fiber | None = None
-        self.spawn("main", lambda: self._run(["--debug", *arguments]))
+        deadline = ("--timeout", f"{caller.delay:g}") if caller.trouble == callers.DEADLINE else ()
+        self.spawn("main", lambda: self._run(["--debug", *caller.global_options, *deadline, *arguments]))
 
     def _run(self, arguments: list[str]) -> None:
         self._main = getcurrent()
+        self._begin_step()
         try:
             program.cli.main(args=arguments, prog_name="pgctl", obj=_Context(self))
         except SystemExit as end:
             self.code = end.code
+        except KeyboardInterrupt as signal_error:  # which would end the tests
+            raise AssertionError("a signal was not handled") from signal_error
         finally:
             self.kill()
 
@@ -75,12 +106,72 @@ class Run(Process):
         self.alive = False
         self.ended.set()
 
-    def interrupt(self) -> None:
-        """Presses Ctrl-C. Only an event of the world may call it."""
-        if self.alive and self._main is not None:
-            self._main.turn += 1
-            with self._own_globals():
-                self._main.throw(KeyboardInterrupt)
+    def consent(self) -> None:
+        """Notes a yes to what was printed since the last one."""
+        text = self.output.getvalue()
+        self.announcement = text[self._answered_length :]
+        self._answered_length = len(text)
+        self.consented_at = self.world.now
+        self._on_consent()
+
+    # --- troubles ---------------------------------------------------------------------------------------------------
+
+    def _begin_step(self) -> None:
+        caller = self.caller
+        if not caller.trouble or len(self.requests) != caller.step:
+            return
+        if caller.delay or caller.trouble in (callers.KILLED, *callers.SIGNALS):
+            self.world.in_thread(caller.delay, self._bring_trouble)
+        else:
+            self._is_trouble_due = True
+
+    def _bring_trouble(self) -> None:
+        trouble = self.caller.trouble
+        if not self.alive:
+            return
+        self._is_trouble_due = True
+        if self.suffers((callers.KILLED,)):
+            self.kill()
+        elif trouble in callers.SIGNALS:
+            self._signal(signal.Signals[trouble])
+        else:
+            self.suffers((callers.DEADLINE,))
+
+    def suffers(self, troubles: Sequence[str]) -> bool:
+        """Returns whether one of these troubles is due, and if so notes that it has struck."""
+        is_due = self._is_trouble_due and self.caller.trouble in troubles
+        if is_due and self.troubled_at is None:
+            self.troubled_at = self.world.now
+            self.world.tell(f"{OPERATOR}: TROUBLE {self.caller.trouble}")
+        return is_due
+
+    def _signal(self, number: int) -> None:
+        """Runs the program's own handler, and raises its exception in the main thread."""
+        with self._own_globals():
+            try:
+                signals._interrupt(number, None)
+            except KeyboardInterrupt as interruption:
+                self.suffers(callers.SIGNALS)
+                self._main.turn += 1
+                self._main.throw(interruption)
+
+    def send(self, world: World, recipient: str, what: str | None) -> Fate:
+        """Notes a request that leaves now, and returns its fate. `what` is None if it can change nothing."""
+        if what is not None:
+            if self._assumes_yes and self.consented_at is None:
+                self.consent()
+            self.requests.append(Request(world.now, recipient, what))
+            self._begin_step()
+        if self.troubled_at is not None or not self.suffers(callers.OF_REQUESTS):
+            return Fate()
+        fates = {
+            callers.REQUEST_LOST: Fate(late_by=math.inf),
+            callers.REQUEST_LATE: Fate(late_by=self.caller.late_by),
+            callers.ANSWER_LOST: Fate(loses_answer=True),
+        }
+        return fates[self.caller.trouble]
+
+    # --- what a real process would have for itself ------------------------------------------------------------------
 
     def resume(self, fiber: Fiber) -> None:
         with self._own_globals():
@@ -92,14 +183,73 @@ class Run(Process):
 
     @contextmanager
     def _own_globals(self) -> Iterator[None]:
-        """Puts in place what a real process would have for itself."""
         of_click = vars(click.globals._local)
-        former = (sys.stdin, sys.stdout, sys.stderr, of_click.get("stack", []))
+        former = (sys.stdin, sys.stdout, sys.stderr, of_click.get("stack", []), signals._Signals.are_ignored)
         sys.stdin, sys.stdout, sys.stderr, of_click["stack"] = self._stdin, self.stdout, self.stderr, self._click_contexts
+        signals._Signals.are_ignored = self._ignores_signals
         try:
             yield
         finally:
-            sys.stdin, sys.stdout, sys.stderr, of_click["stack"] = former
+            self._ignores_signals = signals._Signals.are_ignored
+            sys.stdin, sys.stdout, sys.stderr, of_click["stack"], signals._Signals.are_ignored = former
+
+
+class _Output(io.StringIO):
+    """A stream whose disk is full from the time of one of these troubles."""
+
+    def __init__(self, run: Run, troubles: Sequence[str]) -> None:
+        super().__init__()
+        self._run = run
+        self._troubles = troubles
+
+    def write(self, text: str) -> int:
+        self._run.output.write(text)
+        if self._run.suffers(self._troubles):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return super().write(text)
+
+
+class _Input(io.StringIO):
+    """Either a pipe from yes(1), or a terminal with a person who says yes."""
+
+    def __init__(self, run: Run, answers_at: float) -> None:
+        super().__init__()
+        self._run = run
+        self._answers_at: float | None = answers_at
+
+    def isatty(self) -> bool:
+        return self._run.caller.has_terminal
+
+    def fileno(self) -> int:
+        return -1  # `select` is simulated, and `open` refuses it
+
+    def wait(self, longest: float = math.inf) -> bool:
+        """Waits at most so many seconds for the answer. Returns whether it is there."""
+        now = self._run.world.now
+        if self._answers_at is None:
+            self._answers_at = now + _LATER_ANSWERS_AFTER
+        seconds = self._answers_at - now if self.isatty() else 0.0
+        scheduler.sleep(min(seconds, longest))
+        return seconds <= longest
+
+    def readline(self, _size: int = -1) -> str:
+        self.wait()
+        self._answers_at = None
+        self._run.world.tell(f"{OPERATOR}: yes")
+        self._run.consent()
+        self._run.output.write("y\n")
+        return "y\n"
+
+
+def _select(readers: list[int], _writers: list[int], _errors: list[int], timeout: float) -> tuple[list[int], ...]:
+    return (readers if sys.stdin.wait(timeout) else [], [], [])
+
+
+SUBSTITUTES = (
+    (prompt, "select", SimpleNamespace(select=_select)),
+    (context, "pwd", SimpleNamespace(getpwuid=lambda _: SimpleNamespace(pw_name=OPERATOR))),
+    (context, "socket", SimpleNamespace(gethostname=lambda: getcurrent().process.label)),
+)
 
 
 class _Context(CommandContext):
@@ -111,7 +261,7 @@ class _Context(CommandContext):
         self._configuration = CtlConfiguration(world.scope, StoreSection("etcd3", options), source="pgctl.yaml")
 
     def _open_client(self) -> MemberClient:
-        client = network.client(self._run.world, OPERATOR, self.clock)
+        client = MemberClient(CtlSection(), clock=self.clock, requester=context.local_user())
         client._http = _Http(self._run)
         client._http_for_polls = client._http
         client.listens = self._server_listens
@@ -124,58 +274,92 @@ class _Context(CommandContext):
     def _open_store(self, scope: str) -> Store:
         first = self._run.world
         if not scope:
-            return _Namespace(first, self.clock)
-        return _Store(next((each for each in first.fleet if each.scope == scope), None) or World(0, first.clock), self.clock)
+            return _Namespace(self._run, first, self.clock)
+        world = next((each for each in first.fleet if each.scope == scope), None) or World(0, first.clock)
+        return _Store(self._run, world, self.clock)
 
 
 class _Http:
-    """It reaches the members of all clusters, and notes the requests that change something."""
+    """It reaches the members of all clusters, and notes the requests that can change something."""
 
     def __init__(self, run: Run) -> None:
         self._run = run
 
     def request(self, method: str, url: str, *, body: bytes | None, **options: Any) -> Response:
+        run = self._run
         parts = urlsplit(url)
-        node = fleet_model.nodes(self._run.world).get(parts.hostname)
-        world = self._run.world if node is None else node.world
-        kind = _KINDS_OF_REQUEST.get(parts.path)
-        if method == "POST" and kind is not None and not json.loads(body or "{}").get("dry_run"):
-            world.tell(f"{OPERATOR}: POST {parts.path} to {parts.hostname} {(body or b'').decode()}")
-            world.note(RequestSent(world.now, kind, parts.hostname, world.now, order=True))
-            if kind == "restart":
-                self._run.restart_requests.append((world.now, parts.hostname))
-        return network.Http(world, OPERATOR).request(method, url, body=body, **options)
+        node = fleet_model.nodes(run.world).get(parts.hostname)
+        world = run.world if node is None else node.world
+        document = json.loads(body or "{}")
+        what = f"{method} {parts.path}" if request_kinds.may_change_something(method, parts.path, document) else None
+        fate = run.send(world, parts.hostname, what)
+        if what is not None:
+            world.tell(f"{OPERATOR}: {what} to {parts.hostname} {(body or b'').decode()}")
+            request_kinds.note_call(world, run.command, parts.hostname, what, document, fate.late_by)
+            fate = fate._replace(tell_answer=partial(self._note_answer, run.requests[-1]))
+        return network.Http(world, OPERATOR, fate).request(method, url, body=body, **options)
+
+    def _note_answer(self, request: Request, arrived_at: float, response: Response) -> None:
+        world = self._run.world
+        if response.status < 300:
+            world.note(RequestAccepted(world.now, self._run.label, request, arrived_at))
+        else:
+            world.tell(f"{request.recipient} answers {request.what}: {response.status} {response.text[:200]}")
 
     def close(self) -> None:
         pass
 
 
 class _Store(InprocStore):
-    """The keys of one cluster. The operator's way to the DCS has no faults of its own, but the DCS may be down."""
+    """The keys of one cluster. The DCS may be down, and the way to it has only the caller's troubles."""
 
-    def __init__(self, world: World, clock: HostClock) -> None:
+    def __init__(self, run: Run, world: World, clock: HostClock) -> None:
         super().__init__(world.shared_store, OPERATOR, clock)
+        self._run = run
         self._world = world
 
-    def _call(self, verb: str, budget: Seconds, apply: Callable[[], T]) -> T:
-        first = getcurrent().process.world
+    def _call(self, verb: str, budget: Seconds, apply: Callable[[], T], fate: Fate | None = None) -> T:
+        """`fate` is that of a write."""
+        first = self._run.world
         if _is_dcs_down(first):
             scheduler.sleep(budget)
             raise StoreUnreachable("could not reach the DCS")
-        scheduler.sleep(first.random.uniform(*dcs_model.ONE_WAY))
-        answer = super()._call(verb, budget, apply)
-        scheduler.sleep(first.random.uniform(*dcs_model.ONE_WAY))
-        return answer
+        no_answer = StoreUnreachable("no answer") if fate is None else OutcomeUnknown("no answer")
+        fate = fate or self._run.send(self._world, DCS, None)
+        answers: list[T] = []
+        answered = Event()
+
+        def serve() -> None:
+            answers.append(InprocStore._call(self, verb, budget, apply))
+            if not fate.loses_answer:
+                first.in_thread(first.random.uniform(*dcs_model.ONE_WAY), answered.set)
+
+        if fate.late_by < math.inf:
+            first.in_thread(first.random.uniform(*dcs_model.ONE_WAY) + fate.late_by, serve)
+        if not answered.wait(budget):
+            raise no_answer
+        return answers[0]
 
     def _snapshot(self) -> Snapshot:
         return patroni_member.as_seen(self._world, super()._snapshot())
 
-    def _write(self, key: str, value: str | None, *rest: Any) -> WriteResult:
-        world = self._world
-        if key == keys.FAILOVER and value is not None:
-            for kind in (modes.WRITTEN_REQUEST, "switchover" if json.loads(value).get("leader") else "failover"):
-                world.note(RequestSent(world.now, kind, "", world.now, order=True))
-        return super()._write(key, value, *rest)
+    def _write(self, key: str, value: str | None, expect: Revision | None, ttl: None, budget: Seconds) -> WriteResult:
+        run, world = self._run, self._world
+        apply = partial(self._apply_write, key, value, expect, ttl, self._clock.now())
+        if key == keys.EVENTS:  # it only tells of another write
+            return self._call("put", budget, apply, run.send(world, DCS, None))
+        fate = run.send(world, DCS, f"{'DELETE' if value is None else 'PUT'} /{key}")
+        request = run.requests[-1]
+        world.tell(f"{OPERATOR}: {request.what} to {DCS} {(value or '')[:200]}")
+        request_kinds.note_write(world, run.command, key, value, fate.late_by)
+
+        def apply_and_note() -> WriteResult:
+            result = apply()
+            if isinstance(result, Applied):
+                run.world.note(RequestAccepted(world.now, run.label, request, world.now))
+            return result
+
+        return self._call("put", budget, apply_and_note, fate)
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
         shared_store = self._shared_store
@@ -185,7 +369,7 @@ class _Store(InprocStore):
                 since = shared_store.revision
                 changed(names)
             elif not shared_store.changed_since(since):
-                self._await_change(left)
+                self._await_change(ends_at - self._world.now)
 
     def _await_change(self, longest: float) -> None:
         has_changed = Event()
@@ -202,7 +386,7 @@ class _Namespace(_Store):
     """The keys of all clusters, each behind its cluster's name."""
 
     def _snapshot(self) -> Snapshot:
-        snapshots = {each.scope: _Store(each, self._clock)._snapshot() for each in self._world.fleet}
+        snapshots = {each.scope: _Store(self._run, each, self._clock)._snapshot() for each in self._world.fleet}
         items = {f"{scope}/{key}": item for scope, snapshot in snapshots.items() for key, item in snapshot.items.items()}
         return Snapshot(items, max(snapshot.revision for snapshot in snapshots.values()))
 

@@ -7,6 +7,7 @@ import random
 from dataclasses import dataclass, replace
 
 from tests.sim import modes
+from tests.sim.callers import Caller
 from tests.sim.modes import Mode
 
 SPAN = 90.0
@@ -35,6 +36,9 @@ class Act:
     number: float = 0.0
     pause: float = 0.0
     """Once earlier work has ended, the operator waits for so many seconds before this act."""
+    caller: Caller = Caller()
+    sequel_caller: Caller = Caller()
+    """How the act's command is called, and the one that undoes it."""
 
     @property
     def order(self) -> bool:
@@ -58,6 +62,7 @@ class Act:
         extra = {"cut link": f" {self.other}", "cut way": f" {self.other}", "ttl": f" {self.number:g}"}.get(self.kind, "")
         if self.kind in modes.OF_OPERATOR and self.other:
             extra = f", {self.other} ({self.number:.2f}s)"
+        extra += "".join(f", {each}" for each in (self.caller, self.sequel_caller) if each != Caller())
         return f"{self.at:7.2f}  {self.kind} {self.member}{extra}  {self.lasts:.1f}s"
 
 

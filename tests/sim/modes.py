@@ -48,14 +48,19 @@ DRAIN = "drain"
 """The member is drained for as long as the act lasts, whether or not the cluster can spare it."""
 PENDING, PENDING_IN_FLEET = FOR_CRON = ("pgctl restart --pending --force", "pgctl restart --pending --all --force")
 MINOR_UPGRADE = "pgctl upgrade"
+RESTORE_ONE, RECOVER_ALL = RECOVERIES = ("pgctl recover --to TARGET --member MEMBER --only", "pgctl recover --to TARGET")
+PROMOTE_CLUSTER = "pgctl promote-cluster"
 COMMANDS = (
     *FOR_CRON, MINOR_UPGRADE, "pgctl restart", "pgctl restart MEMBER", "pgctl restart --pending --switchover",
-    "pgctl switchover", "pgctl switchover MEMBER", "pgctl failover MEMBER", "pgctl reinit MEMBER --wait",
-    "pgctl drain MEMBER", "pgctl drain MEMBER --for 5s", "pgctl drain --host HOST", "pgctl stop",
+    "pgctl switchover", "pgctl switchover MEMBER", "pgctl failover MEMBER", "pgctl failover --candidate MEMBER",
+    "pgctl reinit MEMBER --wait", "pgctl reinit MEMBER", "pgctl drain MEMBER", "pgctl drain MEMBER --for 5s",
+    "pgctl drain --host HOST", "pgctl stop", "pgctl pause", *RECOVERIES, PROMOTE_CLUSTER,
 )  # fmt: skip
-"""The operator types these (`procedures`). `undrain` and `start` follow when the act has lasted."""
-KILLED, INTERRUPTED, TWICE = ("killed", "interrupted", "twice")
-"""How such an act is done, as its `other`. After `number` seconds the run is cut short, or a second one begins."""
+"""The operator types these, with further options (`drawn_options`). Some have a sequel (`procedure_plans.sequel`)."""
+RECOVER, WITHDRAWAL = ("recover", "withdrawal")
+"""The orders that only commands give."""
+TWICE = "twice"
+"""As the `other` of such an act: after `number` seconds a second run begins."""
 BY_COLLEAGUE, ON_ONE_HOST, BACK_TO_PATRONI = ("by a colleague", "on one host", "back to Patroni")
 """Other ways: beside the operator's own work; binaries for one host; a drained host that boots with Patroni."""
 CHANGE_SIZE, LOWER_LIMIT, SET_UNUSABLE = OF_PARAMETERS = ("change a size", "lower a limit", "set an unusable value")
@@ -148,6 +153,8 @@ OF_WATCHDOG: tuple[Story, ...] = (
 
 
 OF_REMOTE = ("remote crashes", "remote out of reach", "remote replaced")
+REMOTE_STOPS = "remote stops"
+"""It shuts down cleanly, and starts again when the act has lasted."""
 TURNS = ("promote cluster", "demote cluster")
 """Orders that take the section of a standby cluster away, and add it again."""
 
@@ -232,8 +239,8 @@ TABLE: Mapping[Mode, Row] = {
     Mode.LOGICAL: Row({"slots": {FEED: {"type": "logical", "database": "postgres", "plugin": "pgoutput"}}}, version=160000),
     Mode.UPGRADE: Row(more=(UPGRADE, UPGRADE_LIVE, UPGRADE_LIVE, GO_BACK, "kill agent"), stories=OF_UPGRADE),
     Mode.FAST: Row({"fast_failover": True}, more=(*OF_SWARM, *OF_PROBES)),
-    Mode.SWARM: Row(more=(*OF_SWARM, *OF_DELAYS, *OF_BATCH, DYING, LOSE_WITNESS, *OF_OPERATOR)),
-    Mode.PROCEDURES: Row(more=OF_OPERATOR),
+    Mode.SWARM: Row(more=(*OF_SWARM, *OF_DELAYS, *OF_BATCH, DYING, LOSE_WITNESS, *OF_OPERATOR, REMOTE_STOPS)),
+    Mode.PROCEDURES: Row(more=(*OF_OPERATOR, REMOTE_STOPS)),
 }  # fmt: skip
 LIVE = (Mode.ASYNCHRONOUS, Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM, Mode.PAUSE, Mode.FAILSAFE, Mode.STANDBY,
         Mode.WATCHED, Mode.LOGICAL, Mode.UPGRADE)  # fmt: skip

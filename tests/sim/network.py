@@ -16,6 +16,7 @@ from greenlet import getcurrent
 
 from pgctl.agent.api.access import Requester
 from pgctl.agent.api.handler import ApiOptions, RequestHandler
+from pgctl.agent.api.validation import request as validation
 from pgctl.agent.api.waits import Steps
 from pgctl.agent.shared.command_queue import Refused, Reply
 from pgctl.agent.shared.handlers import Handlers
@@ -23,6 +24,7 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.config.sections import CtlSection, RestSection
 from pgctl.primitives.errors import NoReply, NotSent
 from pgctl.primitives.net import Response
+from pgctl.rest import schema
 from pgctl.rest.client import MemberClient
 from tests.sim import patroni_api, scheduler
 from tests.sim.scheduler import Event
@@ -54,7 +56,9 @@ class RestServer:
         requester = Requester(sender, claimed_name=headers.get("from", ""), is_local=True)  # as if it had logged in
         request = self.handler.parse(method, target)
         refusal = yield from self.handler.refusal(request, requester)
-        return refusal or (yield from self.handler.answer(replace(request, body=body) if body else request, requester))
+        if request.is_command:
+            request = replace(request, body=body, premises=validation.read_premises(headers.get(schema.PREMISES.lower())))
+        return refusal or (yield from self.handler.answer(request, requester))
 
 
 def respond(steps: Steps[Reply], clock: Any) -> Response:

@@ -3,7 +3,9 @@
 It changes nothing that the agent does, but for two faults that strike between the requests of a cycle.
 """
 
+import re
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from pgctl.agent import loop
@@ -47,8 +49,11 @@ from tests.sim.record_agents import (
     SyncWriteSent,
     WritesWithoutKey,
 )
+from tests.sim.record_procedures import StoppedOnRequest
 
 STOPPING = (Stop, Restart, Rebuild, Rewind)
+HANDING_OVER = ("lead.70", "paused.60")
+"""These rules stop a primary because another leader is requested."""
 AGAIN_EVERY = 16
 """Of so many cycles one is decided on twice."""
 
@@ -63,6 +68,8 @@ class Observer:
         self._cycles = 0
         self._rule = ""
         self._job: Job | None = None
+        self._sender: str | None = None
+        """The run of the command line that has asked for the job that is about to begin."""
         self._hands_over = False
         self._request_revision = 0
         """The revision of `/failover` upon which the server was last stopped."""
@@ -209,6 +216,7 @@ class Observer:
         world, name, cluster = self._world, self._node.name, self._agent.shown.cluster
         if isinstance(job, Stop):
             self._request_revision = cluster.revision("failover") if cluster else 0
+        self._sender = _sender_of(job, self._agent.shown)
         world.tell(f"{name}: job {job.name} by {job.rule}")
         restart = self._agent.shown.host.scheduled_restart
         scheduled = bool(job.request_id) and restart is not None and restart.stage is Stage.RESTARTING
@@ -219,6 +227,8 @@ class Observer:
 
         def watched(steps: Any, job: Job) -> str | None:
             self._job = job
+            steps.server.stop = partial(self._stop, steps.server.stop, self._sender)  # each job has a copy of the server
+            self._sender = None
             try:
                 message = run(steps, job)
             except PgctlError as error:
@@ -228,6 +238,18 @@ class Observer:
             return message
 
         return watched
+
+    def _stop(self, stop: Callable[..., Any], sender: str | None, mode: object, **options: Any) -> Any:
+        before_signal = options.pop("before_signal", lambda: None)
+
+        def note_stop() -> None:
+            before_signal()
+            world, node = self._world, self._node
+            if sender is not None and node.server.running:
+                writable = (each.name for each in (node, *world.nodes.values()) if each.server.writable)
+                world.fleet[0].note(StoppedOnRequest(world.now, sender, node.name, next(writable, None)))
+
+        return stop(mode, before_signal=note_stop, **options)
 
     def _ended(self, job: Job, failure: str) -> None:
         world, server = self._world, self._node.server
@@ -271,6 +293,17 @@ class Observer:
         lost = 0 if server.unopened else len(set(server.wal) - elsewhere)
         leads = stored.holder(world.shared_store) == server.name
         world.note(DataRemoved(world.now, server.name, job.rule, leads, job.requested, diverged, lost))
+
+
+def _sender_of(job: Job, view: View) -> str | None:
+    """Returns the label of the run that has requested the job, or the change of leader for which it stops the server."""
+    request = None
+    if job.request_id:
+        request = view.member_request
+    elif isinstance(job, Stop) and job.rule in HANDING_OVER and view.cluster is not None:
+        request = view.cluster.failover_request
+    label = re.search(r"run\d+", request.by) if request is not None else None
+    return label and label[0]
 
 
 def _stops(effect: effects.Request[Any]) -> bool:

@@ -2,8 +2,9 @@
 
 from dataclasses import replace
 
-from tests.sim import modes, swarm
-from tests.sim.checks import procedures, statements
+from tests.sim import callers, modes, swarm
+from tests.sim.callers import Caller
+from tests.sim.checks import consent, endings, procedures, statements
 from tests.sim.generators import LEADER, NAMES, SYNCHRONOUS, Act, Plan
 from tests.sim.modes import BATCH, STALL, Mode
 
@@ -32,7 +33,12 @@ def work(*kinds: str, **settings) -> Plan:
     return busy_plan(*acts, first="a", after=0.0, **settings)
 
 
+TERMINATED = busy_plan(
+    Act(1, "pgctl stop", LEADER, 2.0, caller=Caller(trouble=callers.SIGTERM, step=2)), first="a", after=0.0
+)
 RARE = {
+    consent.COVERED: work("pgctl switchover"),
+    **dict.fromkeys((each.name for each in endings.INVARIANTS), TERMINATED),
     procedures.COSTS: work("pgctl switchover"),
     procedures.NOT_FIRST: work(modes.CHANGE_SIZE, modes.PENDING),
     procedures.TRUE: work("pgctl stop"),

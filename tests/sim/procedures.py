@@ -1,22 +1,38 @@
 """The operator who types real commands, and does what a person would do next.
 
-After a drain the host is switched off for a while, and `undrain` follows. After `stop` comes `start`. A command that an
-error or a finding names as its fix is run. The operator does one thing after another, unless an act is a colleague's.
+After a drain the host is switched off for a while. A command that has a sequel is undone by it, as `stop` is by `start`. A
+command that an error, an ending or a finding names is run. The operator does one thing after another, unless an act is a
+colleague's.
 """
 
 import json
 import re
 import shlex
 from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
 from functools import partial
 from itertools import pairwise
+from typing import Any
 
 from pgctl.dcs import keys
 from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore
-from tests.sim import balancer_model, changes_model, fleet_model, modes, network, patroni_model, sights
+from tests.sim import (
+    balancer_model,
+    changes_model,
+    drawn_options,
+    fleet_model,
+    modes,
+    network,
+    patroni_model,
+    procedure_plans,
+    recovery_model,
+    sights,
+)
 from tests.sim.balancer_model import Balancer
+from tests.sim.callers import Caller
 from tests.sim.command_line import Run
 from tests.sim.generators import Act
 from tests.sim.node import Node
@@ -31,9 +47,8 @@ LONGEST_RUN = 900.0
 """After so many seconds a command is taken to hang, and is killed."""
 WATCHED_FOR = 5.0
 """For so many seconds after a host is switched off, the rest of the cluster is watched."""
-_HAVE_DRY_RUN = ("restart", "switchover", "failover", "reinit", "drain", "upgrade")
-_FIXES = (*_HAVE_DRY_RUN, "undrain", "start", "resume", "flush")
-"""The other commands only show something, or need what is not simulated."""
+_TARGET_AGE = 2
+"""Seconds from a recovery target until the operator types it."""
 _PIECES_OF_ADVICE = 3
 """The operator follows at most so many in a row."""
 
@@ -90,13 +105,24 @@ class Procedures:
         if not self._has_worked:
             return
         self._await_work()
+        sent = (each for each in self._world.record.events if isinstance(each, RequestSent))
+        self._world.run(max((self._world.now, *(each.until for each in sent))))
         self._spawn(self._follow_findings)
         self._await_work()
+        self._process.spawn("person", self._end_recoveries)
         for world in self._world.fleet:
             if sights.look(world).has_unusable_value:
                 _set_parameter(world, changes_model.SIZE, None)
             if keys.DRAINS in world.shared_store.rows:
                 InprocStore(world.shared_store, network.OPERATOR, world.clock).delete(keys.DRAINS, budget=Seconds(1))
+
+    def _end_recoveries(self) -> None:
+        """From now on a member that is left at a recovery target is made a standby again."""
+        while True:
+            sleep(3.0)
+            for node in self._world.nodes.values():
+                if recovery_model.target_of(node) and not sights.has_job(self._world):
+                    self._type(("pgctl", "reinit", node.name))
 
     def _await_work(self) -> None:
         while self._unfinished:
@@ -118,24 +144,43 @@ class Procedures:
 
     def _carry_out(self, act: Act, node: Node) -> None:
         node = self._in_role(act, node)
-        words = tuple(act.kind.replace("MEMBER", node.name).replace("HOST", fleet_model.address(node)).split())
+        words = self._filled_in((*act.kind.split(), *act.caller.options), node)
+        answers_at = self._world.now + act.caller.answers_after
         if words[1] == "drain":
-            self._drain(act, words, node)
-            return
-        self._try(act, words)
-        if words[1] == "stop" and sights.look(self._world).is_paused:
-            sleep(act.lasts / 4)
-            self._run(("pgctl", "start"))
+            calls_for_sequel = self._drain(act, words, node, answers_at)
+        else:
+            calls_for_sequel = bool(self._try(act, words, answers_at).requests)
+        if calls_for_sequel and (sequel := procedure_plans.sequel(words)):
+            sleep(0.0 if words[1] == "drain" else act.lasts / 4)
+            caller = act.sequel_caller
+            sequel = self._filled_in((*sequel, *caller.options), node)
+            self._react(self._run(sequel, caller, self._world.now + caller.answers_after), act)
 
-    def _try(self, act: Act, words: tuple[str, ...]) -> Ran:
-        """Runs the act's command. If that is cut short and the act lasts long, the operator runs it again."""
+    def _filled_in(self, words: Sequence[str], node: Node) -> tuple[str, ...]:
+        world = self._world
+        values = {
+            "MEMBER": node.name,
+            "HOST": fleet_model.address(node),
+            "LEADER": sights.look(world).leader or node.name,
+            "SITE": world.record.sites.get(node.name, "east"),
+            "TARGET": datetime.fromtimestamp(int(world.clock.wall()) - _TARGET_AGE, UTC).isoformat(),
+        }
+        return tuple(values.get(word, word) for word in words)
+
+    def _try(self, act: Act, words: tuple[str, ...], answers_at: float) -> Ran:
         if act.other == modes.TWICE:
             self._world.in_thread(act.number, partial(self._spawn, partial(self._run, words)))
-        ran = self._run(words, act)
+        return self._react(self._run(words, act.caller, answers_at), act)
+
+    def _react(self, ran: Ran, act: Act) -> Ran:
+        """Does what the ending advises. A run that was killed has none, and is repeated if the act lasts long."""
         if ran.code is None and act.lasts > 10:
             sleep(act.lasts / 4)
-            return self._run(words)
-        if ran.code:
+            return self._run(ran.words)
+        if ran.code and (ran.trouble or ran.code == ExitCode.UNKNOWN):
+            for words in advice_in(ran):
+                self._run(words, advised_by=ran.label)
+        elif ran.code not in (None, ExitCode.DONE, ExitCode.USAGE):
             self._follow_hint(ran)
         return ran
 
@@ -149,41 +194,54 @@ class Procedures:
             return leader
         return standbys[0] if node is leader else node
 
-    def _run(self, words: Sequence[str], act: Act | None = None) -> Ran:
-        """Runs the command after its --dry-run, and notes what it has said and done. The act may cut it short."""
+    def _run(self, words: Sequence[str], caller: Caller = Caller(), answers_at: float = 0.0, advised_by: str = "") -> Ran:
+        """Runs the command after its --dry-run, and notes what it has said and done."""
         world = self._world
         began = world.now
-        meters = {each.scope: Meter(each) for each in (world.fleet if {"--all", "--host"} & {*words} else (world,))}
-        dry_run = self._type((*words, "--dry-run", "--format", "json")) if words[1] in _HAVE_DRY_RUN else None
-        run = self._type(words, act)
+        is_for_fleet = {"--all", "--match"} & {*words} or ("--host" in words and words[1] != "demote-cluster")
+        meters: dict[str, Meter] = {}
+
+        def measure_from_now() -> None:
+            for meter in meters.values():
+                meter.end()
+            meters.update({each.scope: Meter(each) for each in (world.fleet if is_for_fleet else (world,))})
+
+        measure_from_now()
+        has_dry_run = "--dry-run" in drawn_options.options_of(words[1])
+        dry_run = self._type((*words, "--dry-run", "--format", "json")) if has_dry_run else None
+        run = self._type(words, caller, answers_at, measure_from_now)
         announced = _announcements(dry_run) if dry_run else {}
         effects = {scope: meter.end(announced.get(scope, "")) for scope, meter in meters.items()}
         busy_at = sorted(at for meter in meters.values() for at in meter.busy_at)
-        was_cut_short = act is not None and act.other == modes.INTERRUPTED and "error: interrupted" in run.stderr.getvalue()
         ran = Ran(
             world.now,
             began,
             tuple(words),
-            None if was_cut_short else run.code,
+            run.code,
             effects,
-            output=run.stdout.getvalue() + run.stderr.getvalue(),
+            output=run.output.getvalue(),
             dry_run_code=dry_run and dry_run.code,
             idle=max(until - since for since, until in pairwise((*busy_at, world.now))),
-            restart_requests=tuple(run.restart_requests),
+            label=run.label,
+            requests=tuple(run.requests),
+            dry_run_requests=tuple(dry_run.requests) if dry_run else (),
+            consented_at=run.consented_at,
+            announcement=run.announcement,
+            trouble="" if run.troubled_at is None else caller.trouble,
+            troubled_at=run.troubled_at or 0.0,
+            advised_by=advised_by,
         )
         world.note(ran)
         return ran
 
-    def _type(self, words: Sequence[str], act: Act | None = None) -> Run:
+    def _type(self, words: Sequence[str], *how: Any) -> Run:
         world = self._world
         world.tell(f"$ {' '.join(words)}")
-        run = Run(world, words[1:])
-        if act is not None and act.other in (modes.KILLED, modes.INTERRUPTED):
-            world.in_thread(act.number, run.kill if act.other == modes.KILLED else run.interrupt)
+        run = Run(world, words[1:], *how)
         if not run.ended.wait(LONGEST_RUN):
             run.kill()
             raise AssertionError(f"`{' '.join(words)}` does not end")
-        said = run.stderr.getvalue() if "json" in words else run.stdout.getvalue() + run.stderr.getvalue()
+        said = run.stderr.getvalue() if "json" in words else run.output.getvalue()
         for line in said.splitlines():
             if not line.startswith(("+", "|")):
                 world.tell(f"> {line}")
@@ -192,23 +250,22 @@ class Procedures:
 
     # --- work on hosts ----------------------------------------------------------------------------------------------
 
-    def _drain(self, act: Act, words: tuple[str, ...], node: Node) -> None:
-        """A drain with --for is forgotten. In every other history a load balancer sends readers to the member."""
+    def _drain(self, act: Act, words: tuple[str, ...], node: Node, answers_at: float) -> bool:
+        """Returns whether the host was drained and is back. In every other history a load balancer sends readers there."""
         world = self._world
         is_for_host = "--host" in words
         nodes = fleet_model.on_same_host(node) if is_for_host else [node]
         balancers = {each.name: Balancer(each) for each in nodes if world.seed % 2}
         sleep(2 * balancer_model.INTERVAL + 1 if balancers else 0)
-        is_drained = self._try(act, words).code == 0
+        is_drained = self._try(act, words, answers_at).code == 0
         for balancer in balancers.values():
             balancer.process.alive = False
         if not is_drained:
-            return
+            return False
         self._switch_off(nodes, act.lasts, {name for name, each in balancers.items() if each.sends_readers})
         if act.other == modes.BACK_TO_PATRONI:
             node.patroni = Patroni(node, patroni_model.VERSIONS[0])
-        if "--for" not in words:
-            self._run(("pgctl", "undrain", *words[2:]))
+        return True
 
     def _switch_off(self, nodes: Sequence[Node], lasts: float, in_balancers: set[str]) -> None:
         world = self._world
@@ -288,17 +345,29 @@ def fixes_in(advice: str) -> list[tuple[str, ...]]:
     for sentence in re.split(r"(?<=\.) (?=[A-Z])", advice):
         quoted = f"`{sentence}`" if sentence.startswith("pgctl ") else sentence
         chain = re.search(r"`pgctl [^`]*`(, and then (run )?`pgctl [^`]*`)*", quoted)
-        if chain is not None and not re.search(r"\b(if|until)\b", quoted[: chain.start()], re.IGNORECASE):
+        is_for_elsewhere = re.search(r"pg_ctl|` there\b", sentence)
+        if chain and not is_for_elsewhere and not re.search(r"\b(if|until)\b", quoted[: chain.start()], re.IGNORECASE):
             commands = [tuple(shlex.split(each)) for each in re.findall(r"`([^`]*)`", chain[0])]
             if all(map(_is_simulated, commands)):
                 return commands
     return []
 
 
+def advice_in(ran: Ran) -> list[tuple[str, ...]]:
+    """Returns the commands that the hints of an ending name without a condition."""
+    commands = []
+    for line in ran.output.splitlines():
+        label, _, hint = line.partition(": ")
+        if label == "hint":
+            asks_to_repeat = re.search(r"(^|\. )(Run (it|the( same)? command) again|The same command continues)", hint)
+            commands += [ran.words] if asks_to_repeat else fixes_in(hint)
+    return list(dict.fromkeys(commands))
+
+
 def _is_simulated(words: Sequence[str]) -> bool:
     if words[1] == "edit-config":
         return "-s" in words or words[-1].partition("=")[0] in changes_model.DEFAULTS
-    return words[1] in _FIXES
+    return words[1] in drawn_options.TYPED and not any(word.isupper() for word in words)  # such as TIME
 
 
 def _is_same(one: dict[str, str], other: dict[str, str]) -> bool:

@@ -29,6 +29,10 @@ class MemberSight(NamedTuple):
     pending: frozenset[str] = frozenset()
     """Its agent reports that these wait for a restart, as `name=value`."""
     has_old_binaries: bool = False
+    is_unaware: bool = False
+    """It has yet to notice a changed parameter."""
+    is_restored: bool = False
+    """Its data are those of a recovery target."""
 
 
 class Sight(NamedTuple):
@@ -45,8 +49,8 @@ class Sight(NamedTuple):
     is_strict: bool = False
     is_standby_cluster: bool = False
     has_unusable_value: bool = False
-    is_change_spreading: bool = False
-    """A member has yet to notice a changed parameter."""
+    remote_accepts_writes: bool = False
+    """The leader reaches a remote primary that does."""
     loop_wait: float = 3.0
     ttl: float = 9.0
 
@@ -61,6 +65,7 @@ class Cost(NamedTuple):
     needless_downtime: float = 0.0
     """For so many seconds no server accepted writes, and none was being stopped, started or promoted."""
     lost_commits: int = 0
+    """So many acknowledged commits have vanished from the primary's WAL."""
     disturbed: frozenset[str] = frozenset()
     """These members received WAL at the beginning, and at some moment did not."""
     leaders: frozenset[str] = frozenset()
@@ -68,7 +73,7 @@ class Cost(NamedTuple):
 
 
 class Effect(NamedTuple):
-    """One cluster before and after a run. `announced` is what the run's --dry-run said of it."""
+    """One cluster at a run's last yes, or else at its start, and at its end. `announced` is from its --dry-run."""
 
     before: Sight
     after: Sight
@@ -76,9 +81,17 @@ class Effect(NamedTuple):
     announced: str = ""
 
 
+class Request(NamedTuple):
+    """A request that can change something, such as "POST /restart", as it left a run."""
+
+    sent_at: float
+    recipient: str
+    what: str
+
+
 @dataclass(frozen=True, slots=True)
 class Ran:
-    """A command has ended. Its `code` is None if it was killed or interrupted.
+    """A command has ended. Its `code` is None if it was killed. `words` lack the global options.
 
     `effects` has the clusters that it was about. `idle` is the longest stretch in which no agent had a job.
     """
@@ -91,15 +104,57 @@ class Ran:
     output: str = ""
     dry_run_code: int | None = None
     idle: float = 0.0
-    restart_requests: tuple[tuple[float, str], ...] = ()
-    """When it asked which member for a restart."""
+    label: str = ""
+    """The `sender` of what it has brought about."""
+    requests: tuple[Request, ...] = ()
+    dry_run_requests: tuple[Request, ...] = ()
+    consented_at: float | None = None
+    announcement: str = ""
+    """The operator said yes to this at that time, or --yes did."""
+    trouble: str = ""
+    troubled_at: float = 0.0
+    """One of `callers.TROUBLES` struck then."""
+    advised_by: str = ""
+    """The label of the run whose last words named this command."""
 
     @property
     def procedure(self) -> str:
         return self.words[1]
 
+    @property
+    def restart_requests(self) -> list[tuple[float, str]]:
+        """When it asked which member for a restart."""
+        return [(each.sent_at, each.recipient) for each in self.requests if each.what == "POST /restart"]
+
+    @property
+    def waits(self) -> bool:
+        """Whether it is meant to end only when its work is done."""
+        returns_early = {"--scheduled", "--no-wait"} & {*self.words}
+        return "--wait" in self.words if self.procedure in ("reinit", "pause", "resume") else not returns_early
+
     def __str__(self) -> str:
-        return f"`{' '.join(self.words)}` ({self.began:.3f} to {self.at:.3f})"
+        trouble = f", {self.trouble} at {self.troubled_at:.3f}" if self.trouble else ""
+        return f"`{' '.join(self.words)}` ({self.began:.3f} to {self.at:.3f}{trouble})"
+
+
+@dataclass(frozen=True, slots=True)
+class RequestAccepted:
+    """An agent has answered a run's request with success, or the DCS has applied it. The run may not have heard that."""
+
+    at: float
+    sender: str
+    request: Request
+    arrived_at: float
+
+
+@dataclass(frozen=True, slots=True)
+class StoppedOnRequest:
+    """A member begins to stop its server because a run has asked for something. `primary` accepts writes until then."""
+
+    at: float
+    sender: str
+    member: str
+    primary: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,4 +192,4 @@ class ChangeTried:
     works: bool = True
 
 
-ProcedureEvent = Ran | SwitchedOff | AdviceFollowed | ChangeTried
+ProcedureEvent = Ran | RequestAccepted | StoppedOnRequest | SwitchedOff | AdviceFollowed | ChangeTried

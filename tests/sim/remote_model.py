@@ -10,7 +10,10 @@ from typing import Any
 
 from pgctl.ha.replication.remote_primary import NAME
 from pgctl.model.server.server_state import Phase
-from tests.sim.postgres_model import Server
+from pgctl.model.wal.lsns import Lsn
+from pgctl.pair.agent import remote_primary
+from pgctl.pair.readiness import RemoteState
+from tests.sim.postgres_model import Server, position
 
 IDENTIFIER = "7000000000000000042"
 SECTION = {"host": "remote", "port": 5432}
@@ -31,12 +34,19 @@ class Remote:
         """What can happen to it, by the kind of the act."""
         return {
             "remote crashes": lambda: self._crash(lasts),
+            "remote stops": lambda: self._stop(lasts),
             "remote out of reach": lambda: self._cut(lasts),
             "remote replaced": self._replace,
         }
 
     def _crash(self, lasts: float) -> None:
         self.server.crash()
+        self._world.at(lasts, self.restart)
+
+    def _stop(self, lasts: float) -> None:
+        self.server.begin_stop()
+        self._world.replication.drain(self.server)
+        self.server.end_stop()
         self._world.at(lasts, self.restart)
 
     def restart(self) -> None:
@@ -64,3 +74,27 @@ class Remote:
         server.come_up()
         server.promote()
         server.timeline += APART
+
+
+# --- what a standby leader finds when it examines the remote primary ----------------------------------------------------
+
+
+def _probe(instance: Any, _upstream: object) -> tuple[RemoteState, Lsn]:
+    instance.work(0.002, 0.05)
+    world = instance.world
+    server = world.servers.get(NAME)
+    if server is None or not world.linked(instance.node.name, NAME):
+        return RemoteState.UNKNOWN, Lsn(0)
+    return (RemoteState.WRITABLE, position(server.flushed)) if server.running else (RemoteState.STOPPED, Lsn(0))
+
+
+def _ends_with_shutdown(instance: Any, *_: object) -> bool:
+    server = instance.world.servers[NAME]
+    return server.shut_down and instance.model.wal == server.wal
+
+
+SUBSTITUTES = (
+    (remote_primary, "_probe_server", _probe),
+    (remote_primary, "_ends_with_shutdown", _ends_with_shutdown),
+    (remote_primary, "_hazard_and_losses", lambda *_: (None, ())),
+)

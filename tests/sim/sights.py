@@ -6,11 +6,12 @@ from itertools import pairwise
 from typing import Any
 
 from pgctl.dcs import keys
+from pgctl.ha.replication.remote_primary import NAME as REMOTE
 from pgctl.model.documents import cluster_documents
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings import settings_document
 from pgctl.model.stored import drains
-from tests.sim import changes_model, stored, truth
+from tests.sim import changes_model, recovery_model, stored, truth
 from tests.sim.record import WritesEnded
 from tests.sim.record_procedures import Cost, Effect, MemberSight, Sight
 from tests.sim.world import World
@@ -28,12 +29,15 @@ def look(world: World) -> Sight:
     leader = stored.holder(world.shared_store)
     drained = drains.read(rows[keys.DRAINS].value) if keys.DRAINS in rows else {}
     synchronous = stored.sync(world.shared_store).standbys if config.synchronous else ()
+    parameters = config.postgresql.get("parameters") or {}
     members = {
-        name: _of_member(node)._replace(is_synchronous=name in synchronous, is_drained=name in drained)
+        name: _of_member(node)._replace(
+            is_synchronous=name in synchronous, is_drained=name in drained, is_unaware=not _reports_changes(node, parameters)
+        )
         for name, node in world.nodes.items()
     }
-    parameters = config.postgresql.get("parameters") or {}
     nodes = world.nodes.values()
+    remote = world.servers.get(REMOTE)
     sight = Sight(
         leader,
         members,
@@ -43,7 +47,7 @@ def look(world: World) -> Sight:
         is_strict=config.synchronous and config.synchronous_mode_strict,
         is_standby_cluster=config.standby_cluster is not None,
         has_unusable_value=changes_model.UNUSABLE in parameters.values() or any(map(_knows_unusable_value, nodes)),
-        is_change_spreading=not all(_reports_changes(node, parameters) for node in nodes),
+        remote_accepts_writes=remote is not None and remote.writable and world.linked(leader, REMOTE),
         loop_wait=config.loop_wait,
         ttl=config.ttl,
     )
@@ -63,6 +67,7 @@ def _of_member(node: Any) -> MemberSight:
         is_plain=should_stream and not (tags.nofailover or tags.nosync or tags.replicatefrom or is_ruled_out),
         runs_patroni=node.patroni is not None,
         is_well=node.listens and not node.frozen and node.reaches_dcs and not node.has_fault,
+        is_restored=bool(recovery_model.target_of(node)),
         starts=server.born,
         clones=node.clones,
         changes=server.changes.at_next_start(standby=server.standby),
@@ -112,6 +117,13 @@ def _is_sound(world: World, sight: Sight) -> bool:
     return sight.serves and are_up and are_well and is_protected and not (is_busy or sight.is_paused)
 
 
+def _primary(world: World) -> Any:
+    """Returns the server of the member that accepts writes. Of several, it is that of the leader."""
+    leader = stored.holder(world.shared_store)
+    writable = (node.server for node in world.nodes.values() if node.server.writable)
+    return max(writable, key=lambda server: server.name == leader, default=None)
+
+
 def has_job(world: World) -> bool:
     return any(node.alive and node.agent.services.jobs.running is not None for node in world.nodes.values())
 
@@ -123,6 +135,7 @@ class Meter:
         self._world = world
         self._began = world.now
         self._before = look(world)
+        self._former_wal = set(primary.wal) if (primary := _primary(world)) else set()
         self._needless_downtime = 0.0
         self._disturbed: set[str] = set()
         self._leaders: set[str] = set()
@@ -154,12 +167,14 @@ class Meter:
         acknowledged = world.record.acknowledged
         meanwhile = acknowledged[bisect_left(acknowledged, (self._began,)) :]
         gaps = pairwise((self._began, *(at for at, _, _ in meanwhile), world.now))
-        primary = next((each for each in world.servers.values() if each.writable), None)
+        primary = _primary(world)
+        own = ((at, number) for at, number, member in acknowledged if member != REMOTE)
+        to_keep = {number for at, number in own if at >= self._began or number in self._former_wal}
         cost = Cost(
             interruptions=sum(isinstance(each, WritesEnded) and each.at >= self._began for each in world.record.events),
             longest_gap=max(until - since for since, until in gaps),
             needless_downtime=self._needless_downtime,
-            lost_commits=len({number for _, number, _ in meanwhile}.difference(primary.wal)) if primary else 0,
+            lost_commits=len(to_keep.difference(primary.wal)) if primary else 0,
             disturbed=frozenset(self._disturbed),
             leaders=frozenset(self._leaders),
         )

@@ -26,7 +26,19 @@ from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.primitives import http_connection, resolver, threads
 from pgctl.setup.cli import etcd_hosts
 from pgctl.upgrade.agent import jobs as upgrade_jobs
-from tests.sim import fence_model, fleet_model, local_server, network, scheduler, still_world, task_model, upgrade_model
+from tests.sim import (
+    command_line,
+    fence_model,
+    fleet_model,
+    local_server,
+    network,
+    recovery_model,
+    remote_model,
+    scheduler,
+    still_world,
+    task_model,
+    upgrade_model,
+)
 from tests.sim.record_agents import UnexpectedError
 from tests.sim.world import World
 
@@ -81,6 +93,9 @@ SUBSTITUTES = (
         if hasattr(module, function.__name__)
     ),
     *task_model.SUBSTITUTES,
+    *command_line.SUBSTITUTES,
+    *recovery_model.SUBSTITUTES,
+    *remote_model.SUBSTITUTES,
     (wiring, "machine", SimpleNamespace(memory=lambda: 0)),
     (host_watch, "_half_open_socket", network.ProbeSocket),
     (host_watch, "select", SimpleNamespace(poll=network.Poll, POLLOUT=0)),

@@ -4,10 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from tests.sim import modes, procedure_plans, swarm
+from pgctl.cli.changes import consent as asking
+from tests.sim import callers, modes, procedure_plans, swarm
+from tests.sim.callers import Caller
 from tests.sim.changes_model import Changes
 from tests.sim.checkers import Result
-from tests.sim.checks import procedures
+from tests.sim.checks import consent, procedures
 from tests.sim.example_procedure_records import SOUND_EVENTS
 from tests.sim.example_records import A_LEADS, record, results
 from tests.sim.generators import LEADER, Act
@@ -42,14 +44,16 @@ def test_no_seed_breaks_an_invariant(seed):
 
 
 def test_the_plans_have_every_shape_and_every_kind_of_work():
-    plans = [swarm.plan(seed, Mode.PROCEDURES) for seed in range(100)]
+    plans = [swarm.plan(seed, Mode.PROCEDURES) for seed in range(200)]
     assert {tag for plan in plans for _, tag, _ in plan.tags} >= {"nostream", "replicatefrom", "nofailover"}
     assert {len(plan.members) for plan in plans} == {1, 2, 3, 4}
     assert {len(plan.patroni) == len(plan.members) for plan in plans if plan.patroni} == {True, False}
     assert any(plan.delayed for plan in plans) and any(plan.neighbours for plan in plans)
     assert any(plan.mode is Mode.STANDBY for plan in plans)
     assert {act.kind for plan in plans for act in plan.acts} >= {*modes.COMMANDS, *procedure_plans.OBSTACLES}
-    assert {act.other for plan in plans for act in plan.acts} >= {modes.KILLED, modes.INTERRUPTED, modes.TWICE}
+    assert {act.other for plan in plans for act in plan.acts} >= {modes.TWICE}
+    assert {act.caller.trouble for plan in plans for act in plan.acts} >= {*callers.TROUBLES}
+    assert {bool(act.caller.answers_after) for plan in plans for act in plan.acts} == {True, False}
 
 
 def test_a_history_with_commands_replays_exactly():
@@ -57,11 +61,44 @@ def test_a_history_with_commands_replays_exactly():
     assert run(1, plan).story == run(1, plan).story
 
 
-@pytest.mark.parametrize("how", [modes.KILLED, modes.INTERRUPTED])
-def test_a_run_that_is_cut_short_restarts_no_further_member(how):
-    events = play(busy_plan(Act(1, "pgctl restart", LEADER, 2.0, how, 0.3), first="a"))
-    (ran,) = (each for each in events if isinstance(each, Ran))
-    assert ran.code is None and [name for _, name in ran.restart_requests] == ["b"]
+def called(kind: str, role: str = LEADER, *others: Act, **caller: object):
+    return busy_plan(Act(1, kind, role, 2.0, caller=Caller(**caller)), *others, first="a", after=0.0)
+
+
+@pytest.mark.parametrize(("trouble", "code"), [(callers.KILLED, None), (callers.SIGTERM, 3)])
+def test_a_run_that_is_cut_short_restarts_no_further_member(trouble, code):
+    ran = next(each for each in play(called("pgctl restart", trouble=trouble, step=1)) if isinstance(each, Ran))
+    assert ran.code == code and [name for _, name in ran.restart_requests] == ["b"]
+
+
+def test_a_member_that_takes_over_while_the_question_waits_is_asked_about_again():
+    plan = called("pgctl restart MEMBER", "b", Act(3, "switchover", "b"), has_terminal=True, answers_after=8.0)
+    (ran,) = (each for each in play(plan) if isinstance(each, Ran))
+    assert ran.output.count("[y/N]") == 2 and "Writes will pause" in ran.announcement
+
+
+def test_a_command_that_does_not_ask_again_is_noticed(monkeypatch):
+    monkeypatch.setattr(asking, "objections", lambda accepted, latest: [])
+    plan = called("pgctl restart MEMBER", "b", Act(3, "switchover", "b"), has_terminal=True, answers_after=8.0)
+    assert consent.COVERED in {each.invariant for each in run(1, plan).violations}
+
+
+def test_a_restore_whose_primary_is_lost_before_the_answer_keeps_the_synchronous_standby():
+    loss = Act(6.9, "lose host", LEADER, 20.0)
+    events = play(called(modes.RESTORE_ONE, "b", loss, has_terminal=True, answers_after=6.0))
+    assert codes(events)[0] == ("recover", 1)
+
+
+@pytest.mark.parametrize("members", ["abc", "a"])
+def test_a_recovery_turns_the_cluster_back(members):
+    (ran,) = (each for each in play(work(modes.RECOVER_ALL, members=tuple(members))) if isinstance(each, Ran))
+    assert ran.code == 0 and ran.effects["sim"].cost.lost_commits
+
+
+def test_a_standby_cluster_is_promoted_and_demoted():
+    acts = (Act(1, modes.REMOTE_STOPS, LEADER, 6.0), Act(2, modes.PROMOTE_CLUSTER, LEADER, 24.0))
+    events = play(busy_plan(*acts, first="a", after=0.0, mode=Mode.STANDBY, beside=()))
+    assert codes(events) == [("promote-cluster", 0), ("demote-cluster", 0)]
 
 
 def test_a_fleet_is_restarted_and_its_host_is_drained():

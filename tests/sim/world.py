@@ -50,6 +50,8 @@ class World:
     cut_ways: set[tuple[str, str]] = field(default_factory=set)
     foreign_timelines: set[int] = field(default_factory=set)
     """Those that the archive holds, and no member has opened."""
+    recovery_targets: dict[tuple[str, int], str] = field(default_factory=dict)
+    """By member and timeline, the target of the point-in-time recovery that has begun it (`recovery_model`)."""
     voters: tuple[str, ...] = ()
     """The hosts on which the DCS runs; empty if it has hosts of its own."""
     witness_lost: bool = False

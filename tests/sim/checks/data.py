@@ -20,7 +20,7 @@ from tests.sim.record_agents import DataGivenUp, ForeignData, JobEnded, LogDisca
 
 EXCUSED_FOR = 60.0
 """Seconds before a handover and after its successor's promotion in which a fault excuses what was lost."""
-REMOVERS = {"follow.20", "follow.50", "down.22", "down.60", "resting.80", "upgrade.70"}
+REMOVERS = {"follow.20", "follow.50", "down.22", "down.60", "resting.80", "restored.40", "upgrade.70"}
 """Rules that replace a data directory: by an order, or because it has diverged and cannot be rewound."""
 OF_REMOTE = {"standby_lead.45"}
 """Those of a standby cluster's leader, whose data are a copy of the remote primary's."""

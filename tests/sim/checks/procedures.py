@@ -4,109 +4,92 @@ What a command has done for good, such as a restart, is judged in every history.
 bring about is judged only if nothing else happened meanwhile.
 """
 
-import re
 from collections.abc import Iterator
-from typing import TypeVar
 
 from pgctl.model.server.server_state import Phase
-from tests.sim import modes
+from tests.sim import drawn_options, modes
+from tests.sim.checks import runs
 from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.checks.journal import SLOWEST_START
-from tests.sim.record import ActBegan, HostTakenDown, Record, RequestSent, StartFailed
+from tests.sim.checks.runs import LINGERS
+from tests.sim.record import Record
 from tests.sim.record_agents import AgentBegan
-from tests.sim.record_procedures import AdviceFollowed, ChangeTried, Effect, MemberSight, Ran, Sight, SwitchedOff
+from tests.sim.record_procedures import (
+    AdviceFollowed,
+    ChangeTried,
+    Effect,
+    MemberSight,
+    Ran,
+    RequestAccepted,
+    Sight,
+    SwitchedOff,
+)
 
-E = TypeVar("E")
 UNNOTICED_GAP = 2.0
 """Commits may wait for so many seconds while another standby becomes synchronous."""
 NEEDLESS_DOWNTIME = 4.0
 """The agents may take so many seconds between a planned stop of the primary and the promotion or start that ends it."""
-LINGERS = 40.0
-"""For so many seconds after its end a fault or a request may still be felt."""
 _FOR_BALANCERS = 20.0
 """Seconds for six checks of a load balancer."""
-_STOP_ANNOUNCED = r"will be restarted|will be stopped|will hand over|of \w+ .* by a switchover"
-
-
-# --- what else happened -------------------------------------------------------------------------------------------------
-
-
-def _all(record: Record, kind: type[E]) -> list[E]:
-    return [event for event in record.events if isinstance(event, kind)]
-
-
-def _faults(record: Record, since: float, until: float) -> list[ActBegan]:
-    """Returns the faults that may be felt in that time, and the requests that came from no command."""
-    own = (RequestSent, HostTakenDown, StartFailed)
-    others = (act for act in _all(record, ActBegan) if act.kind not in modes.OF_OPERATOR and not isinstance(act, own))
-    return [act for act in others if act.at <= until and since < act.until + LINGERS]
-
-
-def _work(record: Record, since: float, until: float) -> Iterator[Ran | SwitchedOff]:
-    """Yields the operators' work that may be felt in that time. What a killed run has requested outlives it."""
-    for work in (*_all(record, Ran), *_all(record, SwitchedOff)):
-        was_cut_short = isinstance(work, Ran) and work.code is None
-        if work.began < until and since < work.at + (LINGERS if was_cut_short else 0.0):
-            yield work
-
-
-def _others(record: Record, own: Ran | SwitchedOff) -> list[Ran | SwitchedOff]:
-    return [each for each in _work(record, own.began, own.at) if each is not own]
-
-
-def _is_undisturbed(record: Record, ran: Ran) -> bool:
-    """Returns whether nothing else happened meanwhile. Runs of the same line of cron may overlap, as the manual says."""
-    is_for_cron = " ".join(ran.words) in modes.FOR_CRON
-    others = _others(record, ran)
-    are_alike = all(isinstance(each, Ran) and is_for_cron and each.words == ran.words for each in others)
-    return are_alike and not _faults(record, ran.began, ran.at)
-
-
-def _named(ran: Ran, sight: Sight) -> list[str]:
-    """Returns the members that the command line names, also by the address of their host."""
-    if "--host" in ran.words:
-        number = int(ran.words[ran.words.index("--host") + 1].rpartition(".")[2])
-        return list(sight.members)[number - 1 : number]
-    return [word for word in ran.words[2:] if word in sight.members]
 
 
 # --- costs --------------------------------------------------------------------------------------------------------------
 
 
 def costs_as_announced(record: Record) -> Seen:
-    """A procedure stops no server, pauses no writes and loses no commit beyond what its --dry-run has announced."""
-    for ran in _all(record, Ran):
-        is_first = not any(each.began < ran.began for each in _others(record, ran))
-        if ran.procedure in ("stop", "start") or not is_first or not _is_undisturbed(record, ran):
+    """A procedure stops no server, pauses no writes and loses no commit beyond what it has announced.
+
+    That is what the operator said yes to. If nobody was asked, it is what the --dry-run said.
+    """
+    for ran in runs.events(record, Ran):
+        is_first = not any(each.began < ran.began for each in runs.others(record, ran))
+        if ran.procedure in ("stop", "start") or not is_first or not runs.is_undisturbed(record, ran):
             continue
         for scope, effect in ran.effects.items():
-            was_refused = ran.dry_run_code and not effect.announced  # and has become possible since
-            is_outdated = was_refused or ("--pending" in ran.words and effect.before.is_change_spreading)
-            if effect.before.is_sound and not is_outdated:
+            if effect.before.is_sound:
                 yield from (f"{ran} in {scope}: {excess}" for excess in _excesses(ran, effect))
                 yield HELD
 
 
 def _excesses(ran: Ran, effect: Effect) -> Iterator[str]:
-    before, after, cost, announced = effect
+    before, after, cost, _ = effect
+    announced = _announced(ran, effect)
     has_candidate = bool(_candidates(before))
-    if cost.needless_downtime > NEEDLESS_DOWNTIME and has_candidate and not before.has_unusable_value:
+    ends_writes = ran.procedure == "demote-cluster" or before.is_standby_cluster
+    if cost.needless_downtime > NEEDLESS_DOWNTIME and has_candidate and not before.has_unusable_value and not ends_writes:
         yield f"no server accepted writes for {cost.needless_downtime:.1f} s in which none was stopped, started or promoted"
     if ran.procedure == "reboot":
         return
-    may_pause = re.search(r"Writes will pause|Commits will wait|by a switchover", announced)
-    if cost.interruptions > bool(may_pause):
-        yield f"writes were interrupted {cost.interruptions} times after this announcement: {announced}"
-    elif cost.longest_gap > UNNOTICED_GAP and not may_pause:
-        yield f"commits waited for {cost.longest_gap:.1f} s after this announcement: {announced}"
-    if cost.lost_commits and not re.search(r"WAL[^.]* (will|may) be lost", announced):
+    if cost.lost_commits and not runs.announces_loss(announced):
         yield f"{cost.lost_commits} commits were lost after this announcement: {announced}"
-    if after.leader != before.leader and not re.search(r"will be promoted|will hand over|by a switchover", announced):
+    if ran.dry_run_code and not announced:  # it was refused, and has become possible since
+        return
+    may_pause = runs.announces_pause(announced)
+    if cost.interruptions > may_pause:
+        yield f"writes were interrupted {cost.interruptions} times after this announcement: {announced}"
+    elif cost.longest_gap > UNNOTICED_GAP and not may_pause and not before.is_standby_cluster:
+        yield f"commits waited for {cost.longest_gap:.1f} s after this announcement: {announced}"
+    if after.leader != before.leader and not runs.announces_new_leader(announced):
         yield f"the leader lock went from {before.leader} to {after.leader} after this announcement: {announced}"
     for name, member in before.members.items():
-        allowed = len(re.findall(rf"\b{name} ({_STOP_ANNOUNCED})", announced))
-        if (starts := after.members[name].starts - member.starts) > allowed:
+        is_turned_back = ran.procedure == "recover" and "All others follow it" in announced
+        allowed = runs.announced_stops(announced, name) + is_turned_back
+        if (starts := after.members[name].starts - member.starts) > allowed and ran.procedure != "demote-cluster":
             yield f"the server of {name} was started {starts} times after this announcement: {announced}"
+
+
+def _announced(ran: Ran, effect: Effect) -> str:
+    """Returns what the run has announced. A dry run cannot name a member that has yet to notice a pending change."""
+    if ran.announcement.strip():
+        return ran.announcement
+    before = effect.before
+    unaware = [name for name, member in before.members.items() if member.is_unaware and "--pending" in ran.words]
+    sentences = [f"{name} will be restarted." for name in unaware if not runs.announced_stops(effect.announced, name)]
+    if before.leader in unaware:
+        sentences.append("Writes will pause, by a switchover." if "--switchover" in ran.words else "Writes will pause.")
+    elif unaware and before.is_strict:
+        sentences.append("Commits will wait.")
+    return " ".join((effect.announced, *sentences)).strip()
 
 
 def primary_is_not_first(record: Record) -> Seen:
@@ -114,19 +97,19 @@ def primary_is_not_first(record: Record) -> Seen:
 
     An operator who names the leader has chosen that, and so has one who sends the request without a command.
     """
-    tries = _all(record, ChangeTried)
+    tries = runs.events(record, ChangeTried)
     for tried in (each for each in tries if each.is_leader and each.is_requested):
-        runs = [
+        senders = [
             ran
-            for ran in _all(record, Ran)
+            for ran in runs.events(record, Ran)
             if any(name == tried.member and tried.at - LINGERS < at <= tried.at for at, name in ran.restart_requests)
         ]
-        if not runs or any(tried.member in ran.words or ran.procedure == "start" for ran in runs):
+        if not senders or any(tried.member in ran.words or ran.procedure == "start" for ran in senders):
             continue
-        ran = runs[0]
+        ran = senders[0]
         if "--pending" in ran.words and "=" not in tried.change:
             continue  # it may restart no standby for binaries alone
-        faults = _faults(record, ran.began, tried.at)
+        faults = runs.faults(record, ran.began, tried.at)
         if any(act.kind in ("restart", modes.SCHEDULED_RESTART) for act in faults):
             continue
         before = next(each.before for each in ran.effects.values() if tried.member in each.before.members)
@@ -152,32 +135,41 @@ def _could_try(member: MemberSight, change: str) -> bool:
 
 
 def success_is_true(record: Record) -> Seen:
-    """After exit code 0 the world is as the command said."""
-    for ran in _all(record, Ran):
-        if ran.code != 0 or ran.procedure not in _PROCEDURES:
+    """After exit code 0 the world is as the command said, and as it announced. Its --dry-run has requested nothing."""
+    for ran in runs.events(record, Ran):
+        yield from (f"the --dry-run of {ran} sends {each.what} to {each.recipient}" for each in ran.dry_run_requests)
+        if ran.code != 0 or ran.procedure not in drawn_options.TYPED:
             continue
+        is_accepted = any(each.sender == ran.label for each in runs.events(record, RequestAccepted))
+        if not ran.waits and ran.requests and not is_accepted and runs.is_undisturbed(record, ran):
+            yield f"{ran} exits with 0, but none of its requests was accepted"
         for scope, effect in ran.effects.items():
-            untrue = list(_not_done(ran, effect))
-            if _is_undisturbed(record, ran):
+            untrue = list(_not_done(ran, effect)) if ran.waits else []
+            if ran.waits and runs.is_undisturbed(record, ran):
                 untrue += _not_so(ran, effect)
             yield from (f"{ran} exits with 0, but in {scope} {each}" for each in untrue)
             yield HELD
 
 
-_PROCEDURES = ("restart", "switchover", "failover", "reinit", "drain", "undrain", "stop", "start", "upgrade")
+_CHOOSING_OPTIONS = frozenset({"--role", "--any", "--pg-version", "--match", "--exclude", "--site"})
+"""With these only the announcement says which members are meant."""
 
 
 def _not_done(ran: Ran, effect: Effect) -> Iterator[str]:
     """Yields what the command should have done, and nothing can undo."""
     before, after, cost, _ = effect
-    named = _named(ran, before)
+    named = runs.named(ran, before)
+    if cost.lost_commits and "No data will be lost" in ran.announcement:
+        yield f"{cost.lost_commits} commits were lost, and it has announced that none would be"
     match ran.procedure:
         case "restart" if "--pending" not in ran.words:
             names = named or [name for name, member in before.members.items() if member.is_well]
+            if _CHOOSING_OPTIONS & {*ran.words}:
+                names = [name for name in before.members if f"{name} will be restarted, " in ran.announcement]
             yield from (
                 f"{name} was not restarted" for name in names if after.members[name].starts == before.members[name].starts
             )
-        case "reinit" if "--wait" in ran.words:
+        case "reinit":
             yield from (
                 f"{name} was not cloned" for name in named if after.members[name].clones == before.members[name].clones
             )
@@ -191,28 +183,41 @@ def _not_so(ran: Ran, effect: Effect) -> Iterator[str]:
     if ran.procedure == "stop":
         yield from (f"the server of {name} runs" for name, member in after.members.items() if member.phase is not Phase.DOWN)
         return
+    if ran.procedure == "flush":
+        return
+    if ran.procedure in ("pause", "resume"):
+        if after.is_paused != (ran.procedure == "pause"):
+            yield "maintenance mode is as before"
+        return
     if before.is_sound or (ran.procedure == "start" and not before.has_unusable_value):
         yield from _out_of_service(after)
+    is_for_all = not _CHOOSING_OPTIONS & {*ran.words} and not runs.named(ran, before)
     for name, member in after.members.items():
         if ran.procedure == "upgrade" and member.has_old_binaries:
             yield f"{name} runs its former binaries"
-        if "--pending" in ran.words and (left := member.pending & member.changes & before.members[name].pending):
+        left = member.pending & member.changes & before.members[name].pending
+        if "--pending" in ran.words and is_for_all and left:
             yield f"{name} still waits for a restart with {', '.join(left)}"
-    for name in _named(ran, before):
+    for name in runs.named(ran, before):
         member = after.members[name]
         if ran.procedure == "drain" and (not member.is_drained or member.is_synchronous or after.leader == name):
             yield f"the cluster still needs {name}"
-        is_back = member.receives or _need_not_stream(after, name) or "--no-wait" in ran.words
+        if ran.procedure == "recover" and not (member.is_restored if "--only" in ran.words else after.leader == name):
+            yield f"{name} does not serve the recovered data"
+        is_back = member.receives or _need_not_stream(after, name)
         if ran.procedure == "undrain" and (member.is_drained or not is_back):
             yield f"{name} is not in service"
     if ran.procedure in ("switchover", "failover") and after.leader == before.leader:
         yield f"{before.leader} is still the leader"
+    if ran.procedure.endswith("-cluster") and after.is_standby_cluster != (ran.procedure == "demote-cluster"):
+        yield "the cluster has its former role"
     if ran.procedure == "start" and after.is_paused:
         yield "automatic failover is still off"
 
 
 def _need_not_stream(sight: Sight, name: str) -> bool:
-    return name == sight.leader or not sight.members[name].should_stream or not sight.serves
+    member = sight.members[name]
+    return name == sight.leader or not member.should_stream or member.is_restored or not sight.serves
 
 
 def _out_of_service(sight: Sight) -> Iterator[str]:
@@ -227,8 +232,8 @@ def _out_of_service(sight: Sight) -> Iterator[str]:
 
 def drained_host_is_not_missed(record: Record) -> Seen:
     """When the host of a drained member is switched off, neither a client nor another member notices."""
-    for off in _all(record, SwitchedOff):
-        if _faults(record, off.began, off.at) or _others(record, off):
+    for off in runs.events(record, SwitchedOff):
+        if runs.faults(record, off.began, off.at) or runs.others(record, off):
             continue
         noticed = [f"{name} still gets readers" for name in off.readable]
         for before, after, cost, _ in off.effects.values():
@@ -245,9 +250,9 @@ def drained_host_is_not_missed(record: Record) -> Seen:
 
 def succeeds_when_sound(record: Record) -> Seen:
     """On a sound cluster a procedure succeeds, unless the cluster's shape forbids it. It never runs into a timeout."""
-    for ran in _all(record, Ran):
+    for ran in runs.events(record, Ran):
         sights = [effect.before for effect in ran.effects.values()]
-        if ran.code is None or ran.procedure not in _PROCEDURES or not _is_undisturbed(record, ran):
+        if runs.is_troubled(ran) or ran.procedure not in drawn_options.TYPED or not runs.is_undisturbed(record, ran):
             continue
         if not all(_is_ready(ran, each) for each in sights):
             continue
@@ -258,14 +263,16 @@ def succeeds_when_sound(record: Record) -> Seen:
             patience += max(each.ttl for each in sights)
         if ran.procedure == "drain":
             patience += _FOR_BALANCERS
+        if ran.code == 2 and ran.dry_run_code in (2, None) and not ran.requests:  # the drawn options exclude each other
+            continue
         if ran.code not in (0, 1) or "stopped waiting" in ran.output or ran.idle > patience:
-            yield f"{ran} waits for {ran.idle:.1f} s while nothing is done, and exits with {ran.code}: {_said(ran)}"
+            yield f"{ran} waits for {ran.idle:.1f} s with nothing done, and exits with {ran.code}: {runs.last_words(ran)}"
         elif ran.code and _follows_boot(record, ran, max(each.ttl for each in sights)):
             continue
         elif ran.code and all(_is_possible(ran, each) for each in sights):
-            yield f"{ran} exits with {ran.code}: {_said(ran)}"
-        elif ran.code and ran.dry_run_code == 0 and not _others(record, ran):
-            yield f"{ran} exits with {ran.code}, although its --dry-run said that it is possible: {_said(ran)}"
+            yield f"{ran} exits with {ran.code}: {runs.last_words(ran)}"
+        elif ran.code and ran.dry_run_code == 0 and not runs.others(record, ran):
+            yield f"{ran} exits with {ran.code}, although its --dry-run said that it is possible: {runs.last_words(ran)}"
         else:
             yield HELD
 
@@ -273,12 +280,8 @@ def succeeds_when_sound(record: Record) -> Seen:
 def _follows_boot(record: Record, ran: Ran, ttl: float) -> bool:
     """Returns whether a member has just booted. It may have yet to report, or to wait out a promise."""
     if "just booted" in ran.output:
-        return any(ran.began - ttl - 1 < each.at <= ran.began for each in _all(record, AgentBegan))
-    return any(each.procedure == "reboot" and ran.began - ttl < each.at <= ran.began for each in _all(record, Ran))
-
-
-def _said(ran: Ran) -> str:
-    return " ".join(ran.output.splitlines()[-3:])
+        return any(ran.began - ttl - 1 < each.at <= ran.began for each in runs.events(record, AgentBegan))
+    return any(each.procedure == "reboot" and ran.began - ttl < each.at <= ran.began for each in runs.events(record, Ran))
 
 
 def _is_ready(ran: Ran, sight: Sight) -> bool:
@@ -298,7 +301,9 @@ def _candidates(sight: Sight) -> set[str]:
 
 def _is_possible(ran: Ran, sight: Sight) -> bool:
     """Returns whether the shape of the cluster leaves no reason for a refusal."""
-    named = set(_named(ran, sight))
+    if _CHOOSING_OPTIONS & {*ran.words} or ("--scheduled" in ran.words and "--switchover" in ran.words):
+        return False
+    named = set(runs.named(ran, sight))
     candidates = _candidates(sight)
     has_patroni = any(each.runs_patroni for each in sight.members.values())
     if has_patroni and sight.is_synchronous:  # Patroni hands over only to a synchronous standby
@@ -318,6 +323,12 @@ def _is_possible(ran: Ran, sight: Sight) -> bool:
             return not named or (spare > 0 and not has_patroni)
         case "upgrade":
             return len(candidates) > sight.is_strict and not has_patroni
+        case "recover":
+            return not has_patroni and not sight.is_standby_cluster and bool(candidates) and named <= candidates
+        case "promote-cluster":
+            return not sight.remote_accepts_writes
+        case "flush":
+            return False
         case "stop":
             return not has_patroni
     return True
@@ -328,12 +339,12 @@ def _is_possible(ran: Ran, sight: Sight) -> bool:
 
 def advice_works(record: Record) -> Seen:
     """The commands that a finding or an error names as its fix make it go away. A host may be lost meanwhile."""
-    for followed in _all(record, AdviceFollowed):
-        faults = _faults(record, followed.began, followed.at)
+    for followed in runs.events(record, AdviceFollowed):
+        faults = runs.faults(record, followed.began, followed.at)
         are_steady = all(
             act.kind == "lose host" and act.at + LINGERS < followed.began < followed.at < act.until for act in faults
         )
-        work = _work(record, followed.began, followed.at)
+        work = runs.work(record, followed.began, followed.at)
         is_alone = all(followed.began <= each.began and each.at <= followed.at for each in work)
         if followed.is_gone:
             yield HELD
@@ -344,7 +355,7 @@ def advice_works(record: Record) -> Seen:
 
 def _meets_unusable_value(record: Record, followed: AdviceFollowed) -> bool:
     """Returns whether an advised restart has shown that a value keeps the server from starting. That is another problem."""
-    failures = (each for each in _all(record, ChangeTried) if each.is_requested and not each.works)
+    failures = (each for each in runs.events(record, ChangeTried) if each.is_requested and not each.works)
     return any(followed.began <= each.at <= followed.at for each in failures)
 
 

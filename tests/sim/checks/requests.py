@@ -4,7 +4,7 @@ from itertools import pairwise
 
 from tests.sim.checks import quiet
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
-from tests.sim.modes import EMPTIED, WRITTEN_REQUEST
+from tests.sim.modes import EMPTIED, WITHDRAWAL, WRITTEN_REQUEST
 from tests.sim.record import ActBegan, HandedOver, JobStarted, KeySet, Record, RequestSet, WritesBegan
 
 
@@ -41,7 +41,7 @@ def not_stopped_for_nothing(record: Record) -> Seen:
 
 
 def schedule_kept(record: Record) -> Seen:
-    """A scheduled switchover stays until it is due, unless a person replaces it, or the leader changes."""
+    """A scheduled switchover stays until it is due, unless a person replaces or withdraws it, or the leader changes."""
     requests = [event for event in record.events if isinstance(event, RequestSet)]
     jumps = [event for event in record.events if isinstance(event, ActBegan) and event.kind == "jump clock"]
     for scheduled, following in pairwise(requests):
@@ -49,7 +49,8 @@ def schedule_kept(record: Record) -> Seen:
             continue
         meanwhile = [event for event in record.events if scheduled.at - quiet.LINGERS < event.at <= following.at]
         leader_changed = any(isinstance(each, KeySet) and each.at > scheduled.at for each in meanwhile)
-        excused = any(isinstance(each, ActBegan) and each.kind in (EMPTIED, WRITTEN_REQUEST) for each in meanwhile)
+        kinds = {each.kind for each in meanwhile if isinstance(each, ActBegan)}
+        excused = bool(kinds & {EMPTIED, WRITTEN_REQUEST, WITHDRAWAL})
         wrong_clock = any(jump.at <= following.at <= jump.until + quiet.LINGERS for jump in jumps)
         if following.at >= scheduled.due:
             yield HELD

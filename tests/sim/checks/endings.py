@@ -1,0 +1,110 @@
+"""The invariants of how a command ends, whatever befalls its caller. That of status 0 is `procedures.success_is_true`."""
+
+import re
+from collections.abc import Iterator
+
+from tests.sim import callers
+from tests.sim.checks import runs
+from tests.sim.checks.invariant import HELD, Invariant, Seen
+from tests.sim.record import Record
+from tests.sim.record_procedures import Ran, RequestAccepted, Sight, StoppedOnRequest
+
+ENDS_WITHIN = 2.0
+"""Seconds from a deadline or a signal to the end of the command. Its last reading may take one."""
+_OPEN_CHANGES = r"(?m)^requested, and (?:may still happen|carried out all the same): (.*)"
+_SCHEDULED = r'(?m)^done: |(is |"|: |\t)scheduled'
+_NOTHING_CHANGED = r"(?m)^error: .*nothing was changed"
+
+
+def _consequences(record: Record, ran: Ran) -> Iterator[tuple[float, str, str]]:
+    """Yields when a request of the run took effect, on which member, and how."""
+    for accepted in runs.events(record, RequestAccepted):
+        if accepted.sender == ran.label:
+            request = accepted.request
+            yield accepted.arrived_at, request.recipient, f"{request.recipient} accepts {request.what}"
+    for stop in runs.events(record, StoppedOnRequest):
+        if stop.sender == ran.label:
+            yield stop.at, stop.member, f"{stop.member} stops its server"
+
+
+def failure_names_the_rest(record: Record) -> Seen:
+    """After status 1, 2 or 4 nothing happens that the command has not named. "Nothing was changed" is true after any."""
+    for ran in runs.events(record, Ran):
+        if not ran.code:
+            continue
+        denies_all = re.search(_NOTHING_CHANGED, ran.output)
+        for at, member, what in _consequences(record, ran):
+            if denies_all or (ran.code != 3 and at > ran.at and not _names(ran, member)):
+                yield f"{ran} exits with {ran.code}, and at {at:.3f} {what}: {runs.last_words(ran)}"
+        yield HELD
+
+
+def _names(ran: Ran, member: str) -> bool:
+    """Returns whether the command has said that something may still happen to that member, or to the whole cluster."""
+    if "--scheduled" in ran.words and re.search(_SCHEDULED, ran.output):
+        return True
+    open_changes = " ".join(re.findall(_OPEN_CHANGES, ran.output))
+    if ran.procedure in ("restart", "reinit") and "switchover" not in open_changes:
+        return bool(re.search(rf"\b{member}\b", open_changes))
+    return bool(open_changes)
+
+
+def ends_in_time(record: Record) -> Seen:
+    """No request that can change something leaves after the deadline or a signal, and the command ends soon after either."""
+    for ran in runs.events(record, Ran):
+        if ran.trouble not in (callers.DEADLINE, *callers.SIGNALS):
+            continue
+        for request in ran.requests:
+            if request.sent_at > ran.troubled_at:
+                yield f"{ran} sends {request.what} to {request.recipient} at {request.sent_at:.3f}"
+        yield f"{ran} ends too late: {runs.last_words(ran)}" if ran.at > ran.troubled_at + ENDS_WITHIN else HELD
+
+
+def unknown_is_unknown(record: Record) -> Seen:
+    """Status 3 needs a request that has left, and something that has kept the command from seeing its result."""
+    for ran in runs.events(record, Ran):
+        if ran.code != 3:
+            continue
+        is_plain = runs.is_undisturbed(record, ran) and all(_is_plain(each.before) for each in ran.effects.values())
+        if not ran.requests:
+            yield f"{ran} exits with 3, and has requested nothing: {runs.last_words(ran)}"
+        elif is_plain and not runs.is_troubled(ran):
+            yield f"{ran} exits with 3, although nothing was in its way: {runs.last_words(ran)}"
+        else:
+            yield HELD
+
+
+def _is_plain(sight: Sight) -> bool:
+    return sight.is_sound and not sight.has_unusable_value
+
+
+def advice_is_safe(record: Record) -> Seen:
+    """With the commands that it names after status 3, a run interrupts writes only once, and loses nothing unannounced."""
+    for ran in runs.events(record, Ran):
+        advised = [each for each in runs.events(record, Ran) if each.advised_by == ran.label and each is not ran]
+        if ran.code != 3 or not advised:
+            continue
+        senders = {each.label for each in (ran, *advised)}
+        stops = (each for each in runs.events(record, StoppedOnRequest) if each.sender in senders)
+        interruptions = sum(each.primary == each.member for each in stops)
+        lost = sum(effect.cost.lost_commits for each in advised for effect in each.effects.values())
+        announced = " ".join((ran.announcement, *(effect.announced for effect in ran.effects.values())))
+        is_alone = not runs.faults(record, ran.began, advised[-1].at)
+        if is_alone and interruptions > len(ran.effects):
+            yield f"{ran} advises {advised[0]}, and the primary is stopped {interruptions} times"
+        elif is_alone and lost and not runs.announces_loss(announced):
+            yield f"{ran} advises {advised[0]}, and {lost} commits are lost"
+        else:
+            yield HELD
+
+
+NAMED = "a failed command names what may follow"
+IN_TIME = "a command heeds its deadline"
+UNKNOWN = "exit code 3 is true"
+SAFE_ADVICE = "advice after exit code 3 is safe"
+INVARIANTS = (
+    Invariant(NAMED, failure_names_the_rest),
+    Invariant(IN_TIME, ends_in_time),
+    Invariant(UNKNOWN, unknown_is_unknown),
+    Invariant(SAFE_ADVICE, advice_is_safe),
+)
