@@ -11,6 +11,7 @@ import tempfile
 from contextlib import AbstractContextManager, closing, suppress
 
 from pgctl.config.layout import Layout
+from pgctl.model.reports import api_answers
 from pgctl.model.values import addresses
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import (
@@ -31,6 +32,7 @@ from pgctl.setup import admission, ca, host, operations
 from pgctl.setup.admission import Answer, Inquiry, Request
 from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
 from pgctl.setup.facts import Needs
+from pgctl.setup.outlet import Outlet
 
 _CONNECT_TIMEOUT = 5.0
 _ANSWER_TIMEOUT = Seconds(40.0)
@@ -115,9 +117,10 @@ def _presented_chain(name: str, port: int) -> list[str]:
             return []
 
 
-def request_admission(member: str, request: Request, cacert: str, clock: Clock) -> Answer:
+def request_admission(member: str, request: Request, cacert: str, clock: Clock, outlet: Outlet) -> Answer:
     """Sends the request with its token, and returns the member's answer. Raises PgctlError with a hint."""
-    return _post(member, operations.JOIN, request, cacert, clock)
+    with outlet.sending(member):
+        return _post(member, operations.JOIN, request, cacert, clock, outlet.limit(_ANSWER_TIMEOUT))
 
 
 def ask_needs(member: str, token: tuple[str, str], layout: Layout, clock: Clock, *, witness: bool = False) -> Needs | None:
@@ -139,13 +142,15 @@ def ask_needs(member: str, token: tuple[str, str], layout: Layout, clock: Clock,
     return None
 
 
-def _post(member: str, operation: Operation[Q, A], request: Q, cacert: str, clock: Clock) -> A:
+def _post(
+    member: str, operation: Operation[Q, A], request: Q, cacert: str, clock: Clock, timeout: Seconds = _ANSWER_TIMEOUT
+) -> A:
     """Sends the request over TLS, trusting only the CA in the file `cacert`, and returns the answer. Raises PgctlError."""
     name, port = rest_address(member)
     url = f"https://{addresses.join(name, port)}{operation.path}"
     try:
         with closing(Http(Tls(cacert=cacert, check_host=False), clock=clock)) as http:
-            reply = http.request("POST", url, body=json_body(operation.write_request(request)), timeout=_ANSWER_TIMEOUT)
+            reply = http.request("POST", url, body=json_body(operation.write_request(request)), timeout=timeout)
     except NotSent as error:
         if any(words in error.detail for words in _VALIDITY_ERRORS):
             raise PeerError(
@@ -163,6 +168,8 @@ def _post(member: str, operation: Operation[Q, A], request: Q, cacert: str, cloc
     failure = failure_in(reply)
     if reply.status in (400, 403):
         raise RequestRefused(failure.message, detail=failure.detail, hint=failure.hint)
+    if operation.may_change_something(request) and api_answers.leaves_outcome_open(reply.status, reply.text):
+        raise OutcomeUnknown(f"{member} has not confirmed the request", detail=str(failure)[:500])
     raise PeerError(
         f"{member} could not let this host in", detail=str(failure)[:500] or f"status {reply.status}", hint=failure.hint
     )

@@ -18,10 +18,11 @@ from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.model.reports.etcd_status import EtcdStatus, describe_tolerance
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest.client import ApiCall, CallResult, MemberClient
 from pgctl.setup import configuration
+from pgctl.setup.outlet import UNRECORDED, Outlet
 
 _REQUEST_TIMEOUT = Seconds(10.0)
 _START_TIMEOUT = 60.0
@@ -54,8 +55,9 @@ class EtcdMember(NamedTuple):
 class EtcdMembers:
     """Manages the etcd that `options`, the section `etcd3`, names. All methods raise StoreUnreachable and OutcomeUnknown."""
 
-    def __init__(self, options: Mapping[str, object], clock: Clock) -> None:
+    def __init__(self, options: Mapping[str, object], clock: Clock, outlet: Outlet = UNRECORDED) -> None:
         """Raises ConfigError."""
+        self._outlet = outlet
         self._clock = clock
         client_options = etcd_options.read_options("etcd3", options)
         self._client = Etcd3Client(replace(client_options, learn_members=False), clock)
@@ -144,22 +146,31 @@ class EtcdMembers:
         An answer can be lost, because on a busy host etcd elects a new leader whenever a voting member is added or removed.
         So `is_done` is asked before each retry whether the change has happened after all.
         """
-        deadline = Instant(self._clock.now() + within)
-        while True:
-            try:
-                self._call(path, body, repeatable=False)
-                return
-            except (StoreUnreachable, OutcomeUnknown) as error:
-                is_final = isinstance(error, Refusal) and not any(words in error.detail for words in _TEMPORARY_ERRORS)
-                if is_final or self._clock.now() >= deadline:
-                    raise
-            with suppress(StoreUnreachable):
-                if is_done():
+        deadline = Instant(self._clock.now() + self._outlet.limit(within))
+        lost_answer: OutcomeUnknown | None = None  # after it, no later refusal shows that nothing has happened
+        with self._outlet.sending("etcd"):
+            while True:
+                try:
+                    self._call(path, body, repeatable=False)
                     return
-            self._clock.sleep(_RETRY_INTERVAL)
+                except OutcomeUnknown as error:
+                    failure: PgctlError = error
+                    lost_answer = error
+                except StoreUnreachable as error:
+                    failure = lost_answer or error
+                    if isinstance(error, Refusal) and not any(words in error.detail for words in _TEMPORARY_ERRORS):
+                        deadline = self._clock.now()  # this refusal is final
+                        if lost_answer is None:
+                            raise
+                with suppress(StoreUnreachable):
+                    if is_done():
+                        return
+                self._clock.sleep(_RETRY_INTERVAL)
+                if self._clock.now() >= deadline:
+                    raise failure
 
     def _call(self, path: str, body: messages.Document, *, repeatable: bool) -> messages.Document:
-        end = Instant(self._clock.now() + _REQUEST_TIMEOUT)
+        end = Instant(self._clock.now() + self._outlet.limit(_REQUEST_TIMEOUT))
         return self._client.call(path, body, end=end, repeatable=repeatable)
 
 
@@ -175,15 +186,16 @@ def is_spare(clock: Clock) -> bool:
         return False
 
 
-def await_quorum(options: Mapping[str, object], clock: Clock) -> None:
-    """Waits until an etcd that was just started answers. Raises StoreUnreachable."""
+def await_quorum(options: Mapping[str, object], clock: Clock, outlet: Outlet = UNRECORDED) -> None:
+    """Waits until an etcd that was just started answers. Raises StoreUnreachable, TimeIsUp."""
     deadline = clock.now() + _START_TIMEOUT
-    with closing(EtcdMembers(options, clock)) as members:
+    with closing(EtcdMembers(options, clock, outlet)) as members:
         while True:
             try:
                 members.keys()
                 return
             except StoreUnreachable as error:
+                outlet.require_time("etcd does not answer")
                 if clock.now() >= deadline:
                     error.hint = "`journalctl -u pgctl-etcd` shows its log. Then run the same command again."
                     raise

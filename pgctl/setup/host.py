@@ -1,6 +1,7 @@
 """Reads the files of this host, runs its programs, and carries out the steps of a setup (`Worker`)."""
 
 import fcntl
+import math
 import os
 import pwd
 import re
@@ -14,13 +15,18 @@ from pgctl.config import privileges
 from pgctl.config.layout import Layout
 from pgctl.primitives import quoting
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.errors import PgctlError, explained
-from pgctl.setup.steps import Call, File, Generate, SaveCopy, Step
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, explained
+from pgctl.setup.outlet import THIS_HOST, UNRECORDED, Outlet
+from pgctl.setup.steps import Call, Command, File, Generate, SaveCopy, Step
 
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where systemd looks for programs. Red Hat's sudo leaves /usr/local out."""
 _COMMAND_TIMEOUT = 120.0
 """Seconds that a command may take. That is more than the 90 for which systemd waits for a unit."""
+
+
+class TookTooLong(PgctlError):
+    """A program was killed, because its time was up."""
 
 
 def has_systemd() -> bool:
@@ -112,18 +118,25 @@ def main_pid(unit: str) -> int:
 class Worker:
     """Carries out steps. The files that it writes belong to the owner in `layout`."""
 
-    def __init__(self, layout: Layout) -> None:
+    def __init__(self, layout: Layout, outlet: Outlet = UNRECORDED) -> None:
         self._owner = layout.owner
         self._directory = layout.directory
+        self._outlet = outlet
 
     def run(self, steps: Sequence[Step]) -> None:
         """Runs the steps in order. Raises PgctlError for the first that fails; earlier steps are not undone."""
-        try:
-            with privileges.as_root():
-                Path(self._directory).mkdir(mode=0o755, parents=True, exist_ok=True)
-                self._chown_to_owner(self._directory)
-            for step in steps:
+        with self._explain_write_errors(), privileges.as_root():
+            Path(self._directory).mkdir(mode=0o755, parents=True, exist_ok=True)
+            self._chown_to_owner(self._directory)
+        for step in steps:
+            # A function only waits, or records its own requests.
+            with nullcontext() if isinstance(step, Call) else self._outlet.sending(THIS_HOST), self._explain_write_errors():
                 self._run_step(step)
+
+    @contextmanager
+    def _explain_write_errors(self) -> Iterator[None]:
+        try:
+            yield
         except OSError as error:
             raise PgctlError(f"cannot write {error.filename or self._directory}", detail=error.strerror or "") from error
 
@@ -137,8 +150,17 @@ class Worker:
         elif isinstance(step, Call):
             step.run()
         else:
-            with privileges.as_root() if step.root else nullcontext():
-                run(step.words, timeout=None if step.has_own_deadline else _COMMAND_TIMEOUT)
+            self._run_command(step)
+
+    def _run_command(self, command: Command) -> None:
+        """Raises OutcomeUnknown if the program's time is up, because systemd goes on with what it was asked for."""
+        limit = self._outlet.limit(math.inf if command.has_own_deadline else _COMMAND_TIMEOUT)
+        try:
+            with privileges.as_root() if command.root else nullcontext():
+                run(command.words, timeout=None if limit == math.inf else limit)
+        except TookTooLong as error:
+            self._outlet.require_time(f"{' '.join(command.words[:3])} has not ended")
+            raise OutcomeUnknown(error.message) from error
 
     def _write(self, file: File) -> None:
         """Writes the file, unless it exists and is to be kept. For a file of root, missing directories are created."""
@@ -217,7 +239,7 @@ def run(command: Sequence[str], *, timeout: float | None = _COMMAND_TIMEOUT) -> 
     except OSError as error:
         raise PgctlError(f'could not execute "{command[0]}"', detail=error.strerror or str(error)) from error
     except subprocess.TimeoutExpired as error:
-        raise PgctlError(f"{' '.join(command[:3])} took more than {timeout:.0f} s") from error
+        raise TookTooLong(f"{' '.join(command[:3])} took more than {timeout:.0f} s") from error
     if process.returncode != 0:
         stderr = quoting.failure_summary(process.stderr.splitlines())
         raise PgctlError(f"{' '.join(command[:3])} failed", detail=stderr or f"exit status {process.returncode}")

@@ -20,6 +20,7 @@ from pgctl.setup.admission import Request, write_etcd_hosts
 from pgctl.setup.etcd_members import EtcdMember, EtcdMembers
 from pgctl.setup.facts import Host
 from pgctl.setup.host import Worker
+from pgctl.setup.outlet import THIS_HOST, UNRECORDED, Outlet
 from pgctl.setup.steps import Command, File, Step
 
 _MEMBERSHIP_TIMEOUT = Seconds(60.0)
@@ -38,10 +39,10 @@ class Newcomer(NamedTuple):
 
 
 def fetch_files(
-    member: str, token: tuple[str, str], newcomer: Newcomer, this_host: Host, layout: Layout, clock: Clock
+    member: str, token: tuple[str, str], newcomer: Newcomer, this_host: Host, layout: Layout, clock: Clock, outlet: Outlet
 ) -> str:
     """Presents the token to a member, writes the certificates, and returns this host's configuration. Raises PgctlError."""
-    worker = Worker(layout)
+    worker = Worker(layout, outlet)
     fingerprint, secret = token
     name, address, witness = newcomer
     worker.run([ca.request_certificate(layout, name)])
@@ -56,7 +57,7 @@ def fetch_files(
         witness=witness,
         also=this_host.addresses,
     )
-    answer = contact.request_admission(member, request, layout.ca_certificate, clock)
+    answer = contact.request_admission(member, request, layout.ca_certificate, clock, outlet)
     worker.run([File(layout.certificate, answer.certificate, 0o644)])
     if witness:
         return configuration.with_store_host(answer.configuration, address, layout)
@@ -79,6 +80,7 @@ def join_etcd(
     stop: Step = plan.STOP_ETCD,
     *,
     via: str,
+    outlet: Outlet = UNRECORDED,
 ) -> tuple[EtcdMember, ...]:
     """Makes this host's etcd a voting member, and returns all members. Raises PgctlError.
 
@@ -95,26 +97,28 @@ def join_etcd(
     options = _options_for_other_hosts(layout, own_endpoint, via)
     peer_url = configuration.peer_url(address)
     member_dir = f"{layout.etcd_data}/member"
-    with closing(EtcdMembers(options, clock)) as etcd:
+    worker = Worker(layout, outlet)
+    with closing(EtcdMembers(options, clock, outlet)) as etcd:
         is_etcd_member = _keep_or_remove_earlier_membership(etcd, peer_url, member_dir)
         if not is_etcd_member:
             if not host.is_empty(member_dir):
-                Worker(layout).run([stop, Command(("rm", "-r", member_dir))])  # etcd refuses the data of a removed member
+                worker.run([stop, Command(("rm", "-r", member_dir))])  # etcd refuses the data of a removed member
             _check_voters(options, clock)
-            _remove_stale_learner(etcd, clock)
+            _remove_stale_learner(etcd, clock, outlet)
         try:
             if not is_etcd_member:
                 etcd.add_learner(peer_url, _MEMBERSHIP_TIMEOUT)
             members = etcd.list()
             etcd_text = configuration.etcd_file(name, address, _peer_urls_by_name(members, name, peer_url), layout)
-            Worker(layout).run([File(layout.etcd, etcd_text), start])
+            worker.run([File(layout.etcd, etcd_text), start])
             _promote_if_learner(etcd, etcd_members.find_member(members, peer_url))
         except (PgctlError, KeyboardInterrupt):
-            _withdraw_learner(etcd, peer_url, layout, stop)
+            _withdraw_learner(options, clock, peer_url, layout, stop)
             raise
         members = etcd.list()
     other_voters = (member.host for member in members if not member.learner and member.host != own_endpoint)
-    write_etcd_hosts(layout, (*other_voters, own_endpoint))  # this host's etcd comes last, as it may not serve clients yet
+    with outlet.sending(THIS_HOST):  # this host's etcd comes last, as it may not serve clients yet
+        write_etcd_hosts(layout, (*other_voters, own_endpoint))
     return members
 
 
@@ -127,12 +131,15 @@ def _options_for_other_hosts(layout: Layout, own_endpoint: str, via: str) -> dic
     return options
 
 
-def _withdraw_learner(etcd: EtcdMembers, peer_url: str, layout: Layout, stop: Step) -> None:
+def _withdraw_learner(options: Mapping[str, object], clock: Clock, peer_url: str, layout: Layout, stop: Step) -> None:
     """Removes this host from etcd if it is still a learner, and stops its etcd. Errors are ignored.
 
-    etcd has room for one learner, so this one would keep every other host out.
+    etcd has room for one learner, so this one would keep every other host out. This undoes the command's own
+    work, so it is tried for a moment even after --timeout has expired.
     """
-    with suppress(PgctlError):
+    deadline = clock.now() + _ANSWER_TIMEOUT
+    outlet = Outlet(time_left=lambda: deadline - clock.now())
+    with suppress(PgctlError), closing(EtcdMembers(options, clock, outlet)) as etcd:
         this_member = etcd_members.find_member(etcd.list(), peer_url)
         if this_member is not None and this_member.learner:
             etcd.remove(this_member, _ANSWER_TIMEOUT)
@@ -190,7 +197,7 @@ def _check_voters(options: Mapping[str, object], clock: Clock) -> None:
                 )
 
 
-def _remove_stale_learner(etcd: EtcdMembers, clock: Clock) -> None:
+def _remove_stale_learner(etcd: EtcdMembers, clock: Clock, outlet: Outlet) -> None:
     """Waits for another host that is joining, and removes its learner if it is not promoted in time.
 
     etcd has room for only one learner. Removing it is safe, because a learner has no vote. A learner that appears during
@@ -199,6 +206,7 @@ def _remove_stale_learner(etcd: EtcdMembers, clock: Clock) -> None:
     deadline = clock.now() + _CATCH_UP_TIMEOUT
     learner_ids = {member.id for member in etcd.list() if member.learner}
     while learner := next((member for member in etcd.list() if member.learner and member.id in learner_ids), None):
+        outlet.require_time("another host is joining etcd")
         if clock.now() >= deadline:
             etcd.remove(learner, _MEMBERSHIP_TIMEOUT)
         clock.sleep(Seconds(1.0))

@@ -43,5 +43,15 @@ RESTART_ETCD = Operation("POST", "/restart-etcd", Level.OPERATE, DryRun, EtcdHos
 """The time limit is long, because etcd reads all its data when it starts."""
 CHECK_PROXIES = Operation("POST", "/proxy-check", Level.ADMINISTER, CheckProxies, Standing, within=20, is_question=True)
 ROTATE = {
-    step: Operation("POST", "/rotate", Level.ADMINISTER, Rotate, Progress, within=120, verb={"step": step}) for step in Step
+    step: Operation(
+        "POST",
+        "/rotate",
+        Level.ADMINISTER,
+        Rotate,
+        Progress,
+        within=120,
+        verb={"step": step},
+        is_question=step is Step.REPORT,
+    )
+    for step in Step
 }

@@ -167,15 +167,20 @@ def reset_votes(
     The two texts are those of pgctl.yaml and of etcd's configuration. force-new-cluster is set for one start only; if it
     stayed in the file, etcd would drop the other members at every start.
     """
-    etcd_text = etcd_text.replace(_FORCE_NEW_CLUSTER, "")  # an interrupted run may have left it
+    ordinary_file = ordinary_etcd_file(etcd_text, layout)  # a run that was killed may have left force-new-cluster
     return (
-        File(layout.etcd, f"{etcd_text}{_FORCE_NEW_CLUSTER}"),
+        File(layout.etcd, f"{ordinary_file.text}{_FORCE_NEW_CLUSTER}"),
         systemctl("restart", "pgctl-etcd"),
         wait_for_etcd,
-        File(layout.etcd, etcd_text),
+        ordinary_file,
         File(layout.configuration, configuration.with_store_hosts(config_text, (etcd_address,))),
         RELOAD_AGENT,
     )
+
+
+def ordinary_etcd_file(etcd_text: str, layout: Layout) -> File:
+    """Returns etcd's configuration without force-new-cluster."""
+    return File(layout.etcd, etcd_text.replace(_FORCE_NEW_CLUSTER, ""))
 
 
 def first_host(member: Member, host: Host, needs: Needs, layout: Layout, config_text: str) -> tuple[Step, ...]:

@@ -61,7 +61,7 @@ def interrupt_joins(member, host):
     log.info("a join that is interrupted leaves no learner; one that is killed does, and list and forget know it")
     host.run("cat >/usr/local/bin/etcd && chmod 755 /usr/local/bin/etcd", stdin=_HANGING_ETCD)
     line = member.new_token()
-    assert "interrupted halfway" in host.run(_SIGNAL_JOIN.format(line=line, signal="INT"))
+    assert "begun, and not finished: the join of this host" in host.run(_SIGNAL_JOIN.format(line=line, signal="INT"))
     assert "not finished" not in host.attempt("pgctl list").stdout
     host.run(_SIGNAL_JOIN.format(line=line, signal="KILL"))
     assert f"pgctl forget {host.address}" in member.run("pgctl list")

@@ -6,6 +6,8 @@
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
+from pgctl.cli.operations.runner import Runner
 from pgctl.dcs.store import Applied
 from pgctl.model.members.member import Member, MemberName
 from pgctl.model.settings import pair_setting
@@ -18,7 +20,6 @@ from pgctl.pair.cli import roles
 from pgctl.pair.operations import Admit
 from pgctl.pair.rules import reports
 from pgctl.primitives.errors import OutcomeUnknown, PeerError, RequestRefused
-from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 from pgctl.setup import ca, contact, host
 from pgctl.setup.admission import Request
@@ -26,7 +27,6 @@ from pgctl.setup.cli import first_host, hosts
 
 _STREAMS_WITHIN = 60.0
 """Seconds without a stream in which the standby leader must replay some WAL, as from the backup repository."""
-_POLL_INTERVAL = Seconds(0.5)
 _RECREATE_HINT = "Run `pgctl leave` on each host of this cluster, and create it again."
 _NEW_TOKEN_HINT = "Run `pgctl unpair` and `pgctl token new --standby-cluster` there, and the new line here."
 
@@ -48,7 +48,7 @@ def run(context: CommandContext, source: str, token: tuple[str, str]) -> None:
         _require_standby_cluster(cluster)
         pair = _ask_for_pair(context, cluster, source, token)
         _store_pair(context, pair)
-    _await_stream(context, pair)
+    _await_stream(context, cluster, pair)
     context.print_message(f"{cluster.scope} is paired with {pair.partner}, and receives its WAL.")
 
 
@@ -107,7 +107,7 @@ def _use_token(context: CommandContext, source: str, secret: str, name: str, add
     """
     _private_key, signing_request = ca.new_request(name)
     request = Request(secret, name, address, signing_request, context.clock.wall(), other_cluster=True)
-    contact.request_admission(source, request, hosts.LAYOUT.ca_certificate, context.clock)
+    contact.request_admission(source, request, hosts.LAYOUT.ca_certificate, context.clock, hosts.outlet(context))
 
 
 def _store_pair(context: CommandContext, pair: Pair) -> None:
@@ -124,22 +124,19 @@ def _store_pair(context: CommandContext, pair: Pair) -> None:
         )
 
 
-def _await_stream(context: CommandContext, pair: Pair) -> None:
+def _await_stream(context: CommandContext, cluster: Cluster, pair: Pair) -> None:
     """Waits until the leader streams from the partner, for as long as its replay advances. Raises PgctlError otherwise."""
-    deadline = context.deadline(_STREAMS_WITHIN)
-    replay_lsn = 0
-    while context.clock.now() < deadline:
-        link = roles.read_link(context, context.read_cluster(event_history=False), pair)
+
+    def condition(seen: Observation) -> Wait | TimeUp | None:
+        link = readiness.link_from_statuses(seen.reading.answers, pair, seen.keys.leader_name)
         if link is not None and readiness.is_broken(link):
             hint = f"Check the network between the sites, or make a new pair. {_NEW_TOKEN_HINT}"
             raise PeerError(f"{pair.partner} does not confirm the pair", detail=link.failure, hint=hint)
         if link is not None and link.partner is not None and not link.failure and link.own.streams:
-            return
-        if link is not None and link.own.replayed > replay_lsn:
-            replay_lsn = link.own.replayed
-            deadline = context.deadline(_STREAMS_WITHIN)
-        context.print_status(f"waiting for the WAL of {pair.partner}")
-        context.clock.sleep(_POLL_INTERVAL)
-    raise OutcomeUnknown(
-        f"the clusters are paired, but no WAL arrives from {pair.partner}", hint="`pgctl explain` says why."
-    )
+            return None
+        # The further the replay has come, the shorter is the distance to a goal that is not known.
+        distances = {} if link is None else {link.own.member: -link.own.replayed}
+        return seen.wait("stream", f"no WAL arrives from {pair.partner}", _STREAMS_WITHIN, distances=distances)
+
+    if (time_up := Runner(context, cluster).wait(condition, Detail.VERDICT)) is not None:
+        raise OutcomeUnknown(f"the clusters are paired, but {time_up.reason}", hint="`pgctl explain` says why.")

@@ -28,7 +28,7 @@ from pgctl.pair import networks, operations
 from pgctl.pair.cli import pair_again
 from pgctl.pair.operations import Admit
 from pgctl.pair.rules import following
-from pgctl.primitives.errors import ConfigError, PeerError, PgctlError, RequestRefused, UsageError
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PeerError, PgctlError, RequestRefused, UsageError
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, MemberClient
 from pgctl.setup import ca, configuration, contact, defaults, host, next_host, yaml_edit
@@ -232,13 +232,13 @@ class ClusterOrigin(_StandbyOrigin):
         layout = hosts.LAYOUT
         clock = self._context.clock
         fingerprint, secret = self._token
-        worker = host.Worker(layout)
+        worker = host.Worker(layout, hosts.outlet(self._context))
         ca_certificate = contact.find_ca(self._source, fingerprint)
         worker.run([ca.request_certificate(layout, member.name), File(layout.ca_certificate, ca_certificate, 0o644)])
         signing_request = host.required_text(layout.request)
         request = Request(secret, member.name, member.address, signing_request, clock.wall(), also=host.own_addresses())
         request = request._replace(other_cluster=True)
-        answer = contact.request_admission(self._source, request, layout.ca_certificate, clock)
+        answer = contact.request_admission(self._source, request, layout.ca_certificate, clock, hosts.outlet(self._context))
         worker.run(
             [
                 File(layout.ca_certificate, answer.authority, 0o644),
@@ -259,11 +259,14 @@ class ClusterOrigin(_StandbyOrigin):
         request = Admit(pair, networks.local_network(member.address))
         ctl = CtlSection(username=login.username, password=login.password, cacert=hosts.LAYOUT.ca_certificate, verify="ca")
         with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
+            client.admit_change = self._context.outbox.admit_call
             call = ApiCall.for_operation(pair_again.member_at(self._source), operations.ADMIT, request)
             (answer,) = client.call_all([call], budget=self._context.budget(_ANSWER_WITHIN))
         report = partner.read_report(answer.document)
         if report is None:
             failure = member_operations.read_answer(answer).failure
+            if answer.leaves_outcome_open:
+                raise OutcomeUnknown(f"{self._source} has not confirmed the pair", detail=str(failure))
             raise PeerError(f"{self._source} has not taken this standby cluster", detail=str(failure), hint=failure.hint)
         return report
 
@@ -298,7 +301,7 @@ class PlainServerOrigin(_StandbyOrigin):
                 names = ("server_version_num", *_NOT_BELOW_PRIMARY, *_COPIED_PARAMETERS)
                 source_parameters = {name: _show_parameter(source, name) for name in names}
                 bin_dir = _require_bin_dir(_major_version(int(source_parameters.pop("server_version_num"))))
-                _create_slot(source, slot)
+                _create_slot(self._context, source, slot)
         except session.SqlError as error:
             hba_line = f"host replication {self._login.username} ADDRESS/32 md5"
             hint = f"Check the role's password, and that pg_hba.conf there has a line for each new host: {hba_line}"
@@ -347,9 +350,11 @@ def _show_parameter(source: session.Session, name: str) -> str:
     return str(source.run(f"SHOW {name}", _ANSWER_WITHIN).rows[0][0])
 
 
-def _create_slot(source: session.Session, slot: str) -> None:
+def _create_slot(context: CommandContext, source: session.Session, slot: str) -> None:
     try:
-        source.run(f"CREATE_REPLICATION_SLOT {slot} PHYSICAL RESERVE_WAL", _ANSWER_WITHIN)
+        source.run_change(
+            context.outbox, f"CREATE_REPLICATION_SLOT {slot} PHYSICAL RESERVE_WAL", context.budget(_ANSWER_WITHIN)
+        )
     except session.SqlError as error:
         if error.detail != "SQLSTATE 42710":  # duplicate_object: an earlier run has created it
             raise

@@ -10,9 +10,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values, pg_syntax
-from pgctl.primitives.errors import OutcomeUnknown, UsageError
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, UsageError
 from pgctl.setup import ca, defaults
+from pgctl.setup.cli import hosts
 
 _ROLE_EXISTS = "select 1 from pg_roles where rolname = '{name}'"
 _DATABASE_EXISTS = "select 1 from pg_database where datname = '{name}'"
@@ -22,6 +22,7 @@ _LOADED_RULES = """select pg_read_file(path) from current_setting('hba_file') pa
 where pg_conf_load_time() >= (pg_stat_file(path)).modification"""
 """Returns the text of pg_hba.conf, or no row if the file has changed since the server last loaded it."""
 _LOADED_WITHIN = 30.0
+_CREATED_WITHIN = 300.0
 _RESERVED_NAMES = ("postgres", "replicator", "pgctl", "template0", "template1")
 
 
@@ -47,7 +48,7 @@ def add_hba_rules(context: CommandContext, cluster: Cluster, database: str | Non
     if not current_lines:
         context.warn(f"each host has its own pg_hba.conf: add this there: {'; '.join(new_lines)}")
         return
-    settings_operations.change(context, cluster, {"postgresql": {"pg_hba": list(new_lines)}}, "a change of pg_hba")
+    settings_operations.change(context, cluster, {"postgresql": {"pg_hba": list(new_lines)}}, "the change of pg_hba")
     added_lines = new_lines[len(current_lines) :]
     context.print_message(*(f"pg_hba: added {line}" for line in added_lines))
     # The wait needs a login to the leader, which may be impossible: a standby cluster may not know the superuser's
@@ -59,27 +60,36 @@ def add_hba_rules(context: CommandContext, cluster: Cluster, database: str | Non
 
 def _await_rules(context: CommandContext, leader: tuple[str, int], lines: Sequence[str]) -> None:
     """Waits until the primary has loaded these lines. Raises OutcomeUnknown, SqlError."""
-    deadline = context.deadline(_LOADED_WITHIN)
     with session.Session.open_internal(*leader, session.agent_login(context, "postgres"), "postgres") as connection:
-        while not any(set(lines) <= set(str(text).splitlines()) for (text,) in connection.run(_LOADED_RULES).rows):
-            if context.clock.now() >= deadline:
+
+        def attempt() -> None:
+            if not any(set(lines) <= set(str(text).splitlines()) for (text,) in connection.run(_LOADED_RULES).rows):
                 hint = "A pg_hba in a member's own file takes precedence. `pgctl doctor` shows other reasons."
                 raise OutcomeUnknown("the lines are stored, but the primary has not loaded them", hint=hint)
-            context.clock.sleep(Seconds(0.2))
+
+        hosts.retry(context, attempt, _LOADED_WITHIN, (OutcomeUnknown,))
 
 
 def make_database(context: CommandContext, name: str, leader: tuple[str, int]) -> str | None:
     """Creates the role and its database if they are missing. Returns the new password, or None if the role existed.
 
-    `name` has passed `check_options`. Raises SqlError.
+    `name` has passed `check_options`. Raises PgctlError.
     """
     password = None
     quoted = pg_syntax.quoted(name)
     with session.Session.open_internal(*leader, session.agent_login(context, "postgres"), "postgres") as connection:
+        statements = []
         if not connection.run(_ROLE_EXISTS.format(name=name)).rows:
             password = secrets.token_urlsafe(18)
             connection.run(_DISABLE_STATEMENT_LOG)
-            connection.run(f"create role {quoted} login password '{password}'")
+            statements.append(f"create role {quoted} login password '{password}'")
         if not connection.run(_DATABASE_EXISTS.format(name=name)).rows:
-            connection.run(f"create database {quoted} owner {quoted}")
+            statements.append(f"create database {quoted} owner {quoted}")
+        try:
+            for statement in statements:
+                connection.run_change(context.outbox, statement, context.budget(_CREATED_WITHIN))
+        except (PgctlError, KeyboardInterrupt):
+            if password:  # the next run keeps the password of a role that exists
+                context.warn(f"if the role {name} exists now, nobody knows its password: set one by \\password in psql")
+            raise
     return password

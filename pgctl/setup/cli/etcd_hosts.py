@@ -7,11 +7,13 @@ are the settings for connecting to etcd.
 from collections.abc import Mapping
 from contextlib import closing, suppress
 
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.model.reports.etcd_status import EtcdStatus, describe
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import etcd_members
+from pgctl.setup.cli import hosts
 from pgctl.setup.etcd_members import EtcdMember, EtcdMembers
 
 _ANSWER_WITHIN = 2.0
@@ -59,6 +61,7 @@ def remove(context: CommandContext, options: Mapping[str, object], name: str) ->
     statuses = etcd_members.read_voting_members(options, context.clock, context.budget(_ANSWER_WITHIN))
     status = next((status for status in statuses if status.name == name), None)
     learner = learners(context, options).get(name)
+    hosts.outlet(context).require_time(f"it is not known whether etcd runs on {name}")
     if status is None and learner is None:
         return None
     is_running_voter = status is not None and not status.problem
@@ -67,10 +70,12 @@ def remove(context: CommandContext, options: Mapping[str, object], name: str) ->
             f"{name} stays an etcd member, for etcd runs there. To remove it, stop that (systemctl disable --now "
             f"pgctl-etcd), and repeat: pgctl forget {name}"
         )
-    with closing(EtcdMembers(options, context.clock)) as etcd:
+    context.outbox.begin(Change(f"the removal of {name} from etcd", advice="`pgctl list` shows etcd's members."))
+    with closing(EtcdMembers(options, context.clock, hosts.outlet(context))) as etcd:
         for member in etcd.list():
             # A learner that has never started has no name in etcd, so a learner is compared as a whole.
             is_named = member == learner if learner else member.name == name
             if is_named:
                 etcd.remove(member, _LEAVE_WITHIN)
+        context.outbox.settle(Outcome.DONE)
         return f"{name} is removed from etcd. etcd: {etcd_members.fault_tolerance(etcd.list())}"

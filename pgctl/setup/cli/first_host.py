@@ -223,12 +223,11 @@ def _choose_address(this_host: Host, address_option: str | None, *, ask: bool) -
     return hosts.check_own_address(address, this_host)
 
 
-def confirm(member: Member, *, adopts: bool) -> None:
-    """Describes the member that is about to be set up, and asks whether to continue. Raises Declined if the user says no."""
+def question(member: Member, *, adopts: bool) -> str:
+    """Returns the question that describes the member which is about to be set up."""
     data = f"the existing server keeps its data in {member.data_dir}" if adopts else f"its data go to {member.data_dir}"
-    prompt.confirm(
+    return (
         f"This host becomes {member.name}, the first one of the cluster {member.scope}. Others reach it at "
         f"{member.address}, PostgreSQL listens on port {member.port}, {data}. "
-        f"{_SYNCHRONOUS if member.synchronous else _ASYNCHRONOUS} Continue?",
-        hint="Use --yes to skip the questions, or --dry-run to see what would be done.",
+        f"{_SYNCHRONOUS if member.synchronous else _ASYNCHRONOUS} Continue?"
     )

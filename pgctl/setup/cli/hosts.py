@@ -6,35 +6,43 @@ An obstacle is something about this host that must be fixed before the command c
 import ipaddress
 import secrets
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from typing import TypeVar
 
 import click
 
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
+from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import messages
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
 from pgctl.model.members.member import Member, State
 from pgctl.model.overview import expectations
 from pgctl.model.overview.expectations import Expected
+from pgctl.model.reports.explanation import Explanation
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
-from pgctl.primitives.errors import ConfigError, Failure, PgctlError, StoreUnreachable, UsageError
+from pgctl.primitives.errors import ConfigError, Failure, PgctlError, RequestRefused, StoreUnreachable, TimeIsUp, UsageError
 from pgctl.primitives.escapes import escape_lines
 from pgctl.primitives.units import Seconds, show_count
 from pgctl.setup import admission, ca, configuration, etcd_members, host, obstacles
 from pgctl.setup.facts import Host, Obstacle
+from pgctl.setup.outlet import Outlet
 from pgctl.setup.steps import Call, Step, show
+
+T = TypeVar("T")
 
 LAYOUT = Layout()
 CONTINUE = "Run the same command again: it continues where this one stopped."
 CONTINUE_OR_LEAVE = f"{CONTINUE} An agent that has started keeps working meanwhile. `pgctl leave` undoes it."
 _UP_WITHIN = 120.0
 """For how many seconds the server may make no progress before the wait for it fails."""
-_POLL_INTERVAL = Seconds(1.0)
+_RETRY_INTERVAL = Seconds(0.25)
 
 # The options that several commands share. They are decorators, as in `@hosts.name`.
 name = click.option("--name", metavar="NAME", help="Name of this member.  [default: the host's]")
@@ -70,12 +78,13 @@ def require_root() -> None:
 
 def refuse_obstacles(found_obstacles: Sequence[Obstacle], consequence: str = "nothing was changed") -> None:
     """If there are obstacles, prints each with its fix, and raises ConfigError or UsageError."""
-    for number, obstacle in enumerate(found_obstacles, 1):
-        messages.write_lines(sys.stderr, f"{number}. {obstacle.problem}")
-        if obstacle.command:
-            messages.write(sys.stderr, f"       {escape_lines(obstacle.command)}\n")  # in one piece, to be copied
-        if obstacle.advice:
-            messages.write_lines(sys.stderr, f"   {obstacle.advice}")
+    with suppress(OSError):  # the error below is what counts
+        for number, obstacle in enumerate(found_obstacles, 1):
+            messages.write_lines(sys.stderr, f"{number}. {obstacle.problem}")
+            if obstacle.command:
+                messages.write(sys.stderr, f"       {escape_lines(obstacle.command)}\n")  # in one piece, to be copied
+            if obstacle.advice:
+                messages.write_lines(sys.stderr, f"   {obstacle.advice}")
     if found_obstacles:
         error_class = UsageError if any(obstacle.is_usage for obstacle in found_obstacles) else ConfigError
         raise error_class(
@@ -131,6 +140,14 @@ def read_config_text(purpose: str) -> str | None:
     )
 
 
+def require_unchanged(config_text: str | None) -> None:
+    """Raises RequestRefused unless this host still has the configuration that the command has read at its start."""
+    if (host.text_of(LAYOUT.configuration) or "") != (config_text or ""):
+        raise RequestRefused(
+            f"nothing was changed, because {LAYOUT.configuration} has changed meanwhile", hint="Run the command again."
+        )
+
+
 def _refuse_foreign_agent() -> None:
     """Raises ConfigError if a systemd unit that was made for Patroni runs the agent on this host."""
     for path, (unit, _) in load.patroni_units().items():
@@ -147,6 +164,41 @@ def print_steps(context: CommandContext, steps: Sequence[Step]) -> None:
     context.print_text("\n".join(map(show, steps)))
 
 
+def outlet(context: CommandContext) -> Outlet:
+    """Returns the way by which changes of this host, and of etcd's members, pass the command's outbox."""
+    return Outlet(context.outbox.sending, context.seconds_until_timeout)
+
+
+def run_steps(context: CommandContext, steps: Sequence[Step]) -> None:
+    """Carries the steps out on this host, as requests of the present change. Raises PgctlError."""
+    host.Worker(LAYOUT, outlet(context)).run(steps)
+
+
+def retry(
+    context: CommandContext, attempt: Callable[[], T], within: float, errors: tuple[type[PgctlError], ...] = (PgctlError,)
+) -> T:
+    """Repeats a test of a program that has only just started, while it raises one of the `errors`. Returns its result.
+
+    Raises its last error after `within` seconds, and TimeIsUp instead if --timeout has ended the wait.
+    """
+    deadline = context.deadline(within)
+    while True:
+        try:
+            return attempt()
+        except TimeIsUp:
+            raise
+        except errors as error:
+            outlet(context).require_time(str(error))
+            if context.clock.now() >= deadline:
+                raise
+        context.clock.sleep(_RETRY_INTERVAL)
+
+
+def read_new_cluster(context: CommandContext) -> Cluster:
+    """Reads the cluster, and first waits for a DCS or an agent that is still starting. Raises PgctlError."""
+    return retry(context, context.read_cluster, _UP_WITHIN, (StoreUnreachable, NoSuchCluster))
+
+
 def use_file_of_agent(context: CommandContext) -> None:
     """Makes the command use this host's agent configuration, whichever file or DCS the options and variables name."""
     context.options = context.options._replace(config_file=LAYOUT.configuration, dcs_url=None, is_for_this_host=True)
@@ -154,7 +206,7 @@ def use_file_of_agent(context: CommandContext) -> None:
 
 def etcd_wait_step(context: CommandContext, options: configuration.Section) -> Call:
     """Returns the step that waits until a newly started etcd has a quorum, because systemd does not wait for that."""
-    return Call("wait until etcd answers", lambda: etcd_members.await_quorum(options, context.clock))
+    return Call("wait until etcd answers", lambda: etcd_members.await_quorum(options, context.clock, outlet(context)))
 
 
 def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = False) -> None:
@@ -166,48 +218,65 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
     A delayed standby counts as up before it streams, because it first replays the WAL of its clone, which takes its delay.
     With `must_stream` it is not enough to be the leader, because the leader of a standby cluster may receive no WAL.
     """
-    deadline = context.clock.now() + _UP_WITHIN
-    state = ""
-    seen_progress = set[object]()
-    last_failure = ""
-    # Whether the bootstrap job, which creates the server, was seen running without a failure. Only after that does its
-    # failure end the wait: a failure seen sooner is from an earlier attempt, whose cause may be gone.
-    saw_bootstrap = False
-    while context.clock.now() < deadline:
-        cluster = _read_cluster_if_ready(context)
-        member = cluster.member(name) if cluster else None
-        if cluster is None or member is None:
-            context.clock.sleep(_POLL_INTERVAL)
-            continue
-        state = member.state or ""
-        context.print_progress("PostgreSQL", state)
-        if _is_up(cluster, member, must_stream=must_stream):
-            return
-        (explanation,) = member_operations.explain(context, member)
+    start = _ServerStart(context, name, must_stream=must_stream)
+    try:
+        runner = Runner(context, read_new_cluster(context))
+    except NoSuchCluster:
+        raise _timeout_error("", "") from None
+    # The member's key has the address at which its agent is asked, so that comes first.
+    cluster = runner.wait_until(lambda latest: None if latest.member(name) else f"{name} does not report yet", _UP_WITHIN)
+    if isinstance(cluster, TimeUp):
+        result: TimeUp | None = cluster
+    else:
+        result = runner.wait(start.check, Detail.KEYS, [member for member in cluster.members if member.name == name])
+    if result is not None:
+        outlet(context).require_time(result.reason)
+        raise _timeout_error(start.state, start.last_failure)
+
+
+class _ServerStart:
+    """What `wait_until_up` has seen of a member so far."""
+
+    def __init__(self, context: CommandContext, name: str, *, must_stream: bool) -> None:
+        self._context = context
+        self._name = name
+        self._must_stream = must_stream
+        self.state = ""
+        self.last_failure = ""
+        self._seen_progress = set[object]()
+        self._saw_bootstrap = False
+        """Whether the job that creates the server was seen running without a failure.
+
+        Only after that does its failure end the wait: one seen sooner is from an earlier attempt, whose cause may be gone.
+        """
+
+    def check(self, seen: Observation) -> Wait | TimeUp | None:
+        """Returns None once the server is up. Raises PgctlError if it could not be created."""
+        member = seen.keys.member(self._name)
+        if member is None or seen.store_error is not None:
+            return seen.wait("server", f"{self._name} does not report", _UP_WITHIN)
+        self.state = member.state or ""
+        self._context.print_progress("PostgreSQL", self.state)
+        if _is_up(seen.keys, member, must_stream=self._must_stream):
+            return None
+        explanation = seen.explanations[self._name]
+        self._note_job(explanation)
+        job = member_operations.describe_job(explanation)
+        # Progress is a new status text of the agent's job, or a new WAL position.
+        progress = (job, member.replay_lsn or member.xlog_location)
+        is_new = progress not in self._seen_progress
+        self._seen_progress.add(progress)
+        return seen.wait("server", f"PostgreSQL is not up yet ({job or self.state})", _UP_WITHIN, is_at_work=is_new)
+
+    def _note_job(self, explanation: Explanation) -> None:
         is_bootstrap = explanation.job is not None and explanation.job.name == "bootstrap"
         if explanation.failed_job:
             failure = Failure.parse(explanation.failed_job.progress)
-            last_failure = str(failure)
-            if saw_bootstrap and is_bootstrap:
+            self.last_failure = str(failure)
+            if self._saw_bootstrap and is_bootstrap:
                 raise _bootstrap_error(failure)
         elif is_bootstrap:
-            saw_bootstrap = True
-        job = member_operations.describe_job(explanation)
-        context.print_status(job or "")
-        # Progress is a new status text of the agent's job, or a new WAL position. It restarts the timeout.
-        progress = (job, member.replay_lsn or member.xlog_location)
-        if progress not in seen_progress:
-            seen_progress.add(progress)
-            deadline = context.clock.now() + _UP_WITHIN
-        context.wait_for_change(cluster, _POLL_INTERVAL)
-    raise _timeout_error(state, last_failure)
-
-
-def _read_cluster_if_ready(context: CommandContext) -> Cluster | None:
-    """Returns the cluster, or None while the DCS or the agent is still starting."""
-    with suppress(StoreUnreachable, NoSuchCluster):
-        return context.read_cluster(event_history=False)
-    return None
+            self._saw_bootstrap = True
 
 
 def _is_up(cluster: Cluster, member: Member, *, must_stream: bool) -> bool:
@@ -248,7 +317,9 @@ def create_join_command(context: CommandContext) -> str:
             hint="Only a cluster from `pgctl setup` has tokens. For others see docs/how-to/own-dcs.md.",
         )
     store = context.store(context.scope(None))
+    context.outbox.begin(Change("a new token", advice="`pgctl token` lists the tokens, which expire within an hour."))
     token = admission.new_token(store, ca_certificate, secrets.token_hex(16), context.clock.wall())
+    context.outbox.settle(Outcome.DONE)
     api_address = addresses.host_port(config.api_url)
     assert api_address is not None, "an agent's file names its address"
     return f"pgctl join {api_address[0]} {token}"

@@ -1,11 +1,10 @@
 """Tests the result of `setup`, `join` and similar commands, so that exit status 0 means that it was seen to work."""
 
-from collections.abc import Callable
-from contextlib import suppress
-
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import outcome
+from pgctl.cli.operations.procedure import Detail, Observation, Wait
+from pgctl.cli.operations.runner import Runner
 from pgctl.config import build, load, secret_files
 from pgctl.config.reader import Reader
 from pgctl.model.failover import sync_eligibility
@@ -13,14 +12,13 @@ from pgctl.model.members.member import State
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError
-from pgctl.primitives.units import Seconds, show_list
+from pgctl.primitives.units import show_list
 from pgctl.setup.cli import hosts, proxy_faults, proxy_members
 from pgctl.setup.configuration import Member
 
 _WORKS_WITHIN = 30.0
 _ADDRESS_TAKEN_WITHIN = 5.0
 """Seconds within which a keepalived that receives no VRRP packets from the others takes the virtual address."""
-_POLL_INTERVAL = Seconds(0.5)
 _FIREWALL_HINT = "`pgctl setup --proxy --dry-run` on each host prints the rules that its firewall lacks."
 
 
@@ -52,7 +50,7 @@ def check_primary(context: CommandContext, member: Member) -> None:
         for address in (member.address, "localhost"):  # until its restart, an adopted server listens where it did
             try:
                 with session.Session.open_internal(address, member.port, login, "postgres") as connection:
-                    is_in_recovery = connection.run("select pg_is_in_recovery()", _WORKS_WITHIN).rows[0][0]
+                    is_in_recovery = connection.run("select pg_is_in_recovery()", context.budget(_WORKS_WITHIN)).rows[0][0]
                     if not is_in_recovery:
                         return
             except session.SqlError as error:
@@ -60,7 +58,7 @@ def check_primary(context: CommandContext, member: Member) -> None:
         hint = f"`pgctl doctor` says more. {hosts.CONTINUE}"
         raise PgctlError("the server runs, but its agent cannot use it", detail=failure, hint=hint)
 
-    _retry(context, attempt)
+    hosts.retry(context, attempt, _WORKS_WITHIN)
 
 
 def check_proxies(context: CommandContext, name: str) -> None:
@@ -81,28 +79,20 @@ def check_proxies(context: CommandContext, name: str) -> None:
             raise PgctlError(f"the proxies are set up, but {fault.problem}", detail=fault.evidence, hint=hint)
 
     context.print_status("trying the proxies")
-    _retry(context, attempt)
+    hosts.retry(context, attempt, _WORKS_WITHIN)
 
 
 def _check_one_holder(context: CommandContext, proxy: Proxy) -> None:
     """Watches the virtual address for a few seconds, and raises PgctlError if several hosts hold it at once."""
     cluster = context.read_cluster(event_history=False)
-    watch_until = context.clock.now() + _ADDRESS_TAKEN_WITHIN
-    while context.clock.now() < watch_until:
-        context.clock.sleep(_POLL_INTERVAL)
+
+    def condition(seen: Observation) -> Wait | None:
         if len(holders := proxy_members.find_address_holders(context, cluster, proxy)) > 1:
             raise PgctlError(
                 f"the proxies are set up, but {show_list(holders)} hold {proxy.virtual_address} at once",
                 hint=f"Let VRRP (IP protocol 112, by multicast) pass between the hosts. {_FIREWALL_HINT} If the network "
                 "drops it, use `pgctl setup --no-virtual-address` and a load balancer.",
             )
+        return seen.wait_at_most("address", f"a second host may still take {proxy.virtual_address}", _ADDRESS_TAKEN_WITHIN)
 
-
-def _retry(context: CommandContext, attempt: Callable[[], None]) -> None:
-    """Repeats the attempt until it succeeds, because the programs have only just started. Raises its last error."""
-    deadline = context.deadline(_WORKS_WITHIN)
-    while context.clock.now() < deadline:
-        with suppress(PgctlError):
-            return attempt()
-        context.clock.sleep(_POLL_INTERVAL)
-    return attempt()
+    Runner(context, cluster).wait(condition, Detail.KEYS)

@@ -11,16 +11,16 @@ from typing import Any, NamedTuple
 
 import click
 
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.cli.output import prompt
 from pgctl.model.settings import proxy_setting, settings_document
 from pgctl.model.settings.proxy_setting import HEALTH_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import PgctlError, StoreUnreachable, UsageError
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError
 from pgctl.setup import configuration, host
 from pgctl.setup.cli import hosts, proxy_host, proxy_members
+from pgctl.setup.outlet import THIS_HOST
 from pgctl.setup.proxy import programs, services, standing
 from pgctl.setup.steps import Command, Step, systemctl
 
@@ -138,7 +138,7 @@ def check_for_cluster(cluster: Cluster) -> None:
         services.check(cluster.settings.proxy)
 
 
-def install(context: CommandContext, proxy_options: ProxyOptions, *, ask: bool = False) -> None:
+def install(context: CommandContext, proxy_options: ProxyOptions) -> None:
     """Stores the options and this host in the setting `proxy`, and applies the setting on this host. Raises PgctlError.
 
     If an option is given, every member checks its host before anything changes, and the command waits until all members
@@ -147,7 +147,7 @@ def install(context: CommandContext, proxy_options: ProxyOptions, *, ask: bool =
     cluster = context.read_cluster(event_history=False)
     config_text = host.required_text(hosts.LAYOUT.configuration)
     if proxy_options.proxy is False:
-        _remove_from_all_hosts(context, cluster, ask=ask)
+        _remove_from_all_hosts(context, cluster)
         return
     if not proxy_options.asks_for_proxies and not _inherits_proxies(cluster):
         return
@@ -183,27 +183,44 @@ def _store_and_apply(
     context: CommandContext, cluster: Cluster, config_text: str, transform: Callable[[Proxy], Proxy]
 ) -> Proxy:
     """Stores the setting `proxy` as `transform` changes it, applies it on this host, and returns the stored setting."""
-    worker = host.Worker(hosts.LAYOUT)
-    services.enable_follower()
+    with context.outbox.sending(THIS_HOST):
+        services.enable_follower()
     try:
         # Deleting the marker file of `pgctl proxy remove` ends this host's exception.
-        worker.run([_STOP_FOLLOWER, Command(("rm", "-f", standing.removed_file(hosts.LAYOUT)))])
-        cluster = proxy_host.change_setting(context, cluster, transform)
+        hosts.run_steps(context, [_STOP_FOLLOWER, Command(("rm", "-f", standing.removed_file(hosts.LAYOUT)))])
+        cluster = _change_setting(context, cluster, transform, "the change of the setting proxy")
         proxy = proxy_host.stored_setting(cluster)
-        proxy_host.apply(context, cluster, config_text)
-    finally:
-        worker.run([_START_FOLLOWER])
+        with context.outbox.sending(THIS_HOST):
+            proxy_host.apply(context, cluster, config_text)
+    finally:  # this undoes the command's own stop, so it is done even after --timeout has expired
+        host.Worker(hosts.LAYOUT).run([_START_FOLLOWER])
     return proxy
 
 
-def _remove_from_all_hosts(context: CommandContext, cluster: Cluster, *, ask: bool) -> None:
+def _change_setting(context: CommandContext, cluster: Cluster, transform: Callable[[Proxy], Proxy], title: str) -> Cluster:
+    """Stores the setting `proxy` as a change with that title, and returns the updated cluster. Raises PgctlError."""
+    context.outbox.begin(Change(title, advice="`pgctl show-config` shows whether it was stored."))
+    cluster = proxy_host.change_setting(context, cluster, transform)
+    context.outbox.settle(Outcome.DONE)
+    return cluster
+
+
+def ends_sessions(context: CommandContext, proxy_options: ProxyOptions) -> bool:
+    """Returns whether the options remove proxies that this host's cluster has, or may have."""
+    if proxy_options.proxy is not False:
+        return False
+    hosts.use_file_of_agent(context)
+    try:
+        return bool(proxy_host.stored_setting(context.read_cluster(event_history=False)).hosts)
+    except (StoreUnreachable, NoSuchCluster, ConfigError):  # etcd and the agent may not run yet
+        return True
+
+
+def _remove_from_all_hosts(context: CommandContext, cluster: Cluster) -> None:
     """Removes the proxies from the setting and from this host, and waits until the other hosts have removed theirs."""
     if proxy_host.stored_setting(cluster).hosts:
-        if ask:
-            question = "All sessions through the proxies end, and applications need other connection strings. Continue?"
-            prompt.confirm(question, hint="Use --yes to skip the question.")
-        proxy_host.change_setting(context, cluster, lambda _: Proxy())
-    host.Worker(hosts.LAYOUT).run(services.removal(hosts.LAYOUT))
+        _change_setting(context, cluster, lambda _: Proxy(), "the removal of the setting proxy")
+    hosts.run_steps(context, services.removal(hosts.LAYOUT))
     _, name = configuration.scope_and_name(host.required_text(hosts.LAYOUT.configuration))
     # An empty `Proxy()` means no proxies.
     other_members = proxy_members.check_hosts(context, cluster, Proxy(), name)
@@ -222,11 +239,11 @@ def await_others(context: CommandContext, own_name: str) -> None:
 
 
 def _wait_until_address_is_held(context: CommandContext, address: str) -> None:
-    deadline = context.deadline(_ADDRESS_HELD_WITHIN)
-    while not services.is_address_in_use(address):
-        if context.clock.now() > deadline:
+    def attempt() -> None:
+        if not services.is_address_in_use(address):
             raise PgctlError(f"no host has taken {address}", hint="`journalctl -u pgctl-keepalived` says why.")
-        context.clock.sleep(Seconds(0.2))
+
+    hosts.retry(context, attempt, _ADDRESS_HELD_WITHIN)
 
 
 def _describe(proxy: Proxy) -> str:
@@ -245,4 +262,5 @@ def forget_hosts(context: CommandContext, cluster: Cluster, names: Sequence[str]
         return proxy._replace(hosts={name: address for name, address in proxy.hosts.items() if name not in names})
 
     if cluster.settings.proxy and not cluster.settings.proxy.hosts.keys().isdisjoint(names):
-        proxy_host.change_setting(context, context.read_cluster(cluster.scope, event_history=False), without_hosts)
+        latest = context.read_cluster(cluster.scope, event_history=False)
+        _change_setting(context, latest, without_hosts, f"the removal of {', '.join(names)} from the setting proxy")

@@ -26,7 +26,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.drains import Drain
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives import net
-from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError
+from pgctl.primitives.errors import ConfigError, PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host
 from pgctl.setup.cli import hosts
@@ -109,7 +109,9 @@ def _write_settings(
         if isinstance(result, Applied):
             return cluster
         if context.clock.now() > deadline:
-            raise OutcomeUnknown("the settings of the proxies could not be changed", hint="Run the same command again.")
+            raise RequestRefused(
+                "others keep changing the settings, so those of the proxies were not", hint="Run the same command again."
+            )
 
 
 @lru_cache(maxsize=1)  # `follow` asks every few seconds, and YAML is slow to parse

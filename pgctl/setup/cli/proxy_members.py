@@ -10,21 +10,22 @@ from collections.abc import Mapping, Sequence
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
 from pgctl.cli.operations.member_operations import MemberResult
+from pgctl.cli.operations.procedure import TimeUp
+from pgctl.cli.operations.runner import Runner
 from pgctl.model.members.member import Member
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, PgctlError
-from pgctl.primitives.units import Seconds, show_list
+from pgctl.primitives.units import show_list
 from pgctl.setup import operations
-from pgctl.setup.cli import proxy_host
+from pgctl.setup.cli import hosts, proxy_host
 from pgctl.setup.operations import CheckProxies
 from pgctl.setup.proxy import behaviours, programs
 from pgctl.setup.proxy.standing import Standing
 
 _FOLLOW_WITHIN = 90.0
-_POLL_INTERVAL = Seconds(0.5)
 
 
 def check_hosts(context: CommandContext, cluster: Cluster, proxy: Proxy, own_name: str) -> tuple[Member, ...]:
@@ -134,22 +135,21 @@ def wait_until_applied(
         standing = _parse_standing(result) or Standing()
         return standing.applied and set(with_behaviours) <= set(standing.behaviours)
 
-    deadline = context.deadline(_FOLLOW_WITHIN)
-    while members:
-        proxy = proxy_host.stored_setting(context.read_cluster(scope, event_history=False))
-        pending_names = ", ".join(
-            result.member for result in _ask_agents(context, members, proxy) if not has_followed(result)
+    def why_not_applied(cluster: Cluster) -> str | None:
+        results = _ask_agents(context, members, proxy_host.stored_setting(cluster))
+        pending_names = ", ".join(result.member for result in results if not has_followed(result))
+        return f"{pending_names} did not follow" if pending_names else None
+
+    if not members:
+        return
+    result = Runner(context, context.read_cluster(scope)).wait_until(why_not_applied, _FOLLOW_WITHIN)
+    if isinstance(result, TimeUp):
+        hosts.outlet(context).require_time(f"{result.reason} yet")
+        raise PgctlError(
+            f"the cluster's setting is changed, but {result.reason}",
+            hint="`journalctl -u pgctl-proxy` there says why. It keeps trying.",
         )
-        if not pending_names:
-            context.print_message(f"The change has been applied on {show_list([member.name for member in members])} too.")
-            return
-        if context.clock.now() > deadline:
-            raise PgctlError(
-                f"the cluster's setting is changed, but {pending_names} did not follow",
-                hint="`journalctl -u pgctl-proxy` there says why. It keeps trying.",
-            )
-        context.print_status(f"waiting for the proxies of {pending_names}")
-        context.clock.sleep(_POLL_INTERVAL)
+    context.print_message(f"The change has been applied on {show_list([member.name for member in members])} too.")
 
 
 def find_address_holders(context: CommandContext, cluster: Cluster, proxy: Proxy) -> list[str]:

@@ -15,22 +15,20 @@ etcd, and a *voter* is an etcd member that counts for the quorum.
 
 import secrets
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
 from typing import Any
 
 from pgctl.cli import session
-from pgctl.cli.context import CommandContext, local_user
+from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.member_operations import MemberResult
-from pgctl.config import load
+from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.model.members.member import Member
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses, pg_syntax
-from pgctl.primitives.errors import PgctlError, RequestRefused
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused, TimeIsUp
 from pgctl.primitives.units import Seconds
-from pgctl.rest.client import ApiCall, MemberClient
+from pgctl.rest.client import ApiCall
 from pgctl.setup import ca, configuration, etcd_members, host, operations
 from pgctl.setup.cli import hosts
 from pgctl.setup.operations import Rotate
@@ -42,7 +40,7 @@ _TIMEOUTS = {Step.REPORT: 45.0, Step.TAKE: 35.0, Step.SPREAD: 45.0, Step.USE: 45
 """The seconds that each step may take. REPORT may have to wait for a step that an interrupted run has left running."""
 _ANSWER_WITHIN = Seconds(5.0)
 _REPLAYED_WITHIN = 30.0
-_POLL_INTERVAL = Seconds(0.5)
+_MARK_DIGITS = 12
 _LOST_HOST_HINT = "Bring that host back, or if it is permanently lost: pgctl forget {}."
 _DISABLE_STATEMENT_LOG = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic"
 """Precedes a statement with a password's hash, which must not be in the server's log."""
@@ -75,6 +73,12 @@ class Rotation:
                 reason = status.problem if self.members[status.name].api_url else "its agent does not report to the DCS"
                 raise RequestRefused(f"{status.name} is unreachable", detail=reason, hint=hint)
 
+    @property
+    def premises(self) -> dict[str, str]:
+        """What the members have reported, and on which the consent to this rotation rests."""
+        marks = sorted({report.mark[:_MARK_DIGITS] for report in self._progress_by_member.values()})
+        return {"the list of members": ", ".join(self.members), "the hash of the newest secret": ", ".join(marks)}
+
     def has_secret(self, mark: str) -> bool:
         """Returns whether the cluster has the secret with this mark, or is in the middle of changing to it."""
         if self.unfinished_on is not None:
@@ -83,8 +87,11 @@ class Rotation:
 
     def run(self, make_secret: Callable[[], object]) -> None:
         """Carries out the rotation. `make_secret` returns the new secret, and is not called to finish an earlier one."""
+        with self._context.outbox.carrying_out(f"the change of the {self._secret_in_words}"):
+            self._run(make_secret)
+
+    def _run(self, make_secret: Callable[[], object]) -> None:
         source = self.unfinished_on or next(iter(self.members))
-        self._context.hint_if_interrupted = f"A change that is half done is safe, but cannot be withdrawn. {hosts.CONTINUE}"
         if self.unfinished_on is None:
             # With `replaces` the source refuses if its secret has changed since its report. So of two rotations that begin
             # at the same time, one is refused.
@@ -99,6 +106,8 @@ class Rotation:
                 self._context.print_status(f"{name} drops the old one")
                 self._request_step(Step.FINISH, name)
                 self._context.print_message(f"{name} no longer accepts the old {self._secret_in_words}.")
+        except TimeIsUp:
+            raise
         except PgctlError as error:
             error.hint = f"{error.hint} The change is half done, which is safe. {hosts.CONTINUE}".strip()
             raise
@@ -142,7 +151,9 @@ class Rotation:
             superuser, roles[superuser].previous or roles[superuser].password, "postgres", tls, fallback=new_login
         )
         primary_address = _server_address(self.cluster.leader_member)
-        _alter_roles(primary_address, old_or_new_login, {name: account.password for name, account in roles.items()})
+        _alter_roles(
+            self._context, primary_address, old_or_new_login, {name: account.password for name, account in roles.items()}
+        )
         self._request_step(Step.USE, *self.members)
         self._context.print_message(f"These roles have their new passwords now: {', '.join(roles)}.")
         for member in self.members.values():
@@ -150,18 +161,17 @@ class Rotation:
         return tuple(self.members)
 
     def _await_login(self, member: Member, login: session.Login) -> None:
-        deadline = self._context.deadline(_REPLAYED_WITHIN)
-        while True:
-            try:
-                with session.Session(*_server_address(member), login):
-                    return
-            except session.SqlError as error:
-                if self._context.clock.now() > deadline:
-                    hint = "It must run, and replay the change: `pgctl list` shows its lag."
-                    message = f"the server of {member.name} does not accept the new passwords"
-                    raise PgctlError(message, detail=error.message, hint=hint) from error
-            self._context.print_status(f"{member.name} replays the change")
-            self._context.clock.sleep(_POLL_INTERVAL)
+        def attempt() -> None:
+            with session.Session(*_server_address(member), login):
+                pass
+
+        self._context.print_status(f"{member.name} replays the change")
+        try:
+            hosts.retry(self._context, attempt, _REPLAYED_WITHIN, (session.SqlError,))
+        except session.SqlError as error:
+            hint = "It must run, and replay the change: `pgctl list` shows its lag."
+            message = f"the server of {member.name} does not accept the new passwords"
+            raise PgctlError(message, detail=error.message, hint=hint) from error
 
     def _change_certificates(self) -> Sequence[str]:
         """Has all members use their new certificates, and checks that the witnesses have theirs.
@@ -222,19 +232,20 @@ class Rotation:
         """
         request = Rotate(self._secret, self._mark, **request_fields)
         calls = [ApiCall.for_operation(self.members[name], operations.ROTATE[step], request) for name in names]
-        ctl = load.load_agent_file(hosts.LAYOUT.configuration).ctl
-        with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
-            answers = client.call_all(calls, budget=self._context.budget(_TIMEOUTS[step]))
+        self._context.reopen()
+        answers = self._context.client.call_all(calls, budget=self._context.budget(_TIMEOUTS[step]))
         return {answer.call.name: _parse_progress(step, member_operations.read_answer(answer)) for answer in answers}
 
 
-def _alter_roles(primary_address: tuple[str, int], login: session.Login, password_by_role: Mapping[str, str]) -> None:
+def _alter_roles(
+    context: CommandContext, primary_address: tuple[str, int], login: session.Login, password_by_role: Mapping[str, str]
+) -> None:
     """Sets the roles' passwords on the primary. Only their hashes are sent, and the server logs none of them."""
     with session.Session.open_internal(*primary_address, login, "postgres") as connection:
         hashes = {pg_syntax.quoted(name): connection.password_hash(password) for name, password in password_by_role.items()}
         statements = "; ".join(f"alter role {name} password '{hashed}'" for name, hashed in hashes.items())
         connection.run(_DISABLE_STATEMENT_LOG)
-        connection.run(statements, _REPLAYED_WITHIN)
+        connection.run_change(context.outbox, statements, context.budget(_REPLAYED_WITHIN))
 
 
 def _members_of_both_sites(cluster: Cluster) -> list[Member]:
@@ -250,6 +261,8 @@ def _parse_progress(step: Step, result: MemberResult) -> Progress:
     if result.is_unsupported:
         hint = "Install this release on every host, and run `pgctl upgrade`."
         raise RequestRefused(f"the agent of {result.member} is too old for this", hint=hint)
+    if result.outcome is RequestOutcome.UNKNOWN and step is not Step.REPORT:
+        raise OutcomeUnknown(f"{result.member} has not confirmed the step {step}", detail=result.text)
     if result.status is None:
         raise PgctlError(f"{result.member} is unreachable", detail=result.text, hint=_LOST_HOST_HINT.format(result.member))
     raise PgctlError(f"{result.member}: {result.failure}", hint=result.failure.hint)

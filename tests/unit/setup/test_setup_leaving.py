@@ -1,7 +1,6 @@
 """The last host's server becomes a service of the system."""
 
 import getpass
-from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -67,10 +66,9 @@ def dispose_of_keys(tmp_path, backups, *, serves_on=False, archive_command=""):
     (tmp_path / "data/postgresql.conf").write_text(f"archive_command = '{archive_command}'\n")
     for name in ("data.pgbackrest/pgbackrest.conf", "data.pgbackrest/second/pgbackrest.conf"):
         (tmp_path / name).write_text("repo1-cipher-pass=secret")
-    context = SimpleNamespace(local_time=lambda: datetime(2027, 1, 2, tzinfo=UTC))
     member = SimpleNamespace(name="b", data_dir=str(tmp_path / "data"), config_dir="")
     cluster = backups and site.cluster(*"abc", leader="a")._replace(backup=backups)
-    steps, sentence = leave._plan_backup_keys(context, member, cluster, keeps_serving=serves_on)
+    steps, sentence, _ = leave._plan_backup_keys(member, cluster, ".left-20270102T000000", keeps_serving=serves_on)
     host.Worker(Layout(str(tmp_path / "pgctl"), owner=getpass.getuser())).run(steps)
     return sentence, sorted(tmp_path.rglob("pgbackrest.conf"))
 

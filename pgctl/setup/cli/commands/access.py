@@ -14,6 +14,7 @@ from contextlib import closing, suppress
 import click
 
 from pgctl.cli import options, relayed_store
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.operations import member_operations
 from pgctl.cli.output import messages, times
@@ -35,6 +36,7 @@ _DEFAULT_LIFETIME = 90 * _DAY
 _MAX_LIFETIME = 3660 * _DAY
 _MAX_FILES = 200
 """The number of grants is limited because every agent reads them all in each cycle."""
+_LIST_ADVICE = "`pgctl access` shows which files are valid."
 
 Grants = tuple[Grant, ...]
 
@@ -99,14 +101,14 @@ def _create_file(context: CommandContext, names: Sequence[str], may_operate: boo
     )
     # The file comes first, so that a full disk leaves no valid token that nobody has.
     context.print_text(access_file.write(cluster.scope, section, comment))
+    context.outbox.begin(Change(f"the access file of {grant.name}", advice=_LIST_ADVICE))
     _change_grants(context, cluster.scope, lambda grants: _with_grant(grants, grant, now))
-    context.sent_requests.append(f"access file for {grant.name}")
-    messages.write_lines(sys.stderr, f"{summary} To end that sooner: `pgctl access revoke {grant.name}`")
-    # A lifetime that is not whole days may be a mistake: 30 means seconds, not days, and the m of 1y6m means minutes.
-    if lifetime % _DAY:
-        messages.write_lines(
-            sys.stderr, f"--expires means {_format_exact_duration(lifetime)}. Write days as 30d, months as 6months."
-        )
+    with context.writing():
+        messages.write_lines(sys.stderr, f"{summary} To end that sooner: `pgctl access revoke {grant.name}`")
+        # A lifetime that is not whole days may be a mistake: 30 means seconds, not days, and the m of 1y6m means minutes.
+        if lifetime % _DAY:
+            duration = _format_exact_duration(lifetime)
+            messages.write_lines(sys.stderr, f"--expires means {duration}. Write days as 30d, months as 6months.")
     _try_file(context, section, members)
 
 
@@ -205,7 +207,9 @@ def _revoke(context: CommandContext, names: Sequence[str]) -> None:
             )
         return tuple(grant for grant in grants if not is_named(grant))
 
-    former_grants = _change_grants(context, _read_scope(context), without_named)
+    scope = _read_scope(context)
+    context.outbox.begin(Change(f"the revocation of {', '.join(names)}", advice=_LIST_ADVICE))
+    former_grants = _change_grants(context, scope, without_named)
     revoked = tuple(filter(is_named, former_grants))
     lines = tuple(f"The file {grant.id} of {grant.name} is revoked." for grant in revoked)
     table = Table(("Name", "ID"), tuple((grant.name, grant.id) for grant in revoked))

@@ -8,16 +8,20 @@ The command checks the host, fetches certificates and a configuration from the s
 starts the agent. `earlier_config` is the text of the agent's configuration, if an earlier run has written one.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple
 
 import click
 
 from pgctl.cli import options
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import settings_operations
-from pgctl.cli.output import prompt
 from pgctl.model.failover import sites
+from pgctl.model.overview.announcement import Announcement
 from pgctl.model.settings import memory_limits
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
@@ -29,7 +33,6 @@ from pgctl.setup import (
     contact,
     etcd_members,
     etcd_program,
-    host,
     next_host,
     obstacles,
     placement,
@@ -114,39 +117,48 @@ def join(
             f"{sponsor} is this host itself", hint="Name another host. Use its address if its name resolves to this one."
         )
     earlier_config = hosts.read_config_text("join another one")
-    this_host = survey.read(hosts.LAYOUT, context.clock, etcd or "")
-    own_address = hosts.check_own_address(address, this_host) if address else contact.own_address(sponsor)
-    newcomer = Newcomer(hosts.member_name(name, this_host), own_address, witness)
-    cluster_needs: Needs | None
-    if earlier_config:
-        newcomer = _read_configured_newcomer(earlier_config, newcomer, name, address)
-        cluster_needs = admission.needs_in(earlier_config, hosts.LAYOUT)
-    else:
-        cluster_needs = contact.ask_needs(sponsor, parsed_token, hosts.LAYOUT, context.clock, witness=witness)
-    # If the needs are unknown, only what is certain is checked now: a witness needs etcd.
-    found_obstacles, steps = _check_and_plan(this_host, cluster_needs or Needs(etcd=witness), newcomer, sponsor, ignored)
-    findings = _Findings(
-        this_host, newcomer, obstacles=found_obstacles, preparation_steps=steps, knows_needs=cluster_needs is not None
-    )
-    if dry_run:
-        _print_dry_run(context, findings, sponsor, host_placement)
-        return ExitCode.DONE
-    hosts.refuse_obstacles(found_obstacles)
-    if earlier_config is None and not yes:
-        _confirm(newcomer)
 
-    config_text = _prepare_host(context, findings, earlier_config, sponsor, parsed_token, ignored)
-    _start_etcd_and_agent(context, config_text, this_host, newcomer, sponsor, host_placement)
+    def examine() -> _Findings:
+        this_host = survey.read(hosts.LAYOUT, context.clock, etcd or "")
+        own_address = hosts.check_own_address(address, this_host) if address else contact.own_address(sponsor)
+        newcomer = Newcomer(hosts.member_name(name, this_host), own_address, witness)
+        needs: Needs | None
+        if earlier_config:
+            newcomer = _read_configured_newcomer(earlier_config, newcomer, name, address)
+            needs = admission.needs_in(earlier_config, hosts.LAYOUT)
+        else:
+            needs = contact.ask_needs(sponsor, parsed_token, hosts.LAYOUT, context.clock, witness=witness)
+        # If the needs are unknown, only what is certain is checked now: a witness needs etcd.
+        found_obstacles, steps = _check_and_plan(this_host, needs or Needs(etcd=witness), newcomer, sponsor, ignored)
+        return _Findings(this_host, newcomer, found_obstacles, preparation_steps=steps, knows_needs=needs is not None)
+
+    if dry_run:
+        _print_dry_run(context, examine(), sponsor, host_placement)
+        return ExitCode.DONE
+    findings = consent.obtain(context, partial(_propose, examine, earlier_config), force=yes, ask=consent.ask_with_steps)
+    newcomer = findings.newcomer
+    with context.outbox.carrying_out("the join of this host"):
+        config_text = _prepare_host(context, findings, earlier_config, sponsor, parsed_token, ignored)
+        _start_etcd_and_agent(context, config_text, findings.this_host, newcomer, sponsor, host_placement)
     if newcomer.witness:
         return ExitCode.DONE
     return outcome.confirm(context, context.read_cluster(event_history=False), newcomer.name)
 
 
-def _confirm(newcomer: Newcomer) -> None:
-    role = "the witness " if newcomer.witness else ""
-    prompt.confirm(
-        f"This host becomes {role}{newcomer.name}, at {newcomer.address}. Continue?", hint="Use --yes to skip the question."
+def _propose(examine: Callable[[], _Findings], earlier_config: str | None) -> Proposal[_Findings]:
+    """Examines this host, and raises PgctlError if it has obstacles. Only a first run has a question."""
+    hosts.require_unchanged(earlier_config)
+    findings = examine()
+    hosts.refuse_obstacles(findings.obstacles)
+    name, address, witness = findings.newcomer
+    question = f"This host becomes {'the witness ' if witness else ''}{name}, at {address}. Continue?"
+    announcement = Announcement(
+        "join",
+        question=question if earlier_config is None else "",
+        premises={"the name of this host": name, "its address": address},
+        if_unfinished=hosts.CONTINUE_OR_LEAVE,
     )
+    return Proposal(announcement, findings)
 
 
 def _prepare_host(
@@ -161,18 +173,19 @@ def _prepare_host(
     layout = hosts.LAYOUT
     this_host = findings.this_host
     steps = findings.preparation_steps
-    context.hint_if_interrupted = hosts.CONTINUE_OR_LEAVE
-    host.Worker(layout).run(plan.begin(this_host))
+    hosts.run_steps(context, plan.begin(this_host))
     if earlier_config is not None:
-        host.Worker(layout).run(steps)
+        hosts.run_steps(context, steps)
         return earlier_config
-    config_text = next_host.fetch_files(sponsor, token, findings.newcomer, this_host, layout, context.clock)
+    config_text = next_host.fetch_files(
+        sponsor, token, findings.newcomer, this_host, layout, context.clock, hosts.outlet(context)
+    )
     if not findings.knows_needs:
         # A sponsor of an earlier release shows its configuration only to a host that it has admitted. So check again.
         needs = admission.needs_in(config_text, layout)
         found_obstacles, steps = _check_and_plan(this_host, needs, findings.newcomer, sponsor, ignored)
         hosts.refuse_obstacles(found_obstacles, f"it has got only its certificates in {layout.directory}")
-    host.Worker(layout).run((*steps, File(layout.configuration, config_text)))
+    hosts.run_steps(context, (*steps, File(layout.configuration, config_text)))
     return config_text
 
 
@@ -225,14 +238,16 @@ def _start_etcd_and_agent(
     context.print_message(f"{newcomer.name} ({newcomer.address}) joins {scope}")
     hosts.use_file_of_agent(context)
     if not newcomer.witness:
-        config_text = _write_placement(config_text, host_placement)
+        config_text = _write_placement(context, config_text, host_placement)
         _check_proxies(context)
-    host.Worker(layout).run([plan.RELOAD_UNITS, *plan.use_watchdog(this_host)])
+    hosts.run_steps(context, [plan.RELOAD_UNITS, *plan.use_watchdog(this_host)])
     if configuration.has_own_etcd(config_text, layout):
         etcd_program.check_version(
             newcomer.name, this_host.etcd_version or "", configuration.section(config_text, "etcd3"), context.clock
         )
-        members = next_host.join_etcd(newcomer.name, newcomer.address, layout, context.clock, via=sponsor)
+        members = next_host.join_etcd(
+            newcomer.name, newcomer.address, layout, context.clock, via=sponsor, outlet=hosts.outlet(context)
+        )
         context.print_message(f"etcd: {etcd_members.fault_tolerance(members)}")
     if not newcomer.witness:
         _start_server(context, config_text, this_host, host_placement.delay)
@@ -246,11 +261,11 @@ def _refuse_tags_for_witness(host_placement: Placement, *, witness: bool) -> Non
         raise UsageError("a witness has no server, so it takes neither --tag nor --delay")
 
 
-def _write_placement(config_text: str, host_placement: Placement) -> str:
+def _write_placement(context: CommandContext, config_text: str, host_placement: Placement) -> str:
     """Writes the site, tags and delay into this host's configuration, reloads a running agent, and returns the new text."""
     new_text = placement.write(config_text, host_placement)
     if host_placement.site or host_placement.tags:
-        host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, new_text), plan.RELOAD_AGENT])
+        hosts.run_steps(context, [File(hosts.LAYOUT.configuration, new_text), plan.RELOAD_AGENT])
     return new_text
 
 
@@ -266,7 +281,7 @@ def _start_server(context: CommandContext, config_text: str, this_host: Host, de
         raise ConfigError(f"the cluster has {oversized_parameters[0]}", hint=f"{hint} {hosts.CONTINUE}")
     # This host gets the cluster's proxies, if there are any, before its server can become the primary.
     proxies.install(context, proxies.ProxyOptions())
-    host.Worker(hosts.LAYOUT).run([plan.START_AGENT])
+    hosts.run_steps(context, [plan.START_AGENT])
     hosts.wait_until_up(context, name)
     outcome.check_proxies(context, name)
     replication_state = "streams from the leader" if delay is None else f"follows the leader with a delay of {delay}"
@@ -278,7 +293,9 @@ def _record_witness_site(context: CommandContext, name: str, site: str) -> None:
     cluster = context.read_cluster(event_history=False)
     _warn_of_site(context, cluster, name, site)
     if cluster.settings.witness_sites.get(name) != site:
+        context.outbox.begin(Change("the change of witness_sites"))
         settings_operations.write(context, cluster, {"witness_sites": {name: site}}, "a witness has no agent")
+        context.outbox.settle(Outcome.DONE)
 
 
 def _warn_of_site(context: CommandContext, cluster: Cluster, name: str, site: str | None) -> None:

@@ -4,7 +4,7 @@ Usually the host's data are *set aside*: the data directory is renamed. On the c
 instead: an ordinary systemd service runs the server from then on. An *entry* is a server as Debian's pg_lsclusters lists it,
 such as 17/main. A *plain unit* is any other systemd unit that runs a server.
 
-`_plan_departure` decides everything without changing anything, `_announce` prints the plan, and `_depart` carries it out.
+`_plan_departure` decides everything without changing anything, `_propose` announces the plan, and `_depart` carries it out.
 """
 
 import os
@@ -17,17 +17,27 @@ from typing import NamedTuple
 import click
 
 from pgctl.cli import options
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.commands.control import forget
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import member_operations, switchover
-from pgctl.cli.output import prompt
 from pgctl.config import distribution
 from pgctl.model.features.backups import READ_ONLY_MARK, Ordinal
+from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.overview.pictures import Source
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
-from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable, explained
+from pgctl.primitives.errors import (
+    ConfigError,
+    ExitCode,
+    OutcomeUnknown,
+    PgctlError,
+    RequestRefused,
+    StoreUnreachable,
+    explained,
+)
 from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, etcd_members, facts, host, leaving, servers, survey
 from pgctl.setup.cli import first_host, hosts, outcome, proxies
@@ -41,6 +51,11 @@ _LEAVE_ETCD_WITHIN = Seconds(30.0)
 _READY_WITHIN = 60.0
 _DIRECT_CONNECTION_NOTE = " Applications then need the address and port of the server itself."
 _LOCAL_HINT = "If the other hosts are gone, or have forgotten this one: pgctl leave --local."
+# The titles of the changes:
+_STOP = "the stop of this host's proxies and agent"
+_DATA = "the move of its data"
+_DCS = "its removal from the DCS"
+_CLEANUP = "the deletion of its keys and configuration"
 
 
 class _Departure(NamedTuple):
@@ -61,11 +76,15 @@ class _Departure(NamedTuple):
     is_handed_over: bool
     """Whether an interrupted run has already given the data to a systemd service."""
     needs_switchover: bool
+    keeps_serving: bool
+    """Whether the server is handed over to a systemd service."""
+    proxy_steps: Sequence[Step]
     data_steps: tuple[Step, ...]
     """The steps that set the data aside or hand them over, and that deal with the keys of the backups."""
     cleanup_steps: Sequence[Step]
     data_message: str
     keys_message: str | None
+    deletes_keys: bool
 
 
 @options.command("leave", formatted=False)
@@ -93,15 +112,16 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
     if not dry_run:
         hosts.require_root()
     hosts.use_file_of_agent(context)
-    departure = _plan_departure(context, config_text, local=local)
-    proxy_steps = _announce(context, departure, local=local)
+    # The names of what is set aside are announced, so they must not change with the time that the answer takes.
+    propose = partial(_propose, context, config_text, f".left-{context.local_time():%Y%m%dT%H%M%S}", local=local)
     if dry_run:
-        hosts.print_steps(context, (*proxy_steps, leaving.STOP_AGENT, *departure.data_steps, *departure.cleanup_steps))
+        announcement, departure = propose()
+        context.print_message(*announcement.lines)
+        steps = (*departure.proxy_steps, leaving.STOP_AGENT, *departure.data_steps, *departure.cleanup_steps)
+        hosts.print_steps(context, steps)
         return ExitCode.DONE
-    if not yes:
-        prompt.confirm("Continue?", hint="Use --yes to skip the question.")
-    context.hint_if_interrupted = f"{hosts.CONTINUE} To keep this host, let it `join` again afterwards."
-    code = _depart(context, departure, proxy_steps)
+    departure = consent.obtain_aloud(context, propose, force=yes)
+    code = _depart(context, departure)
     advice = ""
     if config_text and local:
         advice = f" If the cluster still lists it, on another host: pgctl forget {departure.name}"
@@ -109,8 +129,11 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
     return code
 
 
-def _plan_departure(context: CommandContext, config_text: str, *, local: bool) -> _Departure:
-    """Decides what happens to this host's data and files, and changes nothing. Raises PgctlError if it cannot leave."""
+def _plan_departure(context: CommandContext, config_text: str, suffix: str, *, local: bool) -> _Departure:
+    """Decides what happens to this host's data and files, and changes nothing. Raises PgctlError if it cannot leave.
+
+    `suffix` is added to the names of the directories that are set aside.
+    """
     layout = hosts.LAYOUT
     member = first_host.read_member(config_text) if configuration.section(config_text, "postgresql") else None
     _, name = configuration.scope_and_name(config_text)
@@ -129,10 +152,10 @@ def _plan_departure(context: CommandContext, config_text: str, *, local: bool) -
     if member and keeps_serving:
         server_steps, data_message = _plan_hand_over(context, member, host_servers, handed_over_service)
     elif member and has_data:
-        server_steps, data_message = _plan_set_aside(context, member)
+        server_steps, data_message = _plan_set_aside(member, suffix)
     if has_data and cluster and other_names:
         _check_can_leave(context, cluster, name)
-    key_steps, keys_message = _plan_backup_keys(context, member, cluster, keeps_serving=keeps_serving)
+    key_steps, keys_message, deletes_keys = _plan_backup_keys(member, cluster, suffix, keeps_serving=keeps_serving)
     # pgctl has kept other systemd units from starting the server by drop-in files, which must go first.
     release_steps = leaving.release_units(servers.hold_files())
     return _Departure(
@@ -145,10 +168,13 @@ def _plan_departure(context: CommandContext, config_text: str, *, local: bool) -
         has_data=has_data,
         is_handed_over=handed_over_service is not None,
         needs_switchover=cluster is not None and bool(other_names) and cluster.leader_name == name,
+        keeps_serving=keeps_serving,
+        proxy_steps=services.removal(layout),
         data_steps=(*release_steps, *server_steps, *key_steps),
         cleanup_steps=_plan_cleanup(config_text),
         data_message=data_message,
         keys_message=keys_message,
+        deletes_keys=deletes_keys,
     )
 
 
@@ -160,46 +186,65 @@ def _plan_cleanup(config_text: str) -> Sequence[Step]:
     return leaving.remove_files(layout, str(pgpass), watchdog=has_watchdog)
 
 
-def _announce(context: CommandContext, departure: _Departure, *, local: bool) -> Sequence[Step]:
-    """Prints what is about to happen, and returns the steps that remove this host's proxies, if it has any."""
+def _propose(context: CommandContext, config_text: str, suffix: str, *, local: bool) -> Proposal[_Departure]:
+    """Plans the departure, and announces it. Raises PgctlError if this host cannot leave."""
+    hosts.require_unchanged(config_text)
+    departure = _plan_departure(context, config_text, suffix, local=local)
     cluster = departure.cluster
-    context.print_message(
-        f"This host {'switches over, and then ' if departure.needs_switchover else ''}leaves its cluster. "
-        f"{departure.data_message}"
-    )
-    if departure.keys_message:
-        context.print_message(departure.keys_message)
-    proxy_steps = services.removal(hosts.LAYOUT)
-    if proxy_steps:
+    switches_over = "switches over, and then " if departure.needs_switchover else ""
+    steps = [f"This host {switches_over}leaves its cluster. {departure.data_message}", departure.keys_message or ""]
+    if departure.proxy_steps:
         served_elsewhere = departure.other_names or local or _is_standby_cluster(cluster)
-        context.print_message(
+        steps.append(
             "Its proxies stop, and sessions through them end." + ("" if served_elsewhere else _DIRECT_CONNECTION_NOTE)
         )
     if cluster and not departure.other_names and (pair := cluster.settings.pair):
-        context.print_message(f"That ends {cluster.scope}. Run `pgctl unpair` on {pair.partner}, unless you have done so.")
-    return proxy_steps
+        steps.append(f"That ends {cluster.scope}. Run `pgctl unpair` on {pair.partner}, unless you have done so.")
+    is_incurred = {
+        "a switchover": departure.needs_switchover,
+        "the end of the cluster": cluster is not None and not departure.other_names,
+        "the end of the server on this host": departure.has_data and not departure.keeps_serving,
+        "the end of the sessions through its proxies": bool(departure.proxy_steps),
+        "the deletion of the backups' passphrase": departure.deletes_keys,
+    }
+    is_made = {_STOP: True, _DATA: bool(departure.data_steps), _DCS: departure.informs_cluster, _CLEANUP: True}
+    announcement = Announcement(
+        "departure",
+        tuple(steps),
+        question="Continue?",
+        costs=tuple(Cost(what) for what, applies in is_incurred.items() if applies),
+        changes=tuple(title for title, applies in is_made.items() if applies),
+        if_unfinished=f"{hosts.CONTINUE} To keep this host, let it `join` again afterwards.",
+    )
+    return Proposal(announcement, departure)
 
 
-def _depart(context: CommandContext, departure: _Departure, proxy_steps: Sequence[Step]) -> ExitCode:
+def _depart(context: CommandContext, departure: _Departure) -> ExitCode:
     """Takes this host out of the cluster and out of etcd, and returns the command's exit code. Raises PgctlError."""
     if departure.cluster and departure.needs_switchover:
         _switch_over(context, departure.cluster)
-    _stop_proxies_and_agent(context, departure, proxy_steps)
+    with context.outbox.carrying_out(_STOP):
+        _stop_proxies_and_agent(context, departure)
     code = _leave_other_members(context, departure)
-    host.Worker(hosts.LAYOUT).run(departure.data_steps)
-    _leave_dcs(context, departure)
-    host.Worker(hosts.LAYOUT).run(departure.cleanup_steps)
+    with context.outbox.carrying_out(_DATA):
+        hosts.run_steps(context, departure.data_steps)
+    with context.outbox.carrying_out(_DCS):
+        _leave_dcs(context, departure)
+    with context.outbox.carrying_out(_CLEANUP):
+        hosts.run_steps(context, departure.cleanup_steps)
     return code
 
 
-def _stop_proxies_and_agent(context: CommandContext, departure: _Departure, proxy_steps: Sequence[Step]) -> None:
+def _stop_proxies_and_agent(context: CommandContext, departure: _Departure) -> None:
     """Removes this host's proxies, and stops its agent. Raises RequestRefused if the agent's server keeps running."""
-    layout = hosts.LAYOUT
-    removal_marker = standing.removed_file(layout)  # without this file the agent would bring the proxies back
-    host.Worker(layout).run([File(removal_marker, ""), *proxy_steps])
+    removal_marker = standing.removed_file(hosts.LAYOUT)  # without this file the agent would bring the proxies back
+    hosts.run_steps(context, [File(removal_marker, ""), *departure.proxy_steps])
     if departure.cluster:
         proxies.forget_hosts(context, departure.cluster, [departure.name])
-    host.Worker(layout).run([leaving.STOP_AGENT, Command(("rm", "-f", removal_marker))])
+    # The leader may have failed since the plan was made, and then this server may have the only copy of its commits.
+    if departure.has_data and departure.other_names and context.read_cluster().leader_name in (None, departure.name):
+        raise RequestRefused("the agent is not stopped, because no other member is the leader now", hint=hosts.CONTINUE)
+    hosts.run_steps(context, [leaving.STOP_AGENT, Command(("rm", "-f", removal_marker))])
     if departure.member and not departure.is_handed_over and _is_running(departure.member):
         raise RequestRefused("the server still runs without its agent", hint="Stop it by pg_ctl, and run this again.")
 
@@ -257,17 +302,13 @@ def _check_can_leave(context: CommandContext, cluster: Cluster, name: str) -> No
             raise
 
 
-def _plan_set_aside(context: CommandContext, member: Member) -> tuple[tuple[Step, ...], str]:
+def _plan_set_aside(member: Member, suffix: str) -> tuple[tuple[Step, ...], str]:
     """Returns the steps that rename the data directory, so that the host can join again, and a message about that."""
     data_dir = os.path.realpath(member.data_dir)
     if os.path.ismount(data_dir) or not os.access(os.path.dirname(data_dir), os.W_OK):
         return (), f"Its data stay in {data_dir}, which cannot be renamed: empty it before this host joins another cluster."
-    new_path = _set_aside_path(context, member)
+    new_path = data_dir + suffix
     return (leaving.set_aside(data_dir, new_path),), f"Its data move to {new_path}: delete them when you do not need them."
-
-
-def _set_aside_path(context: CommandContext, member: Member) -> str:
-    return f"{os.path.realpath(member.data_dir)}.left-{context.local_time():%Y%m%dT%H%M%S}"
 
 
 def _keys_directory(member: Member) -> str:
@@ -275,24 +316,30 @@ def _keys_directory(member: Member) -> str:
 
 
 def _plan_backup_keys(
-    context: CommandContext, member: Member | None, cluster: Cluster | None, *, keeps_serving: bool
-) -> tuple[tuple[Step, ...], str | None]:
-    """Returns the steps that dispose of the backups' passphrase and keys, if this host has any, and a message about that."""
+    member: Member | None, cluster: Cluster | None, suffix: str, *, keeps_serving: bool
+) -> tuple[tuple[Step, ...], str | None, bool]:
+    """Returns the steps that dispose of the backups' passphrase and keys, a message, and whether they are deleted."""
     if member is None:
-        return (), None
+        return (), None, False
     directory = _keys_directory(member)
     directory_of_repository = {Ordinal.FIRST: directory, Ordinal.SECOND: f"{directory}/{Ordinal.SECOND}"}
     repositories = [
         ordinal for ordinal, path in directory_of_repository.items() if os.path.exists(f"{path}/pgbackrest.conf")
     ]
     if not repositories:
-        return (), None
+        return (), None, False
     if keeps_serving and _is_archiving(member):
-        return (), f"The passphrase and the keys of the backups stay in {directory}, because archive_command needs them."
+        return (
+            (),
+            f"The passphrase and the keys of the backups stay in {directory}, because archive_command needs them.",
+            False,
+        )
     # The keys are deleted only if another member is known to have them. Otherwise they are set aside.
     holders = leaving.holders_of_keys(cluster, repositories, member.name) if cluster else []
-    step, message = leaving.dispose_of_keys(directory, holders, f"{_set_aside_path(context, member)}.pgbackrest-keys")
-    return (step,), message
+    step, message = leaving.dispose_of_keys(
+        directory, holders, f"{os.path.realpath(member.data_dir)}{suffix}.pgbackrest-keys"
+    )
+    return (step,), message, bool(holders)
 
 
 def _find_handed_over_service(member: Member, host_servers: Sequence[Server]) -> Server | None:
@@ -391,12 +438,13 @@ def _read_server_config(member: Member, name: str = "postgresql.conf") -> str:
 
 def _await_server(context: CommandContext, server: Server) -> None:
     """Raises PgctlError unless the server becomes ready. Not every unit waits for that, or fails with its server."""
-    deadline = context.deadline(_READY_WITHIN)
-    while not _is_ready(server):
-        if context.clock.now() > deadline:
+
+    def attempt() -> None:
+        if not _is_ready(server):
             hint = f"`journalctl -u {server.unit}` and the server's log say why. {hosts.CONTINUE}"
             raise PgctlError(f"{server.unit} has not brought the server up", hint=hint)
-        context.clock.sleep(Seconds(0.2))
+
+    hosts.retry(context, attempt, _READY_WITHIN)
 
 
 def _is_ready(server: Server) -> bool:
@@ -419,12 +467,16 @@ def _is_running(member: Member) -> bool:
 def _switch_over(context: CommandContext, cluster: Cluster) -> None:
     request = FailoverRequest(leader=cluster.leader_name, candidate=None)
     result = switchover.run(context, cluster, request, member_operations.ask_cluster(context, cluster))
+    if result.code is ExitCode.UNKNOWN:
+        raise OutcomeUnknown("this host is still a member: the outcome of the switchover is not known", detail=result.detail)
     if result.code is not ExitCode.DONE:
         raise PgctlError("this host is still a member: the switchover did not succeed", detail=result.detail)
 
 
 def _forget(context: CommandContext, name: str) -> None:
     (result,) = forget.run(context, context.read_cluster(), [name])
+    if result.outcome is member_operations.RequestOutcome.UNKNOWN:
+        raise OutcomeUnknown(f"the leader has not confirmed that it has forgotten {name}", detail=result.text)
     if result.outcome not in member_operations.SUCCESSFUL:
         raise PgctlError(f"the leader has not forgotten {name}", detail=result.text, hint=hosts.CONTINUE)
 
@@ -433,7 +485,8 @@ def _leave_etcd(context: CommandContext, config_text: str, name: str) -> None:
     """Removes this host's etcd member, by a request to the other etcd members. Raises PgctlError."""
     section = configuration.section(config_text, "etcd3")
     peer_url = configuration.own_peer_url(host.text_of(hosts.LAYOUT.etcd) or "")
-    with closing(EtcdMembers(section, context.clock)) as etcd:
+    outlet = hosts.outlet(context)
+    with closing(EtcdMembers(section, context.clock, outlet)) as etcd:
         members = etcd.list()
     own_member = etcd_members.find_member(members, peer_url)
     other_hosts = tuple(member.host for member in members if member != own_member and not member.learner)
@@ -441,12 +494,12 @@ def _leave_etcd(context: CommandContext, config_text: str, name: str) -> None:
     if own_member is None or not other_hosts:
         return
     # The configuration names only the other hosts from now on, so that an interrupted run can still reach etcd.
-    host.Worker(hosts.LAYOUT).run(
-        [File(hosts.LAYOUT.configuration, configuration.with_store_hosts(config_text, other_hosts))]
-    )
-    with closing(EtcdMembers({**section, "hosts": list(other_hosts)}, context.clock)) as etcd:
+    hosts.run_steps(context, [File(hosts.LAYOUT.configuration, configuration.with_store_hosts(config_text, other_hosts))])
+    with closing(EtcdMembers({**section, "hosts": list(other_hosts)}, context.clock, outlet)) as etcd:
         etcd.remove(own_member, _LEAVE_ETCD_WITHIN)
-    etcd_members.await_quorum({**section, "hosts": list(other_hosts)}, context.clock)  # they may have lost their leader
+    etcd_members.await_quorum(
+        {**section, "hosts": list(other_hosts)}, context.clock, outlet
+    )  # they may have lost their leader
     context.print_message(
         f"{name} is removed from etcd. etcd: {etcd_members.fault_tolerance(tuple(set(members) - {own_member}))}"
     )

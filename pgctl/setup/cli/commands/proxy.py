@@ -1,13 +1,18 @@
 """Implements `pgctl proxy`, which keeps this host's proxies configured, or removes them."""
 
+from functools import partial
+
 import click
 
 from pgctl.cli import options
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
-from pgctl.cli.output import prompt
 from pgctl.config import privileges
+from pgctl.model.overview.announcement import Announcement, Cost
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ConfigError
-from pgctl.setup import configuration, host
+from pgctl.setup import configuration
 from pgctl.setup.cli import hosts, proxies, proxy_host
 from pgctl.setup.proxy import services, standing, watcher
 from pgctl.setup.steps import File
@@ -46,7 +51,8 @@ def _follow(context: CommandContext, *, until_applied: bool) -> None:
     runs this command again as a child, with the hidden option `until_applied`.
     """
     if until_applied:
-        proxy_host.follow(context)
+        with context.outbox.carrying_out("the update of the proxies"):  # it repeats a write whose answer was lost
+            proxy_host.follow(context)
         return
     layout = hosts.LAYOUT
     with privileges.as_root():
@@ -56,13 +62,24 @@ def _follow(context: CommandContext, *, until_applied: bool) -> None:
 def _remove(context: CommandContext, config_text: str, *, yes: bool) -> None:
     """Removes this host's proxies, and waits until the proxies of the other hosts have dropped this host."""
     name = configuration.scope_and_name(config_text)[1]
-    cluster = context.read_cluster(event_history=False)
-    if not yes:
-        question = f"Sessions through {name} end, and no other host's proxy reaches its server any more. Continue?"
-        prompt.confirm(question, hint="Use --yes to skip the question.")
-    context.hint_if_interrupted = f"{hosts.CONTINUE} `pgctl setup --proxy` undoes it."
-    # The empty marker file keeps the proxies from coming back while the other hosts have them.
-    host.Worker(hosts.LAYOUT).run([File(standing.removed_file(hosts.LAYOUT), ""), *services.removal(hosts.LAYOUT)])
-    proxies.forget_hosts(context, cluster, [name])
+    cluster = consent.obtain(context, partial(_propose_removal, context, name), force=yes, ask=consent.ask_with_steps)
+    with context.outbox.carrying_out(f"the removal of the proxies of {name}"):
+        # The empty marker file keeps the proxies from coming back while the other hosts have them.
+        hosts.run_steps(context, [File(standing.removed_file(hosts.LAYOUT), ""), *services.removal(hosts.LAYOUT)])
+        proxies.forget_hosts(context, cluster, [name])
     proxies.await_others(context, name)
     context.print_message(f"{name} runs no proxies")
+
+
+def _propose_removal(context: CommandContext, name: str) -> Proposal[Cluster]:
+    cluster = context.read_cluster(event_history=False)
+    proxy = cluster.settings.proxy
+    cuts_off_primary = cluster.leader_name == name and proxy is not None and name in proxy.hosts
+    announcement = Announcement(
+        "removal of the proxies",
+        question=f"Sessions through {name} end, and no other host's proxy reaches its server any more. Continue?",
+        warnings=(f"{name} is the leader, so no proxy will lead to the primary",) if cuts_off_primary else (),
+        costs=(Cost("that no proxy leads to the primary"),) if cuts_off_primary else (),
+        if_unfinished=f"{hosts.CONTINUE} `pgctl setup --proxy` undoes it.",
+    )
+    return Proposal(announcement, cluster)

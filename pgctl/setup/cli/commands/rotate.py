@@ -4,14 +4,16 @@ A witness is a host that runs only etcd. It has no agent that could take part, s
 --witness. A mark is a hash that identifies a secret.
 """
 
-from contextlib import closing
+from functools import partial
 from typing import NamedTuple
 
 import click
 
 from pgctl.cli import options
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
-from pgctl.cli.output import prompt
+from pgctl.model.overview.announcement import Announcement
 from pgctl.primitives.errors import ConfigError, ExitCode, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import ca, configuration, contact, etcd_members, host, next_host, x509
@@ -21,7 +23,7 @@ from pgctl.setup.cli.hosts import LAYOUT
 from pgctl.setup.cli.rotation import Rotation
 from pgctl.setup.rotation import authority, passwords, succession
 from pgctl.setup.rotation.progress import Secret
-from pgctl.setup.steps import File, systemctl
+from pgctl.setup.steps import File, Step, systemctl
 
 _MAX_FILE_BYTES = 64 * 1024
 _MANUAL_STEPS_HINT = "docs/how-to/secrets.md has the steps for other clusters."
@@ -29,6 +31,7 @@ _BACKUP_WARNING = (
     "the new secrets go into the backup repository, whose keys and passphrase every member has had. If a host was stolen, "
     "shut it out of the repository first: docs/how-to/secrets.md#after-a-stolen-host"
 )
+_IF_UNFINISHED = "A change that is not finished is safe, but cannot be withdrawn. The same command finishes it."
 _FILE = click.Path(dir_okay=False)
 
 
@@ -75,11 +78,9 @@ def rotate(
     if what == Secret.CA:
         _rotate_ca(context, supplied_ca, yes=yes)
     else:
-        _rotate_passwords(context, config_text, yes=yes)
-    context.hint_if_interrupted = "The change is complete. `pgctl status` shows whether the cluster serves."
-    with closing(CommandContext()) as fresh_context:  # `context` still has the old passwords and certificates
-        fresh_context.options = context.options
-        return outcome.confirm(fresh_context, cluster_before)
+        _rotate_passwords(context, yes=yes)
+    context.reopen()  # it still has the old passwords and certificates
+    return outcome.confirm(context, cluster_before)
 
 
 def _read_supplied_ca(context: CommandContext, *, key_path: str, certificate_path: str) -> _SuppliedCa:
@@ -100,23 +101,34 @@ def _check_host(config_text: str, what: str, *, has_witness_option: bool) -> Non
         raise UsageError(problem, hint=f"On a member run `pgctl rotate {what}`.")
 
 
-def _confirm(context: CommandContext, change: Rotation, plan: str, *, yes: bool) -> None:
-    context.print_message(f"A change is half done, and this finishes it. {plan}" if change.unfinished_on else plan)
-    if change.cluster.settings.postgresql.get("backup_repository"):
-        context.warn(_BACKUP_WARNING)
-    if not yes:
-        prompt.confirm("Continue?", hint="Use --yes to skip the question.")
+def _proposal(change: Rotation, plan: str) -> Proposal[Rotation | None]:
+    has_backups = change.cluster.settings.postgresql.get("backup_repository")
+    announcement = Announcement(
+        "rotation",
+        (f"A change is half done, and this finishes it. {plan}" if change.unfinished_on else plan,),
+        question="Continue?",
+        warnings=(_BACKUP_WARNING,) if has_backups else (),
+        premises=change.premises,
+        if_unfinished=_IF_UNFINISHED,
+    )
+    return Proposal(announcement, change)
 
 
-def _rotate_passwords(context: CommandContext, config_text: str, *, yes: bool) -> None:
+def _propose_passwords(context: CommandContext) -> Proposal[Rotation | None]:
     change = Rotation(context, Secret.PASSWORDS)
+    config_text = host.required_text(LAYOUT.configuration)
     accounts = tuple(passwords.accounts(config_text))
     if not any(account.path == passwords.SUPERUSER for account in accounts):
         raise ConfigError(f"{LAYOUT.configuration} has no name and password of the superuser", hint=_MANUAL_STEPS_HINT)
     roles = ", ".join(dict.fromkeys(account.username for account in accounts if account.is_role))
     rest_accounts = ", ".join(dict.fromkeys(account.username for account in accounts if not account.is_role))
     plan = f"The roles {roles} and the REST accounts {rest_accounts} get new passwords on {', '.join(change.members)}."
-    _confirm(context, change, f"{plan} Other programs that use them, such as Prometheus, then need the new ones.", yes=yes)
+    return _proposal(change, f"{plan} Other programs that use them, such as Prometheus, then need the new ones.")
+
+
+def _rotate_passwords(context: CommandContext, *, yes: bool) -> None:
+    change = consent.obtain_aloud(context, partial(_propose_passwords, context), force=yes)
+    assert change is not None, "new passwords are never in use already"
     change.run(rotation.new_passwords)
     context.print_message(
         f"The new passwords are in {LAYOUT.configuration} on every member. Applications keep theirs.",
@@ -125,20 +137,27 @@ def _rotate_passwords(context: CommandContext, config_text: str, *, yes: bool) -
     _mention_access_files(context, "stay valid")
 
 
-def _rotate_ca(context: CommandContext, supplied_ca: _SuppliedCa | None, *, yes: bool) -> None:
-    """Changes the CA on all members. `supplied_ca` is the user's own CA; without one a new CA is made."""
+def _propose_ca(context: CommandContext, supplied_ca: _SuppliedCa | None) -> Proposal[Rotation | None]:
+    """Proposes the change of the CA, or None if the cluster has the user's own CA already. Raises PgctlError."""
     change = Rotation(context, Secret.CA)
-    old_certificate = host.required_text(LAYOUT.ca_certificate)
-    old_key = host.required_text(LAYOUT.ca_key)
     is_supplied_ca_in_use = supplied_ca is not None and change.has_secret(ca.mark(supplied_ca.certificate))
     if is_supplied_ca_in_use and change.unfinished_on is None:
-        context.print_message("The cluster has this CA already.")
-        return
+        return Proposal(Announcement("rotation", premises=change.premises), None)
     # An unfinished rotation to another CA cannot be withdrawn, so it must be finished first.
     if supplied_ca and change.unfinished_on and not is_supplied_ca_in_use:
         hint = "Finish it first: pgctl rotate ca, without --cert and --key."
         raise RequestRefused(f"a change of the CA is half done on {change.unfinished_on}", hint=hint)
-    _confirm(context, change, _describe_ca_change(context, change, supplied_ca), yes=yes)
+    return _proposal(change, _describe_ca_change(context, change, supplied_ca))
+
+
+def _rotate_ca(context: CommandContext, supplied_ca: _SuppliedCa | None, *, yes: bool) -> None:
+    """Changes the CA on all members. `supplied_ca` is the user's own CA; without one a new CA is made."""
+    change = consent.obtain_aloud(context, partial(_propose_ca, context, supplied_ca), force=yes)
+    if change is None:
+        context.print_message("The cluster has this CA already.")
+        return
+    old_certificate = host.required_text(LAYOUT.ca_certificate)
+    old_key = host.required_text(LAYOUT.ca_key)
     now = context.clock.wall()
 
     def make_key_file() -> str:
@@ -208,14 +227,14 @@ def _renew_witness_certificate(context: CommandContext, config_text: str, member
         witness=True,
         also=host.own_addresses(),
     )
-    answer = contact.request_admission(member, request, LAYOUT.ca_certificate, context.clock)
-    context.hint_if_interrupted = hosts.CONTINUE
-    host.Worker(LAYOUT).run(
-        [
+    context.outbox.announcement = Announcement("renewal", if_unfinished=hosts.CONTINUE)
+    with context.outbox.carrying_out(f"the renewal of the certificate of {name}"):
+        answer = contact.request_admission(member, request, LAYOUT.ca_certificate, context.clock, hosts.outlet(context))
+        steps: list[Step] = [
             File(LAYOUT.certificate, answer.certificate, 0o644),
             File(LAYOUT.ca_certificate, new_ca_certificate, 0o644),
             systemctl("restart", "pgctl-etcd"),
             hosts.etcd_wait_step(context, {**etcd_section, "hosts": [own_endpoint]}),
         ]
-    )
+        hosts.run_steps(context, steps)
     context.print_message(f"{name} has a certificate of the new CA. Now run `pgctl rotate ca` on a member again.")

@@ -17,14 +17,17 @@ import click
 
 from pgctl import features
 from pgctl.cli import connection_strings, options
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.config import distribution
+from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ConfigError, ExitCode
-from pgctl.setup import configuration, defaults, host, obstacles, placement, plan, survey
+from pgctl.setup import configuration, defaults, obstacles, placement, plan, survey
 from pgctl.setup.cli import applications, first_host, hosts, outcome, proxies
 from pgctl.setup.cli.origin import Origin
 from pgctl.setup.configuration import Member
@@ -60,10 +63,15 @@ class _Findings(NamedTuple):
     member: Member
     this_host: Host
     needs: Needs
+    obstacles: Sequence[Obstacle]
+
+
+class _OriginsAnswer(NamedTuple):
+    """What the origin has said. It may ask the user questions of its own, so it is asked only once."""
+
     all_proxies: proxies.ProxyOptions
     """The proxies that the options ask for, together with those that the origin adds."""
     obstacles: Sequence[Obstacle]
-    has_origin_failed: bool
 
 
 def _add_origin_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -154,24 +162,27 @@ def setup(
     earlier_config = hosts.read_config_text("make a new one")
     if earlier_config and (other_options["version"] or other_options["asynchronous"]):
         context.warn("--version and --async count only in the first run: see `pgctl upgrade` and `pgctl edit-config`")
+    origins_answer = _ask_origin(request, earlier_config)
     if dry_run:
-        _print_dry_run(context, request, earlier_config)
+        _print_dry_run(context, request, origins_answer, earlier_config)
         return ExitCode.DONE
-    findings = _examine_host(context, request, earlier_config, ask=not yes)
-    _refuse_or_confirm(context, findings, is_first_run=not earlier_config, ask=not yes)
-    member = _set_up_host(context, request, findings, earlier_config, ask=not yes)
-
-    hosts.act_as_owner(keep_root=False)  # nothing below needs root
-    cluster = context.read_cluster(event_history=False)
-    _check_outcome(context, cluster, member, has_proxies=findings.all_proxies.asks_for_proxies)
-    _admit_application(context, cluster, database, request.networks)
+    propose = partial(_propose, context, request, origins_answer, earlier_config, ask=not yes)
+    findings = consent.obtain(context, propose, force=yes, ask=consent.ask_with_steps)
+    with context.outbox.carrying_out("the setup"):
+        member = _set_up_host(context, request, findings, earlier_config)
+        hosts.act_as_owner(keep_root=False)  # nothing below needs root
+        cluster = context.read_cluster(event_history=False)
+        _check_outcome(context, cluster, member, has_proxies=origins_answer.all_proxies.asks_for_proxies)
+        _admit_application(context, cluster, database, request.networks)
     return _finish(context, cluster, member.name, has_site=site is not None)
 
 
-def _print_dry_run(context: CommandContext, request: _Request, earlier_config: str | None) -> None:
+def _print_dry_run(
+    context: CommandContext, request: _Request, origins_answer: _OriginsAnswer, earlier_config: str | None
+) -> None:
     """Prints the steps of the real run, without any secret, and then fails if the host has obstacles."""
-    findings = _examine_host(context, request, earlier_config, ask=False)
-    if findings.has_origin_failed:  # a failed origin cannot say what its steps are
+    findings = _examine_host(context, request, origins_answer, earlier_config, ask=False)
+    if origins_answer.obstacles:  # a failed origin cannot say what its steps are
         hosts.refuse_obstacles(findings.obstacles)
     if earlier_config:
         member = findings.member
@@ -185,41 +196,52 @@ def _print_dry_run(context: CommandContext, request: _Request, earlier_config: s
     hosts.end_dry_run(context, findings.obstacles)
 
 
-def _examine_host(context: CommandContext, request: _Request, earlier_config: str | None, *, ask: bool) -> _Findings:
+def _examine_host(
+    context: CommandContext, request: _Request, origins_answer: _OriginsAnswer, earlier_config: str | None, *, ask: bool
+) -> _Findings:
     """Chooses the member, and finds the obstacles that this host has for it. Changes nothing."""
     origin = request.origin
     this_host = survey.read(hosts.LAYOUT, context.clock, request.etcd_path)
-    all_proxies, origin_obstacles = _ask_origin(origin, request.member_options, request.proxy_options, earlier_config)
     member, this_host, needs = _choose_member(this_host, request.member_options, earlier_config, origin, ask=ask)
-    proxy = proxies.needed(context, all_proxies, is_member=this_host.is_member)
+    proxy = proxies.needed(context, origins_answer.all_proxies, is_member=this_host.is_member)
     needs = needs._replace(proxy=proxy, proxy_advice=origin.proxy_advice, ignored=request.ignored_checks)
     this_host = survey.complete(this_host, needs)
-    return _Findings(
-        member=member,
-        this_host=this_host,
-        needs=needs,
-        all_proxies=all_proxies,
-        obstacles=[*origin_obstacles, *obstacles.find(this_host, needs, hosts.LAYOUT)],
-        has_origin_failed=bool(origin_obstacles),
-    )
+    return _Findings(member, this_host, needs, [*origins_answer.obstacles, *obstacles.find(this_host, needs, hosts.LAYOUT)])
 
 
-def _refuse_or_confirm(context: CommandContext, findings: _Findings, *, is_first_run: bool, ask: bool) -> None:
-    """Fails if the host has obstacles. A first run also checks the DCS of --store, and asks the user to confirm."""
+def _propose(
+    context: CommandContext, request: _Request, origins_answer: _OriginsAnswer, earlier_config: str | None, *, ask: bool
+) -> Proposal[_Findings]:
+    """Examines the host, and in a first run the DCS of --store too. Raises PgctlError if there are obstacles."""
+    hosts.require_unchanged(earlier_config)
+    findings = _examine_host(context, request, origins_answer, earlier_config, ask=ask)
+    member = findings.member
     all_obstacles = list(findings.obstacles)
-    if is_first_run and findings.member.store is not None:
-        all_obstacles += first_host.obstacles_in_store(context, findings.member.store)
+    if not earlier_config and member.store is not None:
+        all_obstacles += first_host.obstacles_in_store(context, member.store)
     hosts.refuse_obstacles(all_obstacles)
-    if is_first_run and ask:
-        first_host.confirm(findings.member, adopts=findings.needs.adopts)
+    question = ""
+    if not earlier_config:
+        question = first_host.question(member, adopts=findings.needs.adopts)
+        # The examination is repeated after the answer. It must keep what the user has chosen, and not ask for that again.
+        request.member_options.update(address=member.address, adopt=findings.needs.adopts)
+        if not findings.needs.adopts:
+            request.member_options["port"] = member.port
+    elif proxies.ends_sessions(context, request.proxy_options):
+        question = "All sessions through the proxies end, and applications need other connection strings. Continue?"
+    announcement = Announcement(
+        "setup",
+        question=question,
+        premises={"the data directory": member.data_dir, "the port": str(member.port)},
+        if_unfinished=hosts.CONTINUE if findings.this_host.is_member else hosts.CONTINUE_OR_LEAVE,
+    )
+    return Proposal(announcement, findings)
 
 
-def _set_up_host(
-    context: CommandContext, request: _Request, findings: _Findings, earlier_config: str | None, *, ask: bool
-) -> Member:
+def _set_up_host(context: CommandContext, request: _Request, findings: _Findings, earlier_config: str | None) -> Member:
     """Writes the host's files, starts etcd, the agent and the proxies, and returns the member as it was configured."""
     # These steps let `pgctl leave` undo the run, so they come before the origin, which may write certificates.
-    host.Worker(hosts.LAYOUT).run(plan.begin(findings.this_host))
+    hosts.run_steps(context, plan.begin(findings.this_host))
     if earlier_config:
         member = findings.member
         base_config = earlier_config
@@ -227,10 +249,9 @@ def _set_up_host(
         new_password = partial(secrets.token_urlsafe, 18)
         member, base_config = _configure_new_member(request, findings.member, new_password)
     config_text, steps = _plan_host(request, findings, member, base_config, is_dry_run=False)
-    context.hint_if_interrupted = hosts.CONTINUE if findings.this_host.is_member else hosts.CONTINUE_OR_LEAVE
     _run_steps_and_wait(context, member, config_text, steps, request.origin)
-    proxies.install(context, request.proxy_options, ask=ask)
-    host.Worker(hosts.LAYOUT).run(_fast_failover_steps(context, request.fast_failover))
+    proxies.install(context, request.proxy_options)
+    hosts.run_steps(context, _fast_failover_steps(context, request.fast_failover))
     return member
 
 
@@ -271,15 +292,13 @@ def _finish(context: CommandContext, cluster: Cluster, name: str, *, has_site: b
     return code
 
 
-def _ask_origin(
-    origin: Origin, member_options: dict[str, Any], proxy_options: proxies.ProxyOptions, earlier_config: str | None
-) -> tuple[proxies.ProxyOptions, list[Obstacle]]:
-    """Lets the origin adapt the options. Returns all proxies that the cluster is to have, and the origin's obstacles."""
+def _ask_origin(request: _Request, earlier_config: str | None) -> _OriginsAnswer:
+    """Lets the origin adapt the options of the member, and returns what else it says."""
     try:
-        origin.choose(member_options, earlier_config)
+        request.origin.choose(request.member_options, earlier_config)
     except ConfigError as error:
-        return proxy_options, [Obstacle(str(error), advice=error.hint)]
-    return origin.proxies(proxy_options), []
+        return _OriginsAnswer(request.proxy_options, [Obstacle(str(error), advice=error.hint)])
+    return _OriginsAnswer(request.origin.proxies(request.proxy_options), [])
 
 
 def _choose_member(
@@ -311,7 +330,7 @@ def _run_steps_and_wait(
 ) -> None:
     """Runs the steps, and waits for etcd and the server. Raises PgctlError."""
     context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
-    host.Worker(hosts.LAYOUT).run(steps)
+    hosts.run_steps(context, steps)
     if member.store is None:
         hosts.etcd_wait_step(context, configuration.section(config_text, "etcd3")).run()
     hosts.use_file_of_agent(context)
@@ -374,7 +393,7 @@ def _fast_failover_steps(context: CommandContext, enable: bool | None) -> tuple[
     def change() -> None:
         cluster = context.read_cluster(event_history=False)
         # To turn it off, None removes the setting.
-        settings_operations.change(context, cluster, {"fast_failover": enable or None}, "a change of fast_failover")
+        settings_operations.change(context, cluster, {"fast_failover": enable or None}, "the change of fast_failover")
         context.print_message(
             "Fast failover is on. `pgctl status` says whether it is in effect." if enable else "Fast failover is off."
         )
