@@ -30,6 +30,7 @@ from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import ReleaseLease
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import MemberConfig, View
+from pgctl.model.server.server_state import Phase
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Backoff, Instant, Seconds
 
@@ -217,6 +218,7 @@ class Loop:
             lease=services.lease.read(),
             job=services.jobs.latest(),
             member_request=self._executor.requests.current,
+            requested_stop=services.published_state.requested_stop,
             promise=services.promise.read(),
             logical=services.logical_slots.result(),
             ended_requests=self._executor.ended.events,
@@ -240,6 +242,8 @@ class Loop:
         self._has_completed_cycle = True
         self._last_cycle_ended_at = now
 
+        if view.requested_stop is not None and view.server.phase is Phase.DOWN:
+            services.published_state.requested_stop = None
         services.hosts.follow(host_loss.watch(view))
         services.published_state.set_decision(view, decision, now)
         self._lease_renewer.note_progress(LoopProgress(view.settings, now, now))

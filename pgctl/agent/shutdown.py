@@ -30,7 +30,8 @@ from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import WriteConf
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import JobState, as_last_read, with_reading
-from pgctl.model.event_history.events import AT_AGENT_EXIT
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import AT_AGENT_EXIT, Event, EventKind
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.server.server_state import ServerState
 from pgctl.primitives.errors import PgctlError
@@ -222,6 +223,17 @@ def _publish_stopped_member(
     final_events = own_events.at_exit(view_at_exit, _stop_job_of_shutdown(services), interrupted=interrupted)
     final_view = replace(stopped_view, memory=memory.put(final_events))
     services.store.write_member(member_key.member(final_view), ttl=Seconds(driver.settings.ttl), budget=_CALL_BUDGET)
+    last_event = final_events.recent_events[-1] if final_events.recent_events else None
+    if last_event is not None and (last_event.what, last_event.rule) == (EventKind.DEMOTION, AT_AGENT_EXIT):
+        _record_in_history(services, last_event)
+
+
+def _record_in_history(services: Services, stop: Event) -> None:
+    """Adds the primary's stop to the event history, because the member key may expire before there is another leader."""
+    cluster = services.store.read(budget=_CALL_BUDGET)
+    event_history = events.with_event(cluster.event_history, stop)
+    if event_history != cluster.event_history:
+        services.store.write_event_history(event_history, expect=cluster.revision("events"), budget=_CALL_BUDGET)
 
 
 def _stop_job_of_shutdown(services: Services) -> JobState | None:

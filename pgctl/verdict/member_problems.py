@@ -9,6 +9,7 @@ fix that an agent has attached to a failure. A member's *key* is what its agent 
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from pgctl.model.event_history import leader_change
 from pgctl.model.failover import election
 from pgctl.model.members.member import Member, Role, State, slot_name
 from pgctl.model.overview import agent_advice, forecast, restarts, upgrade_status
@@ -91,6 +92,11 @@ def _member_finding(cluster: Cluster, reading: Reading, name: str, problem: str)
         may_be_lost_writes=reported.may_be_lost_writes(member, problem),
     )
     has_failed = _blocking_failure(cluster, reading, name) is not None
+    stop = (
+        leader_change.requested_stop(member.recent_events) if member is not None and member.state == State.STOPPED else None
+    )
+    if stop is not None and not has_failed:  # what its server has logged before is no cause
+        return finding._replace(problem=f"{problem}, as requested by {stop.by}")
     if member is not None and member.state == State.RESTORED and not has_failed:
         finding = finding._replace(severity=Severity.WARNING)  # an operator has requested this point-in-time recovery
     answer = reading.answer_by_name.get(name)

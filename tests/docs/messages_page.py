@@ -47,6 +47,7 @@ EVENTS = (
     new_leader("failover", refused=WriteDowntime(40, 41), lost=LostWal(120, 0), by=_ALICE),
     new_leader("failover", refused=_PAUSE, restored_to=_TARGET, by=_ALICE),
     event("promotion", target="db1", timeline=4, refused=WriteDowntime(12, 13)),
+    event("promotion", target="db1", timeline=4, refused=WriteDowntime(12, 13), after_shutdown=True),
     new_leader("promotion", rule="race.35", refused=WriteDowntime(12, 13)),
     new_leader("promotion", noticed=True),
     new_leader("lead"),

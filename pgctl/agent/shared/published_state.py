@@ -18,7 +18,7 @@ from pgctl.agent.shared.lag_record import LagRecord
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.shared.observations import Observations
 from pgctl.agent.shared.tasks import Tasks, TaskState
-from pgctl.ha.types.view import Decision, Lease, MemberConfig, View
+from pgctl.ha.types.view import Decision, Lease, MemberConfig, RequestedStop, View
 from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServers
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.reports.member_report import MemberReport
@@ -119,6 +119,8 @@ class PublishedState:
         self._positions: tuple[Positions | None, Instant] = (None, now)
         """These are the WAL positions that the REST server has read between cycles, if any, and when it read them."""
         self._promoted_at: Instant | None = None
+        self.requested_stop: RequestedStop | None = None
+        """The thread that stops the server on request sets this, and the loop clears it."""
         self.edition = object()
         """This token is replaced whenever a view or a promotion is published, so a reader can wait for a change."""
         self._edition_waiters: deque[Callable[[object], None]] = deque(maxlen=_MAX_EDITION_WAITERS)

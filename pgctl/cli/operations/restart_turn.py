@@ -432,7 +432,11 @@ def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
 
 def _restart_events(cluster: Cluster, name: str) -> set[Event]:
     member = cluster.member(name)
-    return {event for event in (member.recent_events if member else ()) if event.what == EventKind.RESTART}
+    recent_events = member.recent_events if member else ()
+    # The restart of a server that was down is recorded as a start.
+    return {
+        event for event in recent_events if event.what == EventKind.RESTART or (event.what == EventKind.START and event.by)
+    }
 
 
 def _with_sentence(result: MemberResult) -> MemberResult:

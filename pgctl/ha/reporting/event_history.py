@@ -1,6 +1,7 @@
 """This module works out which events the event history lacks. The leader writes them.
 
-There are two exceptions: an agent records its own refusal to start, and whoever changes the settings records that change.
+There are exceptions: an agent records its own refusal to start, and its primary's stop as it ends. Whoever changes the
+settings records that change.
 
 `model.event_history.events` says what the event history guarantees. The leader writes it last, after everything that a
 client or member waits for. Members report in their own keys what the leader cannot see, such as a reinitialization

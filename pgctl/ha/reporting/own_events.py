@@ -1,8 +1,8 @@
 """This module records what this member does as events, and keeps them in its key until the leader has stored them.
 
 A job is recorded when it ends, with the rule that started it and the person who asked for it. One that keeps failing is
-recorded once. If the server has stopped without a job, the event is marked `noticed`. A new agent continues with the events
-in its member key.
+recorded once. If the server has stopped without a job or a request, the event is marked `noticed`. A new agent continues
+with the events in its member key.
 
 The event of a job passes through up to three states:
 
@@ -19,10 +19,11 @@ from typing import NamedTuple
 
 from pgctl.ha import irreversible
 from pgctl.ha.failover import failover_requests
+from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.reporting import downtime, leader_loss
 from pgctl.ha.reporting.leader_loss import LeaderLoss
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob, WriteConfig
-from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Rewind, StartPrimary, Stop
+from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Restart, Rewind, StartPrimary, Stop
 from pgctl.ha.types.view import JobState, ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history import events as event_model
@@ -89,6 +90,8 @@ class OwnEvents(NamedTuple):
 
     The event was stamped when its cycle began, which may then have waited for other members before it acquired the lock.
     """
+    shutdown_timeline: int | None = None
+    """The data are those of a primary that was shut down cleanly on this timeline, and no member was seen to lead since."""
     written_settings: Mapping[str, object] | None = None
     """The settings that a rule of this agent last stored."""
 
@@ -113,7 +116,18 @@ def observe(view: View) -> OwnEvents:
         events = _with_event(events, event)
     if view.ended is not None:
         events = _record_ended_job(view, view.ended, events)
-    return _record_unexpected_stop(view, events)
+    return _record_stop_without_job(view, events._replace(shutdown_timeline=_shutdown_timeline(view, events)))
+
+
+def _shutdown_timeline(view: View, events: OwnEvents) -> int | None:
+    """Returns `OwnEvents.shutdown_timeline`. pg_control shows it only until the server is started as a standby."""
+    server = view.server
+    if view.another_leads or server.phase is Phase.PRIMARY or server.restored_to or server.to_recover:
+        return None
+    control = server.control
+    if server.phase is Phase.DOWN and control is not None and control.cleanly_stopped and divergence.was_primary(control):
+        return control.last_timeline
+    return events.shutdown_timeline
 
 
 def _correct_lock_event_time(view: View, events: OwnEvents) -> OwnEvents:
@@ -156,7 +170,7 @@ def _has_begun_shutdown(job_state: JobState) -> bool:
     return job_state.job.event in STOPS and job_state.writes_refused_at is not None
 
 
-def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
+def _record_stop_without_job(view: View, events: OwnEvents) -> OwnEvents:
     """Records a stop that no job has made: that of an operator, or of the fence.
 
     A crash gets no event here. The event of the next start mentions it.
@@ -173,9 +187,11 @@ def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
     was_primary = events.last_running_phase is Phase.PRIMARY
     # The fence stops a primary `margin` seconds before the end of its lease.
     lease_ran_out = was_primary and not view.settings.pause and view.lease.seconds_left(seen_at) <= view.margin
-    if lease_ran_out or (server.control is not None and server.control.cleanly_stopped):
-        what = EventKind.DEMOTION if was_primary else EventKind.STOP
-        event = Event(event_time(view, seen_at), what, view.me, timeline=server.timeline)
+    what = EventKind.DEMOTION if was_primary else EventKind.STOP
+    event = Event(event_time(view, seen_at), what, view.me, timeline=server.timeline)
+    if (stop := view.requested_stop) is not None:
+        events = _with_event(events, event._replace(at=event_time(view, stop.writes_refused_at or seen_at), by=stop.by))
+    elif lease_ran_out or (server.control is not None and server.control.cleanly_stopped):
         events = _with_event(events, event._replace(rule=AFTER_LEASE if lease_ran_out else "", noticed=True))
     return events._replace(last_running_phase=None)
 
@@ -315,6 +331,8 @@ def _event_at_job_start(view: View, job: Job, what: EventKind) -> Event:
             was_primary = view.server.phase is Phase.PRIMARY
             by = request.by if request and request_is_due and job.handover else ""
             return event._replace(what=EventKind.DEMOTION if was_primary else EventKind.STOP, by=by)
+        case Restart() if view.server.phase is Phase.DOWN:  # in maintenance mode, a server is started by this job
+            return event._replace(what=EventKind.START)
         case StartPrimary():
             control = view.server.control
             return event._replace(crashed=control is not None and not control.cleanly_stopped)
@@ -336,7 +354,16 @@ def _as_promotion_event(view: View, event: Event) -> Event:
         # An operator may have replaced the data that `/sync` vouched for (`reinit --accept-data-loss`).
         synchronous = loss.synchronous and not irreversible.lacks_replaced_wal(view)
         event = event._replace(cause=loss.cause, synchronous=synchronous)
-    return event._replace(what=EventKind(kind))
+    return event._replace(what=EventKind(kind), after_shutdown=kind == EventKind.PROMOTION and _continues_own_wal(view))
+
+
+def _continues_own_wal(view: View) -> bool:
+    """Returns whether this member was the last primary, was shut down cleanly, and has all the WAL that it wrote."""
+    timeline = view.recall(OwnEvents).shutdown_timeline
+    if timeline is None or not was_read(view) or own_data.has_lost_own_wal(view):
+        return False
+    has_reported_wal = (view.server.lsn or 0) >= view.cluster.status.optime
+    return has_reported_wal and all(promoted_to <= timeline for _, promoted_to in view.cluster.history.promotions)
 
 
 def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
@@ -457,7 +484,7 @@ def _with_event(events: OwnEvents, event: Event) -> OwnEvents:
     last = events.recent_events[-1] if events.recent_events else None
     is_repeated = last is not None and (last.what, last.failed, last.why) == (event.what, event.failed, event.why)
     # Each request of an operator gets an event of its own, even if it fails as the last one did.
-    ends_request = bool(event.by) and event.what in (EventKind.RESTART, EventKind.UNFULFILLED)
+    ends_request = bool(event.by) and event.what in (EventKind.RESTART, EventKind.START, EventKind.UNFULFILLED)
     is_failure = bool(event.failed) or event.what == EventKind.UNFULFILLED
     if is_failure and is_repeated and not ends_request:
         return events

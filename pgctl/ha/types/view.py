@@ -141,6 +141,14 @@ class ReinitRequest(MemberRequest):
 
 
 @dataclass(frozen=True, slots=True)
+class RequestedStop:
+    """An operator has asked for a stop of the server in maintenance mode, which no job carries out."""
+
+    by: str
+    writes_refused_at: Instant | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class MemberConfig:
     """The configuration of this host, as far as a decision needs it."""
 
@@ -229,6 +237,8 @@ class View:
     lease: Lease = Lease()
     member_request: MemberRequest | None = None
     """An operator's pending request to this member, such as a restart."""
+    requested_stop: RequestedStop | None = None
+    """It is set from the beginning of that stop until a cycle has seen the server down."""
     promise: Promise | None = None
     """This member's promise not to take over, made to a leader that cannot reach the DCS (failsafe mode)."""
     failsafe_answers: FailsafeAnswers | None = None

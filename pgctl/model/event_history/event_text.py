@@ -11,7 +11,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.model.event_history import events, leader_change
-from pgctl.model.event_history.events import STOPS, Event, EventHistory, EventKind, WriteDowntime
+from pgctl.model.event_history.events import Event, EventHistory, EventKind, WriteDowntime
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
@@ -62,7 +62,10 @@ WORDINGS: Mapping[EventKind, Wording] = {
         noticed=_FOUND_PROMOTED,
     ),
     EventKind.PROMOTION: Wording(
-        ("{target} was promoted to primary{timeline}.",),
+        (
+            "{target} became the primary again after {shutdown}{timeline}.",
+            "{target} was promoted to primary{timeline}.",
+        ),
         failed="{target} could not be promoted",
         by_rule={
             "race.35": "The upgraded primary was lost, so {target} was promoted with the former major version{timeline}."
@@ -226,6 +229,7 @@ def _placeholder_values(event_history: EventHistory, event: Event) -> Mapping[st
         "timeline_number": f" ({event.timeline})" if event.timeline else "",
         "why": event.why.removesuffix(".") or None,
         "restored_to": event.restored_to or None,
+        "shutdown": "a clean shutdown" if event.after_shutdown else None,
         "request": _ended_request(event),
         "ended_by": ended_by or None,
         "stop_reason": leader_change.stop_reason(event),
@@ -242,8 +246,7 @@ def _follows_stop_by_agent(event_history: EventHistory, event: Event) -> bool:
     """
     if not event.crashed and event.what != EventKind.RESTART:
         return False
-    previous = leader_change.previous_event(event_history, event.member, event)
-    return previous is not None and previous.what in STOPS and not previous.failed
+    return leader_change.follows_stop(event_history, event)
 
 
 def _ended_request(event: Event) -> str:
@@ -308,6 +311,8 @@ def _loss_sentence(event: Event) -> str | None:
     `commits` in it. Until those are counted, `commits` is None and `size` is only a lower bound, so 0 proves nothing.
     """
     lost = event.lost
+    if lost is None and event.after_shutdown and not event.failed:
+        return "No data was lost."
     if lost is not None and lost.size and event.what not in events.LEADER_CHANGES:
         # This WAL need not hold commits of the cluster. If it did, the event of the failover says so.
         return f"That gave up {lost} that the leader does not have."

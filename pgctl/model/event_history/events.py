@@ -175,6 +175,8 @@ class Event(NamedTuple):
     """`at` is only when an agent noticed the result, because no rule caused the event, or no agent remembers the rule."""
     standby_cluster: bool = False
     """Of a new leader: it follows a primary elsewhere, so no write depended on the change."""
+    after_shutdown: bool = False
+    """Of a promotion: the member was the last primary, and was shut down cleanly, so it has every commit."""
 
 
 class Reported(NamedTuple):
@@ -268,7 +270,7 @@ def _index_of_oldest_minor(events: Sequence[Event]) -> int:
 # --- documents ---
 
 
-_FLAG_FIELDS = ("synchronous", "crashed", "noticed", "standby_cluster")
+_FLAG_FIELDS = ("synchronous", "crashed", "noticed", "standby_cluster", "after_shutdown")
 _TEXT_FIELDS = (
     "member",
     "rule",

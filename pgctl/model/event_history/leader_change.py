@@ -1,5 +1,6 @@
 """Describes a change of leader for the table of `pgctl history`: its cause, its write downtime and what it lost. Pure."""
 
+from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from pgctl.model.event_history.events import (
@@ -61,6 +62,19 @@ def previous_event(event_history: EventHistory, member: str, event: Event) -> Ev
     of_member = (other for other in event_history.events if other.member == member)
     relevant = (other for other in of_member if other.what not in _WITHOUT_EFFECT_ON_SERVER)
     return max((other for other in relevant if time_of(other) < time_of(event)), key=time_of, default=None)
+
+
+def follows_stop(event_history: EventHistory, event: Event) -> bool:
+    """Returns whether the last thing that happened to the member's server before this event was a stop."""
+    previous = previous_event(event_history, event.member, event)
+    return previous is not None and previous.what in STOPS and not previous.failed
+
+
+def requested_stop(own_events: Sequence[Event]) -> Event | None:
+    """Returns the stop that somebody has asked for, if that is the last of a member's events that concern its server."""
+    last = next((event for event in reversed(own_events) if event.what not in _WITHOUT_EFFECT_ON_SERVER), None)
+    is_requested_stop = last is not None and last.what in STOPS and last.by and not last.rule and not last.failed
+    return last if is_requested_stop else None
 
 
 def stop_reason(stop: Event) -> str | None:
@@ -128,6 +142,8 @@ def cause(event_history: EventHistory, event: Event) -> str:
         return f"requested by {event.by}"
     if event.request:
         return "on request"
+    if event.after_shutdown:
+        return "started again after a clean shutdown"
     if event.what != EventKind.FAILOVER or event.noticed:
         return event.why if event.what == EventKind.UPGRADE else ""
     # An earlier release stored as a fact what is only probable, so its text is replaced.
@@ -157,7 +173,7 @@ def show_loss(event: Event) -> str:
     """
     lost = event.lost
     if lost is None:
-        if event.what == EventKind.SWITCHOVER or event.standby_cluster:
+        if event.what == EventKind.SWITCHOVER or event.standby_cluster or event.after_shutdown:
             return "nothing"
         return "nothing (all acknowledged commits kept)" if event.synchronous else UNKNOWN
     if not lost.size:

@@ -5,6 +5,7 @@ The write downtime is not a guess: the event history records that of earlier eve
 
 from collections.abc import Collection, Mapping, Sequence
 
+from pgctl.model.event_history import leader_change
 from pgctl.model.event_history.events import EventHistory, EventKind
 from pgctl.model.failover import election, holdups, promotion_losses, sync_candidate
 from pgctl.model.failover.election import Assume, Election
@@ -35,6 +36,8 @@ def measured_downtime(event_history: EventHistory, what: EventKind) -> WritesWai
         downtime = event.refused
         if event.what != what or event.failed or downtime is None or downtime.max_s is None:
             continue
+        if what == EventKind.RESTART and leader_change.follows_stop(event_history, event):
+            continue  # an earlier release has recorded a start as a restart, with all the time for which the server was down
         if downtime.max_s - downtime.min_s <= _MAX_UNCERTAINTY_S:
             day = event.at[:10]  # YYYY-MM-DD
             downtimes.append((downtime.max_s, day))

@@ -9,13 +9,17 @@ from pgctl.agent import shutdown
 from pgctl.agent.driver import Driver
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.reporting.callbacks import Notified
+from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import ReadCluster
 from pgctl.ha.types.jobs import StartStandby
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision
+from pgctl.model.event_history import events
+from pgctl.model.event_history.events import EventHistory
 from pgctl.model.members.member import Member, MemberName
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Revision
 from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
@@ -180,3 +184,12 @@ def test_a_store_that_is_away_does_not_hold_it_up(sync_standby: EndingAgent, cap
     sync_standby.shared_store.plan = lambda member, verb: Fault(CallOutcome.REFUSED)
     leave(sync_standby)
     assert "not released" in caplog.text
+
+
+def test_the_stop_of_the_last_primary_outlasts_its_member_key(agent: EndingAgent) -> None:
+    agent.lead()
+    agent.services.store.write_event_history(EventHistory(known=True), expect=Revision(0), budget=BUDGET)
+    view = agent.services.published_state.read().view
+    memory = Memory().put(OwnEvents(last_running_phase=Phase.PRIMARY))
+    agent.services.published_state.set_decision(view, Decision("lead.90", "", "", (), memory, Instant(0)), Instant(0))
+    assert [(event.what, event.rule) for event in events.read(agent.end()["events"]).events] == [("demotion", "shutdown")]

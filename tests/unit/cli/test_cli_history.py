@@ -46,13 +46,28 @@ def failed_over(prod):
 
 
 def test_the_summary_is_there_in_every_format(failed_over):
-    assert GUESS not in failed_over.run("history").stdout
     cells = ["3", "2030-01-02 00:00", f"failover a -> b: {GUESS}", "18s to 19s", KEPT]
     assert failed_over.run("history", "--summary", "-f", "tsv").stdout.splitlines()[-1].split("\t") == cells
     assert all(cell in failed_over.run("history", "--summary").stdout for cell in (*cells, "2030-01-02 00:00:20 UTC"))
     before, last = failed_over.rows("history", "--summary")
     assert (before["timeline"], before["downtime"], before["lost"]) == (2, "unknown", "unknown")
     assert (last["cause"], last["refused_s"], last["lost"]) == (GUESS, [18.1, 19.1], KEPT)
+
+
+def test_a_pipe_gets_cause_downtime_and_loss_after_the_columns_of_patronictl(failed_over):
+    header, _, last = (line.split("|")[1:-1] for line in failed_over.run("history").stdout.splitlines() if "|" in line)
+    assert {title.strip(): cell.strip() for title, cell in zip(header, last, strict=True)} == {
+        "TL": "2",
+        "LSN": "0/C8",
+        "Reason": "why",
+        "Timestamp": FAILOVER.at,
+        "New Leader": "b",
+        "Cause": f"failover: {GUESS}",
+        "Downtime": "18s to 19s",
+        "Lost": KEPT,
+    }
+    assert list(failed_over.rows("history")[-1]) == ["TL", "LSN", "Reason", "Timestamp", "New Leader"]
+    assert GUESS not in failed_over.run("history", "-f", "tsv").stdout
 
 
 @pytest.mark.parametrize("only", [("-n", "1"), ("--since", "2030-01-01T12:00Z")])

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from pgctl.model.event_history.events import Event
 from pgctl.model.failover import failover_checks
 from pgctl.model.server import error_messages
 from pgctl.model.settings.proxy_setting import Proxy
@@ -191,3 +192,10 @@ def test_a_member_that_waits_for_a_choice_is_not_said_to_keep_trying():
     cluster = site.changed(healthy(), "c", replication_state=None, problems=(problem,))
     (finding,) = findings(cluster, c={"quotes": [REFUSED]})
     assert (finding.problem, finding.remedy) == ("c does not stream: it keeps its data", "Choose a copy.")
+
+
+def test_a_server_that_was_stopped_on_request_is_not_shown_with_its_last_errors():
+    stop = Event("2030-01-01T00:00:00.000+00:00", "stop", "c", by="alice")
+    cluster = site.changed(healthy(), "c", state="stopped", recent_events=(stop,))
+    (finding,) = findings(cluster, c={"quotes": [REFUSED]})
+    assert (finding.problem, finding.cause) == ("c is stopped, as requested by alice", "")

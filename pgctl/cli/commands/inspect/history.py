@@ -13,7 +13,7 @@ from pgctl.cli.views import events as events_view
 from pgctl.cli.views import fleet_history, without_store
 from pgctl.model.documents import cluster_documents
 from pgctl.model.event_history import leader_change
-from pgctl.model.event_history.events import LEADER_CHANGES, EventHistory
+from pgctl.model.event_history.events import LEADER_CHANGES, Event, EventHistory
 from pgctl.model.wal import lsns
 from pgctl.model.wal.history import History, HistoryLine
 from pgctl.primitives.errors import ExitCode, StoreUnreachable, UsageError
@@ -22,6 +22,7 @@ from pgctl.rest import schema
 
 _COLUMNS = ("TL", "LSN", "Reason", "Timestamp", "New Leader")
 _LOST_WAL_COLUMN = "Lost WAL"
+_APPENDED_COLUMNS = ("Cause", "Downtime", "Lost")
 _RIGHT_ALIGNED = frozenset({_COLUMNS.index("TL"), _COLUMNS.index("LSN")})
 _NARROW = NarrowLayout(optional_columns=((_COLUMNS.index("LSN"),),), wrapped_column=_COLUMNS.index("Reason"))
 _UNKNOWN_TIME = datetime.min.replace(tzinfo=UTC)
@@ -34,7 +35,7 @@ _UNKNOWN_TIME = datetime.min.replace(tzinfo=UTC)
 @click.option(
     "-e", "--events", is_flag=True, help="Show all events: who became the leader, why, who asked for it, how long it took."
 )
-@click.option("-s", "--summary", is_flag=True, help="Show cause, downtime and loss also in a pipe, and in any format.")
+@click.option("-s", "--summary", is_flag=True, help="Show the table of a terminal also in a pipe, and in any format.")
 @click.option("-n", "--limit", type=click.IntRange(min=1), metavar="NUMBER", help="Show only this many, the newest ones.")
 @click.option("--since", metavar="TIME", help="Show only what happened since TIME, such as 2h, 18:00 or 2030-01-31.")
 def history(
@@ -50,7 +51,8 @@ def history(
     """Show past leaders by timeline.
 
     On a terminal, or with --summary, each line shows how a timeline began: by a switchover or a failover, why or at whose
-    request, the write downtime, and what was lost. Otherwise it shows where each timeline ended, as patronictl has it.
+    request, the write downtime, and what was lost. Otherwise it shows where each timeline ended, as patronictl has it,
+    followed by cause, downtime and loss.
     --events shows about the last 200 events, the newest last.
     """
     if events and summary:
@@ -117,7 +119,7 @@ def _render_leader_changes(
         start_by_timeline = {event.timeline: leader_change.time_of(event) for event in reversed(changes)}
         times_of_rows = [start_by_timeline.get(timeline, _UNKNOWN_TIME) for _, timeline in history.promotions]
         first_row = _first_row_to_show(times_of_rows, since, limit)
-        output = render(history.promotions[first_row:], event_history)
+        output = render(history.promotions[first_row:], changes, event_history)
     is_emptied_by_since = not output.value and bool(times_of_rows)
     if since is None or not is_emptied_by_since:
         return output
@@ -134,11 +136,15 @@ def _first_row_to_show(row_times: Sequence[datetime], since: datetime | None, li
     return max(first, len(row_times) - limit) if limit else first
 
 
-def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHistory) -> CommandOutput:
+def render(
+    promotions: Sequence[tuple[HistoryLine, int]], changes: Sequence[Event], event_history: EventHistory
+) -> CommandOutput:
     """Returns the history as patronictl has it. `promotions` pairs each line with the timeline that began there.
 
-    LSNs are X/Y for people, and else in bytes. The column for lost WAL is there only if some was lost.
+    LSNs are X/Y for people, and else in bytes. People also get cause, downtime and loss. The other formats have a column
+    for lost WAL, if some was lost.
     """
+    change_by_timeline = {event.timeline: event for event in reversed(changes) if not event.standby_cluster}
     loss_by_timeline = {
         event.timeline: event.lost for event in event_history.events if event.what in LEADER_CHANGES and event.lost
     }
@@ -150,17 +156,25 @@ def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHi
     for line, timeline in promotions:
         loss = loss_by_timeline.get(timeline)
         text_cells = (line.reason, line.timestamp, line.leader)
-        pretty_row = [str(line.timeline), lsns.show(line.lsn), *text_cells]
+        change = change_by_timeline.get(timeline)
+        appended_cells = _appended_cells(event_history, change) if change else ("", "", "")
+        pretty_row = [str(line.timeline), lsns.show(line.lsn), *text_cells, *appended_cells]
         tsv_row = [str(line.timeline), str(line.lsn), *text_cells]
         fields = dict(zip(_COLUMNS, (line.timeline, line.lsn, *text_cells), strict=True))
         if has_loss_column:
-            pretty_row.append(str(loss) if loss else "")
             tsv_row.append(str(loss.size) if loss else "")
         if loss:
             fields[_LOST_WAL_COLUMN] = loss.size
         pretty_rows.append(tuple(pretty_row))
         tsv_rows.append(tuple(tsv_row))
         documents.append(fields)
-    table = Table(columns, tuple(pretty_rows), _RIGHT_ALIGNED, narrow=_NARROW)
+    table = Table((*_COLUMNS, *_APPENDED_COLUMNS), tuple(pretty_rows), _RIGHT_ALIGNED, narrow=_NARROW)
     tsv_table = Table(columns, tuple(tsv_rows), _RIGHT_ALIGNED)
     return CommandOutput((table if promotions else events_view.NO_CHANGE,), tsv_table, documents)
+
+
+def _appended_cells(event_history: EventHistory, change: Event) -> tuple[str, str, str]:
+    """Returns the cause, the write downtime and the loss of the change of leader that began a timeline."""
+    cause = leader_change.cause(event_history, change)
+    how = f"{change.what}: {cause}" if cause else change.what
+    return how, leader_change.show_downtime(change.refused), leader_change.show_loss(change)
