@@ -58,7 +58,7 @@ def recover(
     propose = partial(plan.propose, context, cluster, name, plan.parse_target(context, target), only=only, dry_run=dry_run)
     if dry_run:
         return consent.dry_run(context.scope(cluster), propose().announcement)
-    recovery = consent.obtain(context, propose, force=force, ask=consent.ask_with_steps, always_shows_steps=True)
+    recovery = consent.obtain_aloud(context, propose, force=force)
     member = recovery.member
     result_text = follow.restore(context, recovery)
     if only:

@@ -43,19 +43,11 @@ def ask_with_members(context: CommandContext, announcement: Announcement) -> Non
     ask_with_steps(context, announcement)
 
 
-def obtain(
-    context: CommandContext,
-    propose: Callable[[], Proposal[P]],
-    *,
-    force: bool,
-    ask: Ask = ask_with_members,
-    always_shows_steps: bool = False,
-) -> P:
+def obtain(context: CommandContext, propose: Callable[[], Proposal[P]], *, force: bool, ask: Ask = ask_with_members) -> P:
     """Returns the plan to which the user has consented, made from a reading that is younger than the answer.
 
-    Nobody is asked with `force`, or if the announcement has no question. With `always_shows_steps` its steps are printed
-    even then. Raises what `propose` and `ask` raise, and RequestRefused if the answer no longer covers the change and
-    nobody can be asked again.
+    Nobody is asked with `force`, or if the announcement has no question. Raises what `propose` and `ask` raise, and
+    RequestRefused if the answer no longer covers the change and nobody can be asked again.
     """
     proposal = propose()
     while not force and proposal.announcement.question:
@@ -74,9 +66,7 @@ def obtain(
                 hint="Run the command again.",
             )
         context.warn(f"the cluster has changed while the question waited: {reasons}")
-    if always_shows_steps:
-        context.print_message(*proposal.announcement.lines)
-    elif any(cost.amount for cost in proposal.announcement.costs):  # data is known to be lost
+    if any(cost.amount for cost in proposal.announcement.costs):  # data is known to be lost
         context.warn(proposal.announcement.loss)
     context.warn(*proposal.announcement.warnings)
     return _proceed(context, proposal)
@@ -85,8 +75,9 @@ def obtain(
 def obtain_aloud(context: CommandContext, propose: Callable[[], Proposal[P]], *, force: bool) -> P:
     """Obtains consent as `obtain` does, for a change whose steps and costs are printed even if nobody is asked."""
     plan = obtain(context, propose, force=force, ask=ask_with_steps)
-    if force and context.outbox.announcement is not None:
-        context.print_message(*context.outbox.announcement.lines)
+    announcement = context.outbox.announcement
+    if announcement is not None and (force or not announcement.question):
+        context.print_message(*announcement.lines)
     return plan
 
 

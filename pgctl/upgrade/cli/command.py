@@ -112,7 +112,7 @@ def upgrade(
         propose = partial(major_plan.propose_upgrade, context, scope, to, method, keep_rollback, login, dry_run=read_only)
     if read_only:
         return consent.dry_run(scope, propose().announcement)
-    move = consent.obtain(context, propose, force=force, ask=consent.ask_with_steps, always_shows_steps=True)
+    move = consent.obtain_aloud(context, propose, force=force)
     return major_run.carry_out(context, move, login)
 
 
@@ -144,7 +144,7 @@ def _cancel(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     if dry_run and cluster.upgrade.open:
         return consent.dry_run(cluster.scope, propose().announcement)
     if cluster.upgrade.open:
-        cluster = consent.obtain(context, propose, force=force, ask=consent.ask_with_steps, always_shows_steps=True)
+        cluster = consent.obtain_aloud(context, propose, force=force)
     if not cluster.upgrade.open:
         context.print_message("Nothing to do: no upgrade is under way.")
         return ExitCode.DONE
@@ -155,7 +155,7 @@ def _finish(context: CommandContext, scope: str, login: Login, *, dry_run: bool,
     propose = partial(major_plan.propose_finish, context, scope, dry_run=dry_run)
     if dry_run:
         return consent.dry_run(scope, propose().announcement)
-    cluster = consent.obtain(context, propose, force=force, ask=consent.ask_with_steps, always_shows_steps=True)
+    cluster = consent.obtain_aloud(context, propose, force=force)
     return _once_serving(context, member_operations.render(major_run.finish(context, cluster, login)), cluster)
 
 
