@@ -23,7 +23,7 @@ from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import PgctlError, RequestRefused, explained
+from pgctl.primitives.errors import PgctlError, RequestRefused, TimeIsUp, explained
 from pgctl.setup import host
 
 _RESTORED_WITHIN = 7 * 86400.0
@@ -81,12 +81,11 @@ def bootstrap(
             context.warn(f"the old cluster still runs ({sign_of_life}), so --copy is implied; --take-over would replace it")
             copy = True
         config_dir = _write_pgbackrest_config(source, data_dir)
-        context.outbox.begin(Change(f"the restore into {data_dir}", advice=f"Empty {data_dir} before the next attempt."))
-        with context.outbox.sending("this host"):
-            _restore_files(
-                origin.bootstrap_method(plan, config_dir, data_dir, copy=copy), data_dir, context.budget(_RESTORED_WITHIN)
-            )
-            _keep_former_settings(config_dir, data_dir)
+    method = origin.bootstrap_method(plan, config_dir, data_dir, copy=copy)
+    context.outbox.begin(Change(f"the restore into {data_dir}", advice=f"Empty {data_dir} before the next attempt."))
+    with context.outbox.sending("this host"), explained(f"cannot restore into {data_dir}", kind=PgctlError):
+        _restore_files(method, data_dir, context.budget(_RESTORED_WITHIN))
+        _keep_former_settings(config_dir, data_dir)
 
 
 def _write_pgbackrest_config(source: Repository, data_dir: Path) -> Path:
@@ -105,7 +104,10 @@ def _restore_files(method: Mapping[str, object], data_dir: Path, timeout: float)
 
     The agent removes them from there when the recovery has ended.
     """
-    host.run(shlex.split(str(method["command"])), timeout=timeout)
+    try:
+        host.run(shlex.split(str(method["command"])), timeout=timeout)
+    except host.TookTooLong as error:
+        raise TimeIsUp("the time for the restore is up", detail=error.message) from None
     recovery = {name: str(value) for name, value in json_values.fields(method["recovery_conf"]).items()}
     path = data_dir / "postgresql.auto.conf"
     escaped = {name: value.replace("\\", "\\\\").replace("'", "''") for name, value in recovery.items()}

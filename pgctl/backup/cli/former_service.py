@@ -20,7 +20,7 @@ from pgctl.model.settings import settings_document
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError
+from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.setup import configuration, host, yaml_edit
 from pgctl.setup.cli import hosts, proxies, proxy_host
 from pgctl.setup.cli.proxies import ProxyOptions
@@ -113,7 +113,7 @@ class FormerService:
         """
         initial_settings = json_values.fields(configuration.section(config_text, "bootstrap").get("dcs"))
         former_settings = self._read_former_settings(directory, initial_settings)
-        host.Worker(hosts.LAYOUT).run([File(str(directory / "former-settings.json"), json_values.dump(former_settings))])
+        hosts.run_steps(self._context, [File(str(directory / "former-settings.json"), json_values.dump(former_settings))])
         destination = Destination(initial_settings, machine.memory(), self._copy)
         new_settings = former.restored_settings(former_settings, destination) | dict(self._overrides)
         proxy = self._usable_proxy(former_settings, config_text)
@@ -165,7 +165,7 @@ class FormerService:
             store = context.store(cluster.scope)
             if isinstance(store.change_config(cluster, document, Change.RECONCILIATION, budget=context.budget()), Applied):
                 return
-        raise OutcomeUnknown("the former settings could not be written", hint="Run the same command again.")
+        raise PgctlError("the former settings could not be written", hint="Run the same command again.")
 
     def _report(self, new_settings: Document, left_out: Sequence[str], config_text: str) -> Sequence[str]:
         """Returns the lines that tell the user what was restored, and what was not."""

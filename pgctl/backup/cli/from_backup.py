@@ -15,7 +15,7 @@ import secrets
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -30,25 +30,30 @@ from pgctl.backup.inventory import AskPgBackRest
 from pgctl.backup.kinds import RepositoryOptions
 from pgctl.backup.repository import Repository
 from pgctl.backup.signs_of_life import ArchiveWatch
-from pgctl.cli.context import CommandContext, NoSuchCluster
+from pgctl.cli.changes import consent
+from pgctl.cli.changes.consent import Proposal
+from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
+from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt, times
 from pgctl.config import distribution
 from pgctl.model.features.backups import INCREMENTAL, Ordinal, RepositoryState
+from pgctl.model.overview.announcement import Announcement
 from pgctl.model.server import outside_links
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import (
     ConfigError,
+    OutcomeUnknown,
     PgctlError,
     RequestRefused,
     ServerError,
-    StoreUnreachable,
     UsageError,
     explained,
 )
-from pgctl.primitives.units import Seconds, Wall, show_bytes
+from pgctl.primitives.units import Wall, show_bytes
 from pgctl.rest import operations as core_operations
 from pgctl.setup import configuration, defaults, host, yaml_edit
 from pgctl.setup.cli import hosts
@@ -64,6 +69,9 @@ _GIVE_UP_AFTER = 120.0
 """Seconds for which the agent may report neither a job nor a primary."""
 _OWNED_WITHIN = 30.0
 """Seconds to wait for the new cluster to take the repository over."""
+_RESTORE_HINT = (
+    "`journalctl -u pgctl-agent` has more. Run the command again, if need be with an earlier --backup or another --to."
+)
 _COPY_OR_TAKE_OVER = (
     "For a test, add --copy, which leaves the old cluster alone. To replace that cluster, stop its agents and servers "
     "first, or add --take-over."
@@ -193,19 +201,27 @@ def find_sign_of_life(context: CommandContext, source: Repository) -> str | None
         return sign_of_life or (watch.await_sign(announce) if watch else None)
 
 
-def _require_old_cluster_gone(context: CommandContext, source: Repository) -> None:
-    """Raises RequestRefused if the old cluster shows a sign of life. The lack of one proves nothing, so it also asks."""
+def _require_no_sign_of_life(context: CommandContext, source: Repository) -> None:
     if sign_of_life := find_sign_of_life(context, source):
         raise RequestRefused(
             "the old cluster still runs, so nothing was changed", detail=sign_of_life, hint=_COPY_OR_TAKE_OVER
         )
-    context.print_message(
-        "The old cluster shows no sign of life, but it may only be unreachable from here. If it still runs, use --copy: "
-        "the new one takes over its backups, subscriptions and alerts."
-    )
+
+
+def _require_old_cluster_gone(context: CommandContext, source: Repository) -> None:
+    """Raises RequestRefused if the old cluster shows a sign of life. The lack of one proves nothing, so it also asks."""
     parameters = click.get_current_context().params
-    if prompt.is_interactive() and not (parameters["yes"] or parameters["dry_run"]):
-        prompt.confirm("Is the old cluster permanently gone?", _COPY_OR_TAKE_OVER)
+    is_asked = prompt.is_interactive() and not (parameters["yes"] or parameters["dry_run"])
+
+    def propose() -> Proposal[None]:
+        _require_no_sign_of_life(context, source)
+        doubt = (
+            "The old cluster shows no sign of life, but it may only be unreachable from here. If it still runs, use --copy: "
+            "the new one takes over its backups, subscriptions and alerts."
+        )
+        return Proposal(Announcement("restore", (doubt,), question="Is the old cluster permanently gone?"), None)
+
+    consent.obtain_aloud(context, propose, force=not is_asked)
 
 
 @contextmanager
@@ -265,6 +281,7 @@ class FromBackup(Origin):
         self._take_over = take_over
         self._continues_in_repository = not copy and kinds.AS_OF_OPTION not in source.options
         """Whether the new cluster writes to the repository. After --as-of its present contents may be damaged or foreign."""
+        self._needs_old_cluster_gone = False
         # `choose` sets the plan and the former service, and `configure` sets the member.
         self._plan: origin.RestorePlan
         self._member: Member
@@ -288,7 +305,8 @@ class FromBackup(Origin):
             context, plan.sealed_service, self._repository.passphrase, overrides, copy=self._copy
         )
         self._set_version_and_name(options, is_first_run=is_first_run)
-        if is_first_run and not self._copy and not self._take_over:
+        self._needs_old_cluster_gone = is_first_run and not self._copy and not self._take_over
+        if self._needs_old_cluster_gone:
             _require_old_cluster_gone(context, self._repository)
         if self._continues_in_repository:
             context.print_message("The new cluster continues in this repository.")
@@ -323,6 +341,10 @@ class FromBackup(Origin):
 
     def proxies(self, options: ProxyOptions) -> ProxyOptions:
         return self._former_service.proxies(options)
+
+    def check_again(self) -> None:
+        if self._needs_old_cluster_gone:
+            _require_no_sign_of_life(self._context, self._repository)
 
     def member(self, member: Member) -> Member:
         """Returns the member with the name of the backup's superuser, by which the agent has to log in."""
@@ -377,7 +399,7 @@ class FromBackup(Origin):
         elif not self._continues_in_repository:
             context.warn("the new cluster takes no backups yet: run `pgctl backup enable` with a new path and new keys")
         else:
-            _await_ownership(context, cluster.scope)
+            _await_ownership(context, cluster)
 
     def _require_planned_data(self, cluster: Cluster) -> None:
         """Raises PgctlError if the server has other data than planned, because an earlier run had other options."""
@@ -400,25 +422,33 @@ class FromBackup(Origin):
         )
 
     def _await_restore(self) -> Cluster:
-        """Waits for as long as the agent restores. Raises PgctlError when that fails."""
+        """Waits for as long as the agent restores. Raises PgctlError when that fails, and OutcomeUnknown."""
         context = self._context
-        job_seen_at = self._context.clock.now()
-        size = self._plan.stored_backup.backup.size
-        while context.clock.now() - job_seen_at < _GIVE_UP_AFTER:
-            with suppress(StoreUnreachable, NoSuchCluster):  # etcd and the agent are still starting
-                cluster = context.read_cluster(event_history=False)
-                if membership.is_leading(cluster.leader_member) and cluster.known_identifier:
-                    return cluster
-                for explanation in member_operations.explain(context, *cluster.members):
-                    if explanation.failed_job:
-                        raise _restore_error(explanation.failed_job.progress)
-                    if explanation.job:
-                        job_seen_at = context.clock.now()
-                        progress = explanation.job.progress
-                        # The job's own text is shown only once it is about the replay of WAL.
-                        context.print_status(progress if "WAL" in progress else f"restoring {show_bytes(size)}")
-            context.clock.sleep(Seconds(0.5))
-        raise _restore_error("the agent does not answer")
+        cluster = hosts.read_new_cluster(context)
+        runner = Runner(context, cluster)
+        latest = runner.wait_until(lambda keys: None if keys.members else "the agent has not started", _GIVE_UP_AFTER)
+        if not isinstance(latest, TimeUp):
+            size = self._plan.stored_backup.backup.size
+            latest = runner.wait(partial(_await_primary, size), Detail.KEYS, explained=latest.members)
+        if isinstance(latest, TimeUp):
+            raise OutcomeUnknown("the end of the restore was not seen", detail=latest.reason, hint=_RESTORE_HINT)
+        return latest
+
+
+def _await_primary(backup_size: int, seen: Observation) -> Wait | TimeUp | Cluster:
+    """Returns the cluster once it has a primary. Raises PgctlError if the agent's restore has failed."""
+    cluster = seen.keys
+    if membership.is_leading(cluster.leader_member) and cluster.known_identifier:
+        return cluster
+    for explanation in seen.explanations.values():
+        if explanation.failed_job:
+            raise _restore_error(explanation.failed_job.progress)
+        if explanation.job:
+            # The job's own text is shown only once it is about the replay of WAL.
+            progress = explanation.job.progress
+            reason = progress if "WAL" in progress else f"the agent restores {show_bytes(backup_size)}"
+            return seen.wait("restore", reason, _GIVE_UP_AFTER, is_at_work=True)
+    return seen.wait("restore", "the agent reports neither a restore nor a primary", _GIVE_UP_AFTER)
 
 
 def _with_backups_enabled(config_text: str, location: str) -> str:
@@ -440,22 +470,22 @@ def _remove_bootstrap_method(context: CommandContext, cluster: Cluster, config_t
     """
     config_text = yaml_edit.put(config_text, _METHOD_PATH, None)
     config_text = yaml_edit.put(config_text, ("bootstrap", "method"), None)
-    host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, config_text)])
+    hosts.run_steps(context, [File(hosts.LAYOUT.configuration, config_text)])
     member_operations.send(context, cluster.members, core_operations.RELOAD, None)
 
 
-def _await_ownership(context: CommandContext, scope: str) -> None:
+def _await_ownership(context: CommandContext, cluster: Cluster) -> None:
     """Waits until the new cluster has recorded itself in the repository. A failure must not hold up the service."""
 
-    def is_owner(cluster: Cluster) -> bool:
-        state = cluster.backup.first
-        return bool(state.owner and state.checked_at) and not (state.take_over or state.repository_error)
+    def why_not_owner(latest: Cluster) -> str | None:
+        state = latest.backup.first
+        is_owner = bool(state.owner and state.checked_at) and not state.take_over
+        return state.repository_error or (None if is_owner else "its agent has not read the repository yet")
 
-    context.print_status("taking over the repository")
-    cluster = context.read_until(scope, context.deadline(_OWNED_WITHIN), is_owner, 1.0)
-    if not is_owner(cluster):
-        reason = cluster.backup.first.repository_error or "its agent has not read it yet"
-        context.warn(f"the new cluster has not taken over the repository: {reason}. Check `pgctl backup list`")
+    if isinstance(time_up := Runner(context, cluster).wait_until(why_not_owner, _OWNED_WITHIN), TimeUp):
+        context.warn(
+            f"the new cluster was not seen to take over the repository: {time_up.reason}. Check `pgctl backup list`"
+        )
 
 
 def _earlier_choices(config_text: str) -> tuple[bool, bool]:
@@ -474,7 +504,4 @@ def _restore_error(detail: str) -> PgctlError:
     log_match = re.search(r'"(.*\.script\.log)"', detail)
     if log_match and (output := host.text_of(log_match[1])):
         detail = str(contents.error_from_output(output.splitlines()))
-    hint = (
-        "`journalctl -u pgctl-agent` has more. Run the command again, if need be with an earlier --backup or another --to."
-    )
-    return PgctlError("the restore failed", detail=detail, hint=hint)
+    return PgctlError("the restore failed", detail=detail, hint=_RESTORE_HINT)

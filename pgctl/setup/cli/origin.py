@@ -31,6 +31,9 @@ class Origin:
         """Receives the command's proxy options, and returns them with any proxies that the origin adds."""
         return options
 
+    def check_again(self) -> None:
+        """Raises PgctlError if what `choose` has relied on has changed while a question waited."""
+
     def member(self, member: Member) -> Member:
         """Returns the member to set up, adapted to the origin.
 

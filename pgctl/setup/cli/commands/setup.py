@@ -167,7 +167,7 @@ def setup(
         _print_dry_run(context, request, origins_answer, earlier_config)
         return ExitCode.DONE
     propose = partial(_propose, context, request, origins_answer, earlier_config, ask=not yes)
-    findings = consent.obtain(context, propose, force=yes, ask=consent.ask_with_steps)
+    findings = consent.obtain(context, propose, force=yes, ask=partial(_ask_user, request.origin))
     with context.outbox.carrying_out("the setup"):
         member = _set_up_host(context, request, findings, earlier_config)
         hosts.act_as_owner(keep_root=False)  # nothing below needs root
@@ -236,6 +236,11 @@ def _propose(
         if_unfinished=hosts.CONTINUE if findings.this_host.is_member else hosts.CONTINUE_OR_LEAVE,
     )
     return Proposal(announcement, findings)
+
+
+def _ask_user(origin: Origin, context: CommandContext, announcement: Announcement) -> None:
+    consent.ask_with_steps(context, announcement)
+    origin.check_again()
 
 
 def _set_up_host(context: CommandContext, request: _Request, findings: _Findings, earlier_config: str | None) -> Member:

@@ -9,6 +9,7 @@ import pytest
 
 from pgctl.backup import service
 from pgctl.backup.cli.former_service import FormerService
+from pgctl.cli.changes.outbox import Outbox
 from pgctl.config.layout import Layout
 from pgctl.dcs.store import Applied
 from pgctl.primitives.errors import ConfigError
@@ -37,6 +38,8 @@ def restore(tmp_path, monkeypatch):
 
     def run(*, stored=True, copy=False, wanted=None):
         context = Mock(**{"clock.now.return_value": 0, "deadline.return_value": 1})
+        context.outbox = Outbox(lambda: 60.0)
+        context.seconds_until_timeout.return_value = 60.0
         write = context.store().change_config
         write.return_value = Mock(spec=Applied)
         sealed = service.seal(service.Service(SETTINGS, ACCOUNTS, "CRT", "KEY"), "p") if stored else ""

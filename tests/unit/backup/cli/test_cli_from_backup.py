@@ -1,0 +1,45 @@
+"""How `setup --from-backup` looks for the old cluster, and follows the restore."""
+
+from datetime import UTC, datetime
+from unittest.mock import Mock
+
+import click
+import pytest
+
+from pgctl.backup.cli import from_backup
+from pgctl.cli.context import CommandContext
+from pgctl.cli.operations.procedure import Observation, Progress, TimeUp, Wait
+from pgctl.cli.output import prompt
+from pgctl.model.documents import explanation_document
+from pgctl.model.stored.cluster import Cluster
+from pgctl.primitives.errors import PgctlError, RequestRefused
+from pgctl.verdict.reading import Reading
+
+
+@pytest.mark.parametrize("question", ["its own", "that of setup"])
+def test_an_old_cluster_that_returns_while_a_question_waits_is_noticed(monkeypatch, question):
+    signs = [None, "db1 answers"] if question == "its own" else [None, None, "db1 answers"]
+    monkeypatch.setattr(from_backup, "find_sign_of_life", lambda *_: signs.pop(0))
+    monkeypatch.setattr(from_backup, "choose_restore", lambda *_: Mock(**{"stored_backup.backup.size": 0}))
+    monkeypatch.setattr(from_backup, "FormerService", Mock())
+    monkeypatch.setattr(prompt, "is_interactive", lambda: True)
+    monkeypatch.setattr(prompt, "ask", lambda *_: "y")
+    origin = from_backup.FromBackup(CommandContext(), Mock(options={}), None, None, None, copy=False, take_over=False)
+    with click.Context(click.Command("setup")) as command, pytest.raises(RequestRefused, match="still runs.*db1 answers"):
+        command.params = {"yes": False, "dry_run": False}
+        origin.choose({"asynchronous": False, "version": None, "data_dir": "/"}, None)
+        origin.check_again()
+    assert not signs
+
+
+def test_a_restore_is_followed_for_as_long_as_it_works_and_silence_is_no_failure():
+    def after_an_hour(**explanation):
+        reading = Reading("prod", datetime.now(UTC), Cluster("prod"))
+        explanations = {"a": explanation_document.read(explanation)}
+        waits = {"restore": Progress(0.0, reading, {})}
+        return from_backup._await_primary(1, Observation(reading, 3600.0, explanations=explanations, waits=waits))
+
+    assert isinstance(after_an_hour(job={"name": "bootstrap"}), Wait)
+    assert isinstance(after_an_hour(), TimeUp)
+    with pytest.raises(PgctlError, match="the restore failed: no WAL"):
+        after_an_hour(job={"name": "bootstrap", "ended": True, "ok": False, "progress": "no WAL"})
