@@ -10,6 +10,7 @@ from typing import TypeVar
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, namespace
+from pgctl.dcs.client_errors import Refusal
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
 from pgctl.model.documents import cluster_documents
 from pgctl.model.event_history import events
@@ -108,7 +109,8 @@ class ClusterStore:
         try:
             return self._store.servers(budget=budget)
         except StoreUnreachable as error:
-            return DcsServers(unknown=str(error))
+            is_refused = isinstance(error, Refusal) or error.is_denial
+            return DcsServers(unknown=str(error), is_unanswered=not is_refused)
 
     def ttl_warning(self, ttl: Seconds, *, budget: Seconds) -> str | None:
         """Returns a sentence if the DCS would not keep to that `ttl`, or if that could not be found out."""

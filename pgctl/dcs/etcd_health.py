@@ -124,7 +124,7 @@ def poll(
     tries_by_url = {
         url: 1 if names_every_member or url in advertised_urls else _TRIES_PER_MEMBER * len(members) for url in urls
     }
-    timeout = store.health_check_timeout(Instant(end - 2 * _MIN_REQUEST_S), clock)
+    timeout = store.health_check_timeout(end, clock, spare_s=2 * _MIN_REQUEST_S)
     with ExitStack() as connections:
 
         def connect() -> Http:

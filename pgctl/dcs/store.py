@@ -88,15 +88,16 @@ def held_by(name: str) -> Rejected:
     return Rejected(f"leader is held by {name}")
 
 
-def health_check_timeout(end: Instant, clock: Clock) -> Seconds:
+def health_check_timeout(end: Instant, clock: Clock, *, spare_s: float = 0.0) -> Seconds:
     """Returns how long to wait for a DCS server's health report. A lost host delays the caller by that time.
 
-    Raises StoreUnreachable if so little time is left that a healthy server might seem lost.
+    It leaves `spare_s` for a later request if it can. Raises StoreUnreachable if so little time is left that a healthy
+    server might seem lost.
     """
     remaining_s = end - clock.now()
     if remaining_s < _MIN_HEALTH_TIMEOUT_S:
         raise StoreUnreachable("no time was left to ask the servers of the DCS")
-    return Seconds(min(remaining_s, _MAX_HEALTH_TIMEOUT_S))
+    return Seconds(min(max(remaining_s - spare_s, _MIN_HEALTH_TIMEOUT_S), _MAX_HEALTH_TIMEOUT_S))
 
 
 class ChangeReporter:

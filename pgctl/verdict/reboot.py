@@ -56,6 +56,8 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         reasons.append(
             f"{quorum_loss}, not counting {show_list(doubtful_hosts)}, which may be lost" if doubtful_hosts else quorum_loss
         )
+    if reading.dcs.is_unanswered:
+        reasons.append(f"the servers of the DCS could not be listed, so its quorum is unknown: {reading.dcs.unknown}")
     reasons += _proxy_blockers(reading, cluster, name)
     return tuple(reasons)
 

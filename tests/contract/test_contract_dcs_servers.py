@@ -101,6 +101,13 @@ def test_etcd_shows_a_member_whose_disk_is_too_slow_although_it_answers(tmp_path
 
 
 @pytest.mark.store("etcd3")
+def test_a_poll_of_an_etcd_that_is_silent_says_so(etcd_node):
+    with proxy(etcd_node.port) as between:
+        between.deaf = True
+        assert poll("etcd3", {"hosts": [f"127.0.0.1:{between.port}"]}, budget=0.5).is_unanswered
+
+
+@pytest.mark.store("etcd3")
 def test_an_address_of_another_etcd_is_a_contradiction(etcd_node, tmp_path):
     with services.etcd(tmp_path) as (other,):
         (contradiction,) = poll("etcd3", {"hosts": [etcd_node.url, other.url]}).contradictions

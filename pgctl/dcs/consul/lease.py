@@ -82,7 +82,7 @@ class ConsulLease(GrantedLease[Sessions]):
             return None
         return (
             f"Consul keeps a lost leader's lock for up to {show_duration(lifetime_s)}, which is twice its session_ttl_min. "
-            f"Lower that to {ttl / _TTL_MULTIPLIER:g}s on Consul's servers"
+            f"Lower that to {ttl / _TTL_MULTIPLIER:g}s on Consul's servers, and restart the agents"
         )
 
     def _bounds_in_refusal(self, body: Mapping[str, object], end: Instant) -> messages.TtlBounds:

@@ -54,6 +54,8 @@ class DcsServers(NamedTuple):
     removed: tuple[DcsServer, ...] = ()
     """Servers that are down, and that the DCS has taken off its list by itself. They no longer count for the quorum."""
     contradictions: tuple[Contradiction, ...] = ()
+    is_unanswered: bool = False
+    """The servers are `unknown` because the DCS did not answer in time, which a lost server may be the cause of."""
 
     @property
     def quorum(self) -> int:

@@ -144,6 +144,6 @@ def test_a_server_is_on_the_host_of_the_members_with_its_address_or_name(hosts_o
 
 def test_an_agent_passes_the_servers_on_and_an_earlier_one_leaves_them_unknown():
     dcs = DcsServers("Consul", (DcsServer("n1", "192.0.2.1:8300", Health.DOWN, "it has failed", ("192.0.2.1",), ("a",)),))
-    dcs = dcs._replace(removed=dcs.servers, contradictions=(Contradiction("a", "b", "c"),))
+    dcs = dcs._replace(removed=dcs.servers, contradictions=(Contradiction("a", "b", "c"),), is_unanswered=True)
     assert relay.read(relay.write(relay.RelayedReading("prod", Snapshot({}, 0), dcs=dcs))).dcs == dcs
     assert relay.read('{"scope": "prod", "keys": {}}').dcs.unknown

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.settings import secret_settings
 from pgctl.model.settings.proxy_setting import Proxy
@@ -69,3 +70,8 @@ def test_the_heartbeat_url_is_hidden_and_survives_a_write_back():
     stored = {"notify": {"heartbeat": "https://example.org/s3cr3t"}}
     shown = secret_settings.for_accounts(stored)
     assert "s3cr3t" not in str(shown) and secret_settings.restore(shown, stored) == stored
+
+
+def test_a_poll_of_the_dcs_that_ran_out_of_time_allows_no_reboot():
+    (reason,) = reboot.blockers(read(healthy(), dcs=DcsServers(unknown="timed out", is_unanswered=True)), "c")
+    assert reason.endswith("its quorum is unknown: timed out")

@@ -35,7 +35,8 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     scope = context.scope(cluster)
     name = member or _local_member_name(context, scope)
     reading = survey.read(context, scope)
-    dcs_hosts = (server.place for server in reading.dcs_servers.servers)  # such a host need not run PostgreSQL
+    dcs = reading.dcs_servers
+    dcs_hosts = (server.place for server in (*dcs.servers, *dcs.removed))  # such a host need not run PostgreSQL
     known_names = sorted({*reading.answer_by_name, *dcs_hosts})
     # `reading.cluster` is None if the DCS does not answer. Then the name cannot be checked.
     if reading.cluster is not None and name not in known_names:
