@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from pgctl.dcs import store
 from pgctl.dcs.etcd_options import EtcdOptions
-from pgctl.model.reports.dcs_servers import Contradiction, DcsServer, DcsServers, Health
+from pgctl.model.reports.dcs_servers import LAGS, Contradiction, DcsServer, DcsServers, Health
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives import threads
 from pgctl.primitives.clock import Clock
@@ -220,7 +220,8 @@ def judge(members: Sequence[ListedMember], samples: Samples, ids_by_url: Mapping
         if is_silent and health is Health.UP:
             why = "it does not answer this host in time, and the other members hear from it"
         elif is_silent and health is Health.UNCHECKED and samples.last:
-            health, why = Health.IN_DOUBT, "it does not answer this host in time"
+            health = Health.IN_DOUBT
+            why = "it does not answer this host in time"
         urls = (*member.client_urls, *member.peer_urls)
         servers.append(DcsServer(member.name, urls[0] if urls else "", health, why, hosts=_hosts_in_urls(urls)))
     listed_ids = {member.id for member in members}
@@ -263,7 +264,7 @@ def _judge_member(member: ListedMember, samples: Samples) -> tuple[Health, str]:
         if own.committed < max(metrics.committed for metrics in samples.first.values()):
             if own is samples.first[member.id]:  # on a busy etcd, the first answers always differ a little
                 return Health.UNCHECKED, f"there was no time to see whether {member.name} keeps up"
-            return Health.IN_DOUBT, "it does not keep up with the other members"
+            return Health.IN_DOUBT, LAGS
         if is_disconnected:
             return Health.IN_DOUBT, "it says that it has a leader, and the other members have no connection to it"
         return Health.UP, ""

@@ -12,7 +12,6 @@ import json
 import logging
 import socket
 import ssl
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from copy import copy
@@ -398,14 +397,15 @@ def read_reply(
 
     Raises NotSent if there is no TCP connection, NoReply after that, and ConfigError for TLS files.
     """
-    deadline = time.monotonic() + timeout
+    clock = SystemClock()
+    deadline = clock.now() + timeout
     try:
         tcp_socket = _connect(host, port, connect_timeout or timeout)
     except (OSError, UnicodeError) as error:
         raise NotSent(f"could not connect to {host}:{port}", detail=_describe_error(error)) from error
 
     def limited(connection: socket.socket) -> socket.socket:
-        connection.settimeout(max(deadline - time.monotonic(), 0.001))  # 0 would not wait at all
+        connection.settimeout(max(deadline - clock.now(), 0.001))  # 0 would not wait at all
         return connection
 
     try:

@@ -4,7 +4,7 @@ A new member starts as a learner, which replicates the data and does not count f
 cannot cost the quorum.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from typing import NamedTuple
@@ -27,6 +27,8 @@ from pgctl.setup.outlet import UNRECORDED, Outlet
 _REQUEST_TIMEOUT = Seconds(10.0)
 _START_TIMEOUT = 60.0
 _RETRY_INTERVAL = Seconds(0.2)
+_CATCH_UP_PAUSES = (Seconds(0.05), Seconds(0.25), Seconds(0.7))
+_MIN_STATUS_S = 0.2
 _STATUS_PATH = "/v3/maintenance/status"
 _TEMPORARY_ERRORS = ("in sync with leader", "unhealthy cluster", "too many learner members", "not enough started members")
 """Parts of etcd's errors for a change that it may accept a little later."""
@@ -133,7 +135,26 @@ class EtcdMembers:
         for voter in voters:
             url = voter.client_urls[0] if voter.client_urls else ""
             calls.append(ApiCall(voter.name, url, "POST", _STATUS_PATH, body={}, is_poll=True))
-        return tuple(map(_read_status, self._status_client.call_all(calls, budget=budget)))
+        end = Instant(self._clock.now() + budget)
+        answers = self._status_client.call_all(calls, budget=budget)
+        lagging = self._find_lagging(self._status_client, answers, end)
+        return tuple(_read_status(answer)._replace(lags=answer.call.name in lagging) for answer in answers)
+
+    def _find_lagging(self, client: MemberClient, answers: Sequence[CallResult], end: Instant) -> set[str]:
+        """Returns the members that answer, and do not reach the latest position of any member within a second.
+
+        One whose disk hangs still says that it has a leader. If there is no time for that second, none is returned.
+        """
+        latest = max(map(_log_position, answers), default=0)
+        behind = [answer for answer in answers if not _read_status(answer).problem and _log_position(answer) < latest]
+        for pause in _CATCH_UP_PAUSES:
+            remaining_s = end - self._clock.now() - pause
+            if not behind or remaining_s < _MIN_STATUS_S:
+                return set()
+            self._clock.sleep(pause)
+            later_answers = client.call_all([answer.call for answer in behind], budget=Seconds(remaining_s))
+            behind = [answer for answer in later_answers if _log_position(answer) < latest]
+        return {answer.call.name for answer in behind}
 
     def close(self) -> None:
         self._client.close()
@@ -211,6 +232,10 @@ def read_voting_members(options: Mapping[str, object], clock: Clock, budget: Sec
     """Polls all voting members at once. Raises StoreUnreachable, OutcomeUnknown."""
     with closing(EtcdMembers(options, clock)) as members:
         return members.poll(budget)
+
+
+def _log_position(answer: CallResult) -> int:
+    return json_values.number(answer.document.get("raftIndex"))
 
 
 def _read_status(answer: CallResult) -> EtcdStatus:

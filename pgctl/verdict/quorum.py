@@ -88,7 +88,7 @@ def lost_servers(reading: Reading) -> Iterator[Finding]:
 
 def doubtful_servers(reading: Reading) -> Iterator[Finding]:
     """Reports the servers of which the poll could not tell whether they are lost."""
-    dcs = reading.dcs
+    dcs = reading.polled_dcs_servers
     for server in dcs.with_health(Health.IN_DOUBT):
         remedy = f"check the host, the disk and the network of {dcs.product} on {server.place}, and read its log"
         member = next(iter(server.members), "")

@@ -21,7 +21,7 @@ from pgctl.model.failover.election import Blocker, Reason
 from pgctl.model.failover.failover_outcome import Outcome
 from pgctl.model.overview import agent_advice, pictures
 from pgctl.model.overview.pictures import Picture, Source
-from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, FailoverDelay, Health
+from pgctl.model.reports.dcs_servers import LAGS, NOT_REPLICATED, DcsServer, DcsServers, FailoverDelay, Health
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.error_messages import ErrorMessage, Subject
@@ -217,13 +217,18 @@ class Reading:
         # There is a leader. The member may merely not have read that yet, unless its last read is over a cycle old.
         return answer.dcs_unseen_for > settings.loop_wait
 
+    @property
+    def polled_dcs_servers(self) -> DcsServers:
+        """The servers of the DCS, whoever runs it, as the last poll saw them."""
+        return DcsServers("etcd", tuple(map(_as_server, self.etcd_members))) if self.etcd_members else self.dcs
+
     @cached_property
     def dcs_servers(self) -> DcsServers:
         """The servers of the DCS, whoever runs it.
 
         If the poll is not current, a server that was up is in doubt once the member on its host has become unreachable.
         """
-        dcs = DcsServers("etcd", tuple(map(_as_server, self.etcd_members))) if self.etcd_members else self.dcs
+        dcs = self.polled_dcs_servers
         if self.dcs_poll_age <= FRESH_POLL_S:
             return dcs
         unreachable = (member.name for member in self.picture.members.values() if member.source is Source.NONE)
@@ -315,10 +320,11 @@ class Reading:
 
 def _as_server(etcd_member: EtcdStatus) -> DcsServer:
     """Converts a member of etcd. `pgctl setup` gives it the name of the cluster's member on the same host."""
+    health = Health.IN_DOUBT if etcd_member.lags else Health.UP
     return DcsServer(
         etcd_member.name,
         etcd_member.url,
-        Health.DOWN if etcd_member.problem else Health.UP,
-        etcd_member.problem,
+        Health.DOWN if etcd_member.problem else health,
+        etcd_member.problem or (LAGS if etcd_member.lags else ""),
         members=(etcd_member.name,),
     )

@@ -47,6 +47,7 @@ _TO_A_MEMBER = FailoverRequest(
     restored_to=LATER,
     allow_slot_loss=True,
     allow_hazard=True,
+    expected_leader="pg1",
 )
 REQUESTS = (_TO_A_MEMBER, _TO_A_MEMBER._replace(candidate=None, site="south"))
 """A request names a candidate or a site, never both."""

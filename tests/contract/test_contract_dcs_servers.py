@@ -13,6 +13,7 @@ from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model.reports.dcs_servers import Health
 from pgctl.primitives.clock import SystemClock
+from pgctl.setup import etcd_members
 from tests.contract import services, services_consul, services_zookeeper
 from tests.contract.hanging_disk import hanging_disk
 from tests.contract.proxy import proxy
@@ -97,7 +98,10 @@ def test_etcd_shows_a_member_whose_disk_is_too_slow_although_it_answers(tmp_path
                 leader.post("/v3/kv/put", {"key": services.text("key")})
             assert_never_up("etcd3", options, slow.data_dir.name)
             await_healths("etcd3", options, UP, UP, IN_DOUBT)
+            as_own_etcd = etcd_members.read_voting_members(options, SystemClock(), 10)
+            assert slow.url in [each.url for each in as_own_etcd if each.lags]
         await_healths("etcd3", options, UP, UP, UP)
+        assert not any(each.lags for each in etcd_members.read_voting_members(options, SystemClock(), 10))
 
 
 @pytest.mark.store("etcd3")

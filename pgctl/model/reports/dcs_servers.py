@@ -14,6 +14,10 @@ class Health(StrEnum):
     UNCHECKED = "unchecked"  # the caller has no way to ask
 
 
+LAGS = "it does not keep up with the other members"
+"""Why a member of etcd is in doubt although it answers."""
+
+
 class DcsServer(NamedTuple):
     """One server that counts for the quorum. `why` explains any health but UP, or what is wrong although it is up."""
 

@@ -22,6 +22,8 @@ class EtcdStatus(NamedTuple):
     version: str = ""
     size: int = 0
     leads: bool = False
+    lags: bool = False
+    """It answers, and does not keep up with the other members."""
 
 
 class EtcdHost(NamedTuple):
@@ -48,7 +50,7 @@ class EtcdHost(NamedTuple):
 def describe_tolerance(members: Sequence[EtcdStatus]) -> str:
     """Says how many more etcd members may fail without a loss of quorum, and which do not answer."""
     unreachable = [member.name for member in members if member.problem]
-    tolerated_failures = (len(members) - 1) // 2 - len(unreachable)
+    tolerated_failures = (len(members) - 1) // 2 - sum(bool(member.problem) or member.lags for member in members)
     may_fail = show_tolerated_failures(tolerated_failures, has_lost_one=bool(unreachable))
     verb = "is" if len(unreachable) == 1 else "are"
     unreachable_note = f"{', '.join(unreachable)} {verb} unreachable, " if unreachable else ""

@@ -11,7 +11,7 @@ from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.errors import StoreUnreachable
-from pgctl.verdict import heartbeat, reboot
+from pgctl.verdict import heartbeat, judge, reboot
 from tests.unit.agent import site
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.verdict.readings import healthy, read
@@ -75,3 +75,9 @@ def test_the_heartbeat_url_is_hidden_and_survives_a_write_back():
 def test_a_poll_of_the_dcs_that_ran_out_of_time_allows_no_reboot():
     (reason,) = reboot.blockers(read(healthy(), dcs=DcsServers(unknown="timed out", is_unanswered=True)), "c")
     assert reason.endswith("its quorum is unknown: timed out")
+
+
+def test_a_member_of_the_clusters_own_etcd_that_lags_is_reported_and_not_counted_on():
+    reading = read(healthy(), etcd_members=tuple(EtcdStatus(name, "", lags=name == "c") for name in "abc"))
+    assert [finding.problem for finding in judge.judge(reading).needs_person] == ["etcd on c is slow or lost"]
+    assert reboot.blockers(reading, "b") and not reboot.blockers(reading, "c")
