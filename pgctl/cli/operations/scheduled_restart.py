@@ -55,16 +55,23 @@ class ScheduleRestart(RestartServer):
 
         # Only in its turn does a leader check that a standby has tried its pending settings.
         in_turn = self._takes_turns or (self.member.name == seen.keys.leader_name and not self.options.leader_only)
-        first_answer = ask(self.options.request._replace(in_turn=in_turn))
+        request = self._request(seen)
+        first_answer = ask(request._replace(in_turn=in_turn))
         if not in_turn or first_answer.status != _UNKNOWN_FIELD:
             return (first_answer,)
-        second_answer = ask(self.options.request)
+        second_answer = ask(request)
         if self._takes_turns and second_answer.outcome is RequestOutcome.SCHEDULED:
             context.warn(
                 f"{second_answer.member} runs Patroni or an earlier pgctl, so it will not wait for its turn. "
                 f"Give it a time of its own: `pgctl restart {second_answer.member} --force --scheduled TIME`."
             )
         return first_answer, second_answer
+
+    def _request(self, seen: Observation) -> Restart:
+        """Returns the request. If only standbys were announced, one that has become the leader by then does not restart."""
+        names = {self.member.name, *self.later, *(turn.result.member for turn in self.earlier)}
+        is_for_standbys = seen.keys.leader_name is not None and seen.keys.leader_name not in names
+        return self.options.request._replace(role="replica") if is_for_standbys else self.options.request
 
     def _cancel_former_schedule(self, context: CommandContext, seen: Observation) -> MemberResult:
         context.outbox.begin(Change(f"the cancellation of the former schedule of {self.member.name}"))

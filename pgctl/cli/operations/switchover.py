@@ -298,6 +298,8 @@ def _write_to_dcs(context: CommandContext, cluster: Cluster, request: FailoverRe
     context.print_message("No agent answers, so the request is written to the DCS itself.")
     # "by the store" is stored in the event history, so it keeps its wording
     signed_request = request._replace(by=f"{local_user()} (by the store)")
+    if not request.switchover:
+        signed_request = signed_request._replace(expected_leader=cluster.leader_name or "")
     store = context.store(cluster.scope)
     write_outcome = store.write_failover_request(
         signed_request, expect=cluster.revision("failover"), budget=context.budget()

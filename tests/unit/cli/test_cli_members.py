@@ -159,8 +159,9 @@ def test_restart_is_scheduled_with_its_conditions(prod: FakeCluster) -> None:
         "restart", "b", "--scheduled", "2099-01-01T10:00:00+02:00", "--pg-version", "16.5", "--timeout", "2min", "--force"
     )
     assert result.exit_code == 0
+    conditions = {"postgres_version": "16.5", "role": "replica"}
     assert prod.agent("b").changes() == [
-        ("POST", "/restart", {"postgres_version": "16.5", "schedule": "2099-01-01T10:00:00+02:00", "timeout": "2min"})
+        ("POST", "/restart", {**conditions, "schedule": "2099-01-01T10:00:00+02:00", "timeout": "2min"})
     ]
     assert "will restart at 2099-01-01T10:00:00+02:00" in result.stdout
 

@@ -217,6 +217,14 @@ def test_a_timeout_reaches_the_agent_in_a_form_that_it_reads(prod):
     assert prod.agent("b").changes() == [("POST", "/restart", {"timeout": 300})]
 
 
+@pytest.mark.parametrize(("members", "role"), [(("b",), "replica"), (("b", "c"), "replica"), (("a", "b"), None)])
+def test_a_restart_that_is_scheduled_for_standbys_does_not_restart_a_primary(prod, members, role):
+    for name in members:
+        prod.agent(name).answers["POST", "/restart"] = lambda body: (202, "")
+    assert prod.run("restart", "prod", *members, "--force", "--scheduled", "+1h").exit_code == 0
+    assert prod.agent("b").changes()[-1][2].get("role") == role
+
+
 def test_members_are_scheduled_in_turn_and_one_that_cannot_is_named(prod):
     for name in "ab":
         prod.agent(name).answers["POST", "/restart"] = (202, "Restart scheduled")

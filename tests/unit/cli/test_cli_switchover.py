@@ -186,6 +186,8 @@ def test_where_no_agent_answers_the_intent_is_written(prod: FakeCluster) -> None
     written = prod.get("failover")
     assert isinstance(written, dict) and str(written.pop("by")).endswith("(by the store)")
     assert written == {"leader": "a", "member": "b"}
+    assert prod.run("failover", "--candidate", "c", "--force", "--no-wait").exit_code == 0
+    assert prod.get("failover")["expected_leader"] == "a"
 
 
 @pytest.mark.parametrize("answer", [(403, "client certificate required"), (401, "no auth header received")])
