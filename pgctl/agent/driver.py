@@ -16,6 +16,7 @@ later request for the same work gets.
 
 import logging
 import re
+from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -120,6 +121,7 @@ _WITHOUT_LANE = (
 # A lane's name is the subject of the message that says that a call takes too long.
 CONFIGURATION = "the work on the server's configuration"
 FENCE = "the start of the fence process"
+_CALLBACK_LANE = "the start of a callback"
 _DCS_LANE = "the DCS"
 _SERVER_LANE = "the server"
 _QUERY_LANE = "the question to a server"
@@ -130,7 +132,8 @@ _REMOVAL_LANE = "the removal of replaced data"
 
 _LANES: Mapping[type[Request[Any]], str] = {
     KillServer: _KILL_LANE,  # it has a lane of its own, because the others may hang on the server's disk
-    **dict.fromkeys((WriteConf, NudgeStandbys, RequestCheckpoint, EndReplayBlockers, SetSlots, RunCallback), CONFIGURATION),
+    RunCallback: _CALLBACK_LANE,  # likewise: a member whose disk hangs must still give up its address
+    **dict.fromkeys((WriteConf, NudgeStandbys, RequestCheckpoint, EndReplayBlockers, SetSlots), CONFIGURATION),
     **dict.fromkeys((ReadLeaderSyncNames, ReadActivity), _QUERY_LANE),
     ReadUpstreamHistory: _HISTORY_LANE,  # a lane keeps only one late answer, and a cycle may need both of these
     FindMissingWal: _MISSING_WAL_LANE,
@@ -155,6 +158,8 @@ class Driver:
         self._logged_warnings: dict[str, str] = {}
         """The last warning by subject, which is the class name of a failed request or a note about the slots."""
         self._logged_notes: tuple[str, ...] = ()
+        self._due_callbacks: deque[RunCallback] = deque()
+        """These wait for their lane. No later cycle asks for them again, so the call that is late there runs them."""
         self.quit_reason = ""
         """Once a cycle has decided to end the agent, this says why."""
         self.conf_write_timed_out = False
@@ -192,6 +197,8 @@ class Driver:
             self._prepare_release()
         if isinstance(request, WriteConf):
             self.conf_write_timed_out = False
+        if isinstance(request, RunCallback):
+            self._due_callbacks.append(request)
 
         lane = _LANES.get(type(request), _DCS_LANE)
         budget = self._lane_budget(lane)
@@ -242,7 +249,7 @@ class Driver:
                 self._run_in_lane(_SERVER_LANE, server.end_orphans, self._budget(1.0))
         budget = self._budget(CALLBACK_WITHIN)
         with suppress(StillRunning):
-            self._run_in_lane(CONFIGURATION, partial(server.wait_for_callback, budget), budget)
+            self._run_in_lane(_CALLBACK_LANE, partial(server.wait_for_callback, budget), budget)
 
     def _work_key(self, request: Request[Any], lane: str) -> object:
         """Returns what identifies the request's work, or None if the request takes no late answer.
@@ -266,7 +273,8 @@ class Driver:
     def _answer_after_error(self, request: Request[Any], error: Exception) -> Any:
         """Returns the answer to a request that timed out, or that failed on the local server.
 
-        A reading gets the value that stands for "not known". An effect gets `unknown`, except in the lane CONFIGURATION.
+        A reading gets the value that stands for "not known". An effect gets `unknown`, except for a callback, and in the
+        lane CONFIGURATION.
         """
         timed_out = isinstance(error, StillRunning)
         match request:
@@ -278,9 +286,9 @@ class Driver:
                 return f"could not read the server's activity: {error}"
             case WriteConf():
                 self.conf_write_timed_out = timed_out
-        if _LANES.get(type(request)) != CONFIGURATION:
+        if _LANES.get(type(request)) not in (CONFIGURATION, _CALLBACK_LANE):
             return Answer(EffectOutcome.UNKNOWN, str(error))
-        # In this lane only a failed write of the configuration ends the cycle. Any other error is reported, and is
+        # In these lanes only a failed write of the configuration ends the cycle. Any other error is reported, and is
         # answered `applied` so that the cycle goes on.
         self._report_failure(request, error)
         write_failed = isinstance(request, WriteConf) and not timed_out
@@ -367,9 +375,11 @@ class Driver:
             case RemoveReplacedData(permission):
                 with suppress(StillRunning):  # no cycle waits for it
                     self._calls.call(_REMOVAL_LANE, partial(services.server.remove_replaced_data, permission), Seconds(0))
-            case RunCallback(action, role):
-                services.server.run_callback(action, role)
-                services.poolers.tell(action, role)
+            case RunCallback():
+                while self._due_callbacks:
+                    callback = self._due_callbacks.popleft()
+                    services.server.run_callback(callback.action, callback.role)
+                    services.poolers.tell(callback.action, callback.role)
             case _:
                 return store_writes.perform(services, request, Seconds(self.settings.ttl), self._budget())
         return APPLIED

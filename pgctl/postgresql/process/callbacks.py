@@ -86,7 +86,8 @@ class Callbacks:
     def run(self, options: Options, action: str, role: str) -> None:
         """Starts `command action role scope`, if one is configured for `action`."""
         self.reap(options)
-        self._role = role
+        if action != "on_reload":  # that runs in another thread, with a role that may just have been replaced
+            self._role = role
         command = _command(options, action)
         if not command:
             return

@@ -14,6 +14,7 @@ from pgctl.ha.types.effects import (
     ReadCluster,
     ReadServer,
     ReadUpstreamHistory,
+    RunCallback,
     StartJob,
     WriteConf,
 )
@@ -94,6 +95,29 @@ def test_a_configuration_that_is_still_written_holds_up_a_start_and_no_stop(stuc
     assert driver.perform(StartJob(StartStandby())).outcome is EffectOutcome.REJECTED
     assert driver.perform(StartJob(Stop())).outcome is EffectOutcome.APPLIED
     assert agent.jobs.wait(PATIENCE)
+
+
+@pytest.mark.parametrize("late", [WriteConf(ServerConfig()), RunCallback("on_start", "primary")], ids=["write", "callback"])
+def test_no_callback_is_lost_behind_work_that_hangs(stuck, late):
+    """No cycle asks for it again, and the member would keep the primary's address. Only a callback may hold it up."""
+    agent, has_run = FakeAgent(), threading.Event()
+
+    def run_callback(action, role):
+        if action == "on_stop":
+            has_run.set()
+        else:
+            stuck.reached.set()
+            stuck.released.wait(PATIENCE)
+
+    stuck.run_callback = run_callback
+    driver = hanging(agent, stuck, Settings())
+    driver.begin()
+    driver.perform(late)
+    assert driver.perform(RunCallback("on_stop", "demoted")).outcome is EffectOutcome.APPLIED
+    if isinstance(late, RunCallback):
+        assert not has_run.is_set()
+        stuck.released.set()
+    assert has_run.wait(PATIENCE)
 
 
 def test_late_work_gives_its_result_to_who_asks_for_the_same_again():
