@@ -64,3 +64,10 @@ def test_the_swarm_draws_it():
 
 def test_a_candidate_that_loses_the_dcs_at_once_is_shown_as_the_last_leader():
     assert not run(2100833, mode=Mode.SWARM).violations
+
+
+def test_a_leader_that_has_just_booted_is_not_taken_for_one_without_the_dcs():
+    """It cannot tell what it has promised. In strict mode a leader without the DCS would need a third member."""
+    beside = (Mode.FAILSAFE, Mode.STRICT)
+    outcome = run(1, replace(ALONE, ttl=30.0, acts=(Act(2, "switchover", "b"),), beside=beside, members=("a", "b")))
+    assert not outcome.violations and outcome.record.end.holder == "b"

@@ -159,11 +159,14 @@ def standing(view: ReadView) -> Standing:
 
 
 def own_status(view: View) -> PeerStatus:
-    """Returns this member's status as a candidate. It counts as bound by failsafe mode if any member has promised."""
+    """Returns this member's status as a candidate. It counts as bound by failsafe mode if any member has promised.
+
+    The holder of the leader lock does not: of a leader, `failsafe` would say that it lacks the DCS.
+    """
     return replace(
         own_data.status(view),
         withdrawn=why_withdrawn(view) or "",
-        failsafe=failsafe.is_any_member_bound(view),
+        failsafe=not view.leads and failsafe.is_any_member_bound(view),
         knows_failsafe_handover=True,
         unready_slots=logical_slots.unready_names(view),
         hazard=view.hazard,
