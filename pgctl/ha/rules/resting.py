@@ -1,11 +1,12 @@
 """The cluster is paused, and this member does not hold the leader lock.
 
 The agent leaves the server as it is, running or not, and carries out requests: a restart, which also starts a server that is
-down and rewinds data, a reinitialization, or a failover to this member. Without a leader, a running primary acquires the
-leader lock.
+down, a reinitialization, or a failover to this member. Without a leader, a running primary acquires the leader lock.
+
+Data that has diverged is not rewound, not even for a restart. A pause is how an operator keeps it, to copy its commits.
 """
 
-from pgctl.ha.actions import data, lead, pause, server_jobs
+from pgctl.ha.actions import lead, pause, server_jobs
 from pgctl.ha.facts import cluster, jobs, leadership, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
@@ -48,17 +49,6 @@ RESTING = (
         "a restart is requested: restart the server",
         [jobs.restart_requested, server.up, ~jobs.data_in_doubt],
         server_jobs.restart,
-    ),
-    rule(
-        "resting.77",
-        "a restart is requested, and the data has diverged from the leader's: rewind it, and start the server",
-        [
-            jobs.restart_requested,
-            cluster.diverged_from_leader,
-            cluster.rewind_sees_divergence,
-            server.rewindable,
-        ],
-        data.rewind,
     ),
     rule(
         "resting.78",

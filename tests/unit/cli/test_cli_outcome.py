@@ -69,6 +69,17 @@ def test_start_is_no_success_while_the_primary_is_down(prod, impatient):
     assert result.exit_code == 3 and "the server of a does not serve" in result.stderr
 
 
+@pytest.mark.parametrize(("is_repaired", "code", "said"), [(True, 0, "started by its agent"), (False, 1, "has diverged")])
+def test_start_waits_for_a_standby_that_is_rewound_after_the_pause(prod, impatient, while_waiting, is_repaired, code, said):
+    prod.put("config", {"pause": True})
+    prod.member("b", state="stopped", replication_state=None, pause=True)
+    prod.agent("b").answers["POST", "/restart"] = (409, "its data has diverged from the leader's")
+    prod.agent("a").answers["PATCH", "/config"] = lambda _: (prod.put("config", {}), (200, {}))[1]
+    while_waiting(lambda: prod.member("b") if is_repaired else prod.member("b", state="stopped", replication_state=None))
+    result = prod.run("start")
+    assert result.exit_code == code and said in result.stdout, result.stderr
+
+
 def test_flush_makes_no_promise_for_a_leader_that_knows_only_scheduled_switchovers(prod):
     prod.put("failover", {"leader": "a", "member": "b"})
     prod.agent("a").answers["DELETE", "/switchover"] = (404, "no switchover is scheduled")

@@ -15,6 +15,7 @@ from pgctl.cli.operations import forecast, member_operations, outcome, stop_and_
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.model.members.member import State
 from pgctl.model.overview import pictures
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership
@@ -85,14 +86,25 @@ def start(context: CommandContext, cluster: str | None) -> CommandOutput:
     # A cluster that is not in maintenance mode was not stopped, and its agents start their servers by themselves.
     results_by_step = Runner(context, current).run(stop_and_start.next_start) if current.settings.pause else ()
     results = list(chain.from_iterable(results_by_step))
-    code = member_operations.exit_code(results)
+    # An agent refuses to start data that needs a rewind or a clone. Now that maintenance mode is off, it repairs that data.
+    code = member_operations.exit_code([result for result in results if result.outcome is not RequestOutcome.REFUSED])
     if code is ExitCode.DONE:
         # This waits until the cluster serves again.
         code = outcome.confirm(context, current, [result.member for result in results])
     cluster_after_start = context.read_cluster(current.scope)
+    results = [_unless_started_by_agent(result, cluster_after_start) for result in results]
     context.warn(*availability.problems(pictures.draw(cluster_after_start)))
     output = member_operations.render([*results, *_results_of_unasked_members(current, results)])
-    return output._replace(code=code)
+    return output._replace(code=code) if output.code is ExitCode.DONE else output
+
+
+def _unless_started_by_agent(result: MemberResult, cluster: Cluster) -> MemberResult:
+    """Returns the result, or a success in place of a refusal if the member's server runs by now."""
+    member = cluster.member(result.member)
+    if result.outcome is not RequestOutcome.REFUSED or member is None or member.state != State.RUNNING:
+        return result
+    sentence = f"The server on {result.member} was started by its agent, after maintenance mode had ended."
+    return MemberResult(result.member, RequestOutcome.DONE, "started", sentence=sentence)
 
 
 def _results_of_unasked_members(cluster: Cluster, results: list[MemberResult]) -> list[MemberResult]:
