@@ -7,7 +7,7 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -184,9 +184,12 @@ def test_a_store_emptied_and_begun_anew_is_noticed(tmp_path: Path, opened: Open)
 def test_space_that_ran_out_is_told_and_nothing_was_written(tmp_path: Path, opened: Open) -> None:
     with services.etcd(tmp_path, 1, "--quota-backend-bytes", "1000000") as (node,):
         store = opened([node])
-        with pytest.raises(StoreUnreachable, match="database space exceeded") as caught:
+        with suppress(StoreUnreachable, OutcomeUnknown):  # etcd may apply the write that fills it
             for number in range(200):
                 store.put(f"filler{number}", "x" * 200_000, budget=SOON)
+        wait_for(lambda: store.alarms(budget=SOON), what="the alarm")
+        with pytest.raises(StoreUnreachable, match="database space exceeded") as caught:
+            store.put("config", "1", budget=SOON)
         assert "defragment" in caught.value.hint
         refused, other = ClusterStore(store, "prod"), ClusterStore(opened([node]), "prod")
         (alarm,) = refused.read(budget=SOON).alarms

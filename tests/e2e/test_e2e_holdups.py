@@ -11,7 +11,7 @@ import pytest
 from psycopg2.extras import LogicalReplicationConnection
 
 from pgctl.postgresql.process import os_processes
-from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from tests.e2e import editing
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
@@ -318,7 +318,7 @@ def test_a_full_etcd_is_named_with_its_fix(build: Build, monkeypatch: pytest.Mon
     monkeypatch.setenv("ETCD_QUOTA_BACKEND_BYTES", str(4 << 20))
     cluster = build(nodes=2).start()
     leader = cluster.wait_leader()
-    with pytest.raises(StoreUnreachable, match="space exceeded"):
+    with pytest.raises((StoreUnreachable, OutcomeUnknown), match="space exceeded"):  # etcd may apply the write that fills it
         for _ in range(1000):
             cluster.raw_put("filler", "x" * 500_000)
     cluster.query(leader, "CREATE TABLE written (id int)")
