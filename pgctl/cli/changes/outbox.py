@@ -112,7 +112,7 @@ class Outbox:
         except PgctlError:
             request.outcome = Outcome.REFUSED
             raise
-        if request.outcome is Outcome.UNKNOWN:
+        if request.outcome in (Outcome.UNKNOWN, Outcome.DONE):
             request.outcome = _accepted(change)
 
     def write_key(self, key: str, write: Callable[[], WriteResult]) -> WriteResult:

@@ -13,7 +13,6 @@ from typing import NamedTuple
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.procedure import Detail, Observation, Wait
 from pgctl.cli.operations.runner import Runner
-from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.overview import pictures
 from pgctl.model.overview.expectations import Expected
@@ -38,13 +37,6 @@ class ServiceResult(NamedTuple):
 
     missing: str | None
     warnings: Sequence[str] = ()
-
-
-def conclude(context: CommandContext, output: CommandOutput, before: Cluster, started: Collection[str] = ()) -> ExitCode:
-    """Prints a command's result and returns its exit code. After a success it first waits until the cluster serves."""
-    if output.code is ExitCode.DONE:
-        output = output._replace(code=confirm(context, before, started))
-    return context.print_output(output)
 
 
 def confirm(context: CommandContext, before: Cluster, started: Collection[str] = ()) -> ExitCode:

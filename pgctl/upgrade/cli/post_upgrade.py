@@ -11,7 +11,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.session import Login, Session, SqlError
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.pg_syntax import quoted
-from pgctl.primitives.errors import TimeIsUp
+from pgctl.primitives.errors import OutcomeUnknown, TimeIsUp
 from pgctl.upgrade.cli import read
 
 STATISTICS = "the planner's statistics"
@@ -72,7 +72,11 @@ def _analyze_in_stages(
         for database in databases:
             with connect(database) as session:
                 session.run(settings, context.budget(_QUERY_TIMEOUT))
-                _run_change(context, session, "ANALYZE")
+                try:
+                    _run_change(context, session, "ANALYZE")
+                except OutcomeUnknown as error:  # whether it still ends or not, it has to be run again
+                    context.outbox.settle(Outcome.UNFINISHED)
+                    raise SqlError(error.detail) from None
         yield f"ANALYZE has gathered {quality} statistics for the planner."
     context.outbox.settle(Outcome.DONE)
 

@@ -5,10 +5,12 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.session import QueryResult
 from pgctl.model.documents.cluster_documents import read_upgrade, write_upgrade
 from pgctl.model.features.upgrade import FORCED, LIVE, Step, UpgradePlan
 from pgctl.model.reports.etcd_status import EtcdHost
+from pgctl.primitives.errors import OutcomeUnknown
 from pgctl.upgrade.cli import read
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import HostReport, write_host_report
@@ -35,7 +37,7 @@ def database(monkeypatch):
             "prod", to, cluster.leader_name, 150014, "logical", GB, (Database("shop", dict(rows)),), (), (), hosts
         )
 
-    session = MagicMock()
+    session = MagicMock(**{"__exit__.return_value": False})
     session.__enter__().run.return_value = QueryResult(("",), ((17,),), "SELECT 1")
     monkeypatch.setattr(read, "read_for_checks", read_for_checks)
     monkeypatch.setattr(read, "leader_connector", lambda *_: lambda _: session)
@@ -150,6 +152,29 @@ def test_an_upgrade_in_place_that_outruns_its_cancellation_is_not_called_cancell
     prod.agent("a").answers["POST", "/upgrade"] = complete
     run = run_command(prod, "upgrade --cancel")
     assert run.code == 1 and "came too late" in run.stderr, run
+
+
+@pytest.mark.parametrize(
+    ("error", "code", "words"),
+    [
+        (KeyboardInterrupt(), 1, "begun, and not finished: the planner's statistics"),
+        (OutcomeUnknown("", detail="the connection broke"), 0, "statistics are left to you: the connection broke"),
+    ],
+)
+def test_statistics_that_are_cut_short_are_not_called_done(prod, error, code, words):
+    statements = []
+
+    def run_change(outbox, sql, _timeout):
+        if "ANALYZE" in statements:
+            raise error
+        with outbox.sending("a") as request:
+            request.outcome = Outcome.DONE
+        statements.append(sql)
+
+    given()(prod)
+    read.leader_connector()("shop").__enter__().run_change = run_change
+    run = run_command(prod, "upgrade --to 17 --no-way-back")
+    assert run.code == code and words in run.stderr and "vacuumdb" in run.stderr, run
 
 
 def test_a_member_that_does_not_report_after_its_restart_is_not_taken_for_upgraded(prod):
