@@ -13,8 +13,8 @@ from pgctl.model.reports.etcd_status import EtcdStatus, describe
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from pgctl.setup import etcd_members
-from pgctl.setup.cli import hosts
 from pgctl.setup.etcd_members import EtcdMember, EtcdMembers
+from pgctl.setup.outlet import Outlet
 
 _ANSWER_WITHIN = 2.0
 _LEAVE_WITHIN = Seconds(20.0)
@@ -61,7 +61,8 @@ def remove(context: CommandContext, options: Mapping[str, object], name: str) ->
     statuses = etcd_members.read_voting_members(options, context.clock, context.budget(_ANSWER_WITHIN))
     status = next((status for status in statuses if status.name == name), None)
     learner = learners(context, options).get(name)
-    hosts.outlet(context).require_time(f"it is not known whether etcd runs on {name}")
+    outlet = Outlet(context.outbox.sending, context.seconds_until_timeout)  # `hosts` would be slow for `list` to import
+    outlet.require_time(f"it is not known whether etcd runs on {name}")
     if status is None and learner is None:
         return None
     is_running_voter = status is not None and not status.problem
@@ -71,7 +72,7 @@ def remove(context: CommandContext, options: Mapping[str, object], name: str) ->
             f"pgctl-etcd), and repeat: pgctl forget {name}"
         )
     context.outbox.begin(Change(f"the removal of {name} from etcd", advice="`pgctl list` shows etcd's members."))
-    with closing(EtcdMembers(options, context.clock, hosts.outlet(context))) as etcd:
+    with closing(EtcdMembers(options, context.clock, outlet)) as etcd:
         for member in etcd.list():
             # A learner that has never started has no name in etcd, so a learner is compared as a whole.
             is_named = member == learner if learner else member.name == name

@@ -54,6 +54,7 @@ def test_a_cluster_is_promoted(prod: FakeCluster) -> None:
     done = prod.run("promote-cluster", "--force", "-f", "json")
     assert done.exit_code == 0, done.stderr
     assert prod.agent("a").changes() == [("PATCH", "/config", {"standby_cluster": None})]
+    assert "neither checked nor stopped" in done.stderr
     assert '"result": "done"' in done.stdout and '"leader": "a"' in done.stdout
 
 

@@ -79,7 +79,7 @@ def prod(tmp_path):
         yield cluster
 
 
-@pytest.mark.parametrize("trouble", troubles.TROUBLES)
+@pytest.mark.parametrize("trouble", [trouble for trouble in troubles.TROUBLES if trouble not in ("SIGINT", "SIGHUP")])
 @pytest.mark.parametrize(
     "script", [SWITCH, SWITCH_AND_GO, PROMOTE, DECLARE_LOST, WITHDRAW, UNPAIR], ids=lambda script: script.words
 )

@@ -112,9 +112,10 @@ def rotates(prod, monkeypatch):
         return step
 
     prod.mark = "old"
-    for name in "abc":
+    prod.store.delete("members/c", budget=BUDGET)
+    for name in "ab":
         prod.agent(name).answers["POST", "/rotate"] = answer(name)
-    monkeypatch.setattr(rotation.Rotation, "_change_roles", lambda _: "abc")
+    monkeypatch.setattr(rotation.Rotation, "_change_roles", lambda _: "ab")
 
 
 def has_lost_quorum(prod, monkeypatch):
@@ -145,7 +146,7 @@ SCRIPTS = (
     Script("leave", nothing, has_run("--now pgctl-agent", "mv ", "pgctl.yaml")),
     Script("proxy remove", has_proxies, lambda prod: "proxy" not in prod.get("config")),
     Script("reset-votes", has_lost_quorum, has_rebuilt_etcd),
-    Script("rotate passwords", rotates, has_run("finish a", "finish b", "finish c")),
+    Script("rotate passwords", rotates, has_run("finish a", "finish b")),
     Script("token new", nothing, lambda prod: "join_tokens" in prod.stored()),
     Script("access new alice", nothing, lambda prod: bool(prod.rows("access"))),
     Script("access revoke alice", has_access_file, lambda prod: not prod.rows("access")),

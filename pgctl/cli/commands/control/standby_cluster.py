@@ -30,6 +30,7 @@ from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 
 _STOP_TIMEOUT = 300.0
 """Seconds that a primary may take to shut down."""
+_SKIPPED_CHECK = RemoteCheck(warnings=("the remote primary is neither checked nor stopped: it must accept no more writes",))
 
 
 class RoleChange(NamedTuple):
@@ -122,8 +123,7 @@ def run(
     cluster = context.read_cluster(name)
     if cluster.settings.pair is not None and change.is_promotion:
         return other_site.roles().promote(context, cluster, dry_run=dry_run, force=force)
-    checks_remote = change.is_promotion and not context.is_patronictl and not force
-    propose = partial(_propose, context, cluster.scope, change, checks_remote=checks_remote, allow_hazard=allow_hazard)
+    propose = partial(_propose, context, cluster.scope, change, force=force, allow_hazard=allow_hazard)
     if dry_run:
         announcement, plan = propose()
         context.print_message(*announcement.lines)
@@ -140,10 +140,8 @@ def run(
     return _carry_out(context, plan, change)
 
 
-def _propose(
-    context: CommandContext, scope: str, change: RoleChange, *, checks_remote: bool, allow_hazard: bool
-) -> Proposal[_Plan]:
-    """Reads the cluster, and with `checks_remote` its remote primary too. Raises RequestRefused."""
+def _propose(context: CommandContext, scope: str, change: RoleChange, *, force: bool, allow_hazard: bool) -> Proposal[_Plan]:
+    """Reads the cluster, and for a promotion its remote primary too. Raises RequestRefused."""
     cluster = context.read_cluster(scope)
     if (pair := cluster.settings.pair) is not None:
         hint = f"Use `pgctl switchover --to-cluster {scope if change.is_promotion else pair.partner}`."
@@ -153,7 +151,9 @@ def _propose(
     if new_settings.standby_cluster == cluster.settings.standby_cluster:
         return Proposal(Announcement(change.action, premises=premises), _Plan(cluster, is_needed=False))
     check_possible(cluster, change)
-    remote = other_site.remote().check(context, cluster, allow_hazard=allow_hazard) if checks_remote else RemoteCheck()
+    remote = RemoteCheck()
+    if change.is_promotion and not context.is_patronictl:
+        remote = _SKIPPED_CHECK if force else other_site.remote().check(context, cluster, allow_hazard=allow_hazard)
     costs = [Cost(f"that {warning}") for warning in remote.warnings]
     if change.is_promotion and not remote.has_all_wal:
         costs.append(Cost("that the remote primary may still run"))
