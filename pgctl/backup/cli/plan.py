@@ -25,6 +25,7 @@ from pgctl.model.members.member import Member, Role
 from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait, leader_premise
 from pgctl.model.overview.forecast import measured_downtime
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.wal import lsns
@@ -243,7 +244,11 @@ def announce(recovery: Recovery, plan: RecoveryPlan | None, former_target: str =
     if plan is not None:
         steps = _describe_restore(plan, name, target_text, is_leader=recovery.is_on_leader)
         data = f"the data of {former_target} on {name}" if former_target else f"the present data of {name}"
-        announcement = announcement._replace(steps=tuple(steps), costs=(Cost(f"the loss of {data}"),))
+        costs = [Cost(f"the loss of {data}")]
+        if not recovery.is_on_leader and not _has_other_candidate(cluster, name):
+            steps.append("Meanwhile no member can take over from the leader.")
+            costs.append(Cost("that no member could take over meanwhile"))
+        announcement = announcement._replace(steps=tuple(steps), costs=tuple(costs))
     announcement = _for_reading(announcement, recovery) if recovery.only else _with_handover(announcement, recovery, plan)
     if recovery.is_on_leader or not (cluster.synchronous and sync_release.irreplaceable(cluster, name)):
         return announcement
@@ -252,6 +257,12 @@ def announce(recovery: Recovery, plan: RecoveryPlan | None, former_target: str =
         "synchronous_mode_strict is on and no other standby can confirm them."
     )
     return announcement._replace(writes=writes, costs=(*announcement.costs, Cost("that commits wait for a standby")))
+
+
+def _has_other_candidate(cluster: Cluster, name: str) -> bool:
+    """Returns whether a standby besides this one streams, and may be promoted."""
+    others = (member for member in cluster.members if member.name not in (name, cluster.leader_name))
+    return any(membership.is_streaming(member) and not member.tags.nofailover for member in others)
 
 
 def _for_reading(announcement: Announcement, recovery: Recovery) -> Announcement:

@@ -195,6 +195,7 @@ CHANGES_THAT_MATTER = (
     (f"{RECOVER} -m b --only", given(), primary_is_lost, "b may have the last copy"),
     (f"{RECOVER} -m b --only", given(), b_is_left_alone, "b is the leader"),
     (f"{RECOVER} -m b --only", given(), lambda prod: has_recovered(prod, "b", "2019"), "the loss of the data of 2019"),
+    (f"{RECOVER} -m b --only", given(), lambda prod: prod.member("c", tags={"nofailover": True}), "no member could take"),
     (f"{RECOVER} -m c --only", given(), b_takes_over, "the leader of prod has changed from a to b"),
     (f"{RECOVER} -m b", given(), b_is_left_alone, "the leader of prod has changed from a to b"),
     (RECOVER, given(), primary_is_lost, "there is no leader to hand over"),
