@@ -45,6 +45,10 @@ class Outage(NamedTuple):
     """The server here was a healthy primary when it last ran."""
     was_failing_probes: bool = False
     """The primary here ran, but failed its probes. WAL that it wrote meanwhile does not show that a client could commit."""
+    is_recovering: bool = False
+    """The primary here is starting without a job, as after a backend's crash. It may serve and fail between two cycles."""
+    may_have_served_until: Instant | None = None
+    """The first probe after the server was last seen recovering. Only the downtime since then is certain."""
 
 
 class Commits(NamedTuple):
@@ -108,7 +112,9 @@ def observe(view: View) -> Outage:
     if server.phase is Phase.PRIMARY and not server.problem:
         return Outage(last_accepted_at=view.now, was_serving=True)
     may_accept_writes = server.phase in (Phase.PRIMARY, Phase.HUNG) or _others_may_accept_writes(view)
-    return Outage(last_accepted_at=outage.last_accepted_at) if may_accept_writes else outage
+    if may_accept_writes:
+        return Outage(last_accepted_at=outage.last_accepted_at)
+    return outage._replace(is_recovering=server.phase is Phase.STARTING and not server.standby_signal and not view.busy)
 
 
 def _with_present_probes(view: View) -> View:
@@ -126,7 +132,8 @@ def ended_at(view: View, end: Instant) -> WriteDowntime | None:
     refused_since = outage.refused_since
     if refused_since is None:
         return None
-    min_s = round(max(0.0, end - refused_since), 3)
+    certain_since = max(refused_since, outage.may_have_served_until or refused_since)
+    min_s = round(max(0.0, end - certain_since), 3)
     if last_accepted_at is None or refused_since - last_accepted_at > MAX_UNCERTAINTY:
         return WriteDowntime(min_s, None)
     return WriteDowntime(min_s, max(min_s, round(end - last_accepted_at, 3)))
@@ -173,6 +180,8 @@ def _outage_so_far(view: View) -> Outage:
     the last evidence of an accepted write and the first evidence that no primary runs.
     """
     remembered = view.recall(Outage)
+    if remembered.is_recovering:
+        remembered = remembered._replace(is_recovering=False, may_have_served_until=server_seen_at(view))
     job = view.job
     was_primary = remembered.was_serving or remembered.was_failing_probes  # the stop of a standby refuses no writes
     stopped_at = job.writes_refused_at if job is not None and was_primary else None
@@ -200,8 +209,9 @@ def _first_sign_of_outage(view: View, remembered: Outage) -> Instant | None:
     """Returns when this member's promotion began, or else when this cycle found no primary here. None means no sign."""
     job = view.job
     is_no_primary = view.server.phase not in (Phase.PRIMARY, Phase.HUNG)
-    # Without the DCS, the server here says something about the cluster only if it was the primary.
-    is_known_down = is_no_primary and (view.cluster is not None or remembered.was_serving)
+    # A server that was not the primary says something about the cluster only if no other one can be accepting writes.
+    no_other_accepts_writes = view.cluster is not None and not _others_may_accept_writes(view)
+    is_known_down = is_no_primary and (no_other_accepts_writes or remembered.was_serving)
     seen_down_at = server_seen_at(view) if is_known_down else None
     promotion_began_at = job.started if job is not None and isinstance(job.job, Promote) else None
     return promotion_began_at or seen_down_at

@@ -375,6 +375,11 @@ def _narrowed_downtime(event: Event, earlier: tuple[Event, ...]) -> WriteDowntim
     standby_wait = event.waited or WriteDowntime(0.0, 0.0)
     downtime_since_stop = downtime.plus_standby_wait(WriteDowntime(seconds_since_stop, seconds_since_stop), standby_wait)
     max_s = refused.min_s + _MAX_STOP_AGE if refused.max_s is None else refused.max_s
+    # A leader lock that vanishes early leaves a primary running, so the downtime may have begun later than a standby saw.
+    # A synchronous standby has better evidence than the lock: no commit was acknowledged without it.
+    ran_until_stop = stop.what == EventKind.DEMOTION and not stop.noticed and not event.synchronous
+    if ran_until_stop and 0 <= downtime_since_stop.min_s < refused.min_s and not _was_handed_over(event, stop):
+        return refused._replace(min_s=downtime_since_stop.min_s)
     stop_fits_bounds = refused.min_s - MAX_CLOCK_DRIFT_S <= downtime_since_stop.min_s <= max_s + MAX_CLOCK_DRIFT_S
     if not stop_fits_bounds:
         return refused  # that stop did not begin this downtime

@@ -170,21 +170,28 @@ def _has_begun_shutdown(job_state: JobState) -> bool:
     return job_state.job.event in STOPS and job_state.writes_refused_at is not None
 
 
+def _found_server_down(ended: JobState | None) -> bool:
+    """Returns whether the job was to stop the server, and a crash, the fence or an operator has done that first."""
+    return ended is not None and isinstance(ended.job, Stop) and ended.ok and ended.writes_refused_at is None
+
+
 def _record_stop_without_job(view: View, events: OwnEvents) -> OwnEvents:
     """Records a stop that no job has made: that of an operator, or of the fence.
 
     A crash gets no event here. The event of the next start mentions it.
     """
     server = view.server
-    # A job that owns the server accounts for its stop, so that stop is not unexpected.
-    if view.busy or (view.ended is not None and view.ended.owns is not Owns.NOTHING):
-        events = events._replace(last_running_phase=None)
+    ended = view.ended
     if server.phase in (Phase.PRIMARY, Phase.STANDBY):
         return events._replace(last_running_phase=server.phase)
-    if server.running or events.last_running_phase is None:
+    # A job that has owned the server accounts for its stop, so that stop is not unexpected.
+    has_owned_server = ended is not None and ended.owns is not Owns.NOTHING
+    was_primary = events.last_running_phase is Phase.PRIMARY
+    if has_owned_server and not (was_primary and _found_server_down(ended)):
+        return events._replace(last_running_phase=None)
+    if view.busy or server.running or events.last_running_phase is None:
         return events
     seen_at = downtime.server_seen_at(view)
-    was_primary = events.last_running_phase is Phase.PRIMARY
     # The fence stops a primary `margin` seconds before the end of its lease.
     lease_ran_out = was_primary and not view.settings.pause and view.lease.seconds_left(seen_at) <= view.margin
     what = EventKind.DEMOTION if was_primary else EventKind.STOP
@@ -378,6 +385,8 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
         return events  # the upgrade's event stays open until the new version serves
     if ended.withdrawn or (ended.job.event == EventKind.DEMOTION and ended.writes_refused_at is None):
         return events._replace(open_event=None)  # clients noticed nothing
+    if open_event.event.what == EventKind.DEMOTION and _found_server_down(ended):
+        return events._replace(open_event=None)  # neither its time nor its reason is that of the stop
     at = _time_of_job_event(view, ended, open_event)
     event = _completed_job_event(view, ended, open_event.event, at)
     events = events._replace(open_event=None)

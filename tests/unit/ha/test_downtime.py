@@ -6,8 +6,10 @@ import pytest
 
 from pgctl.ha.reporting import downtime
 from pgctl.ha.reporting.downtime import Outage
-from pgctl.ha.types.jobs import Restart
+from pgctl.ha.types.jobs import Restart, StartPrimary
 from pgctl.ha.types.view import JobState
+from pgctl.ha.vacancy import Vacancy
+from pgctl.model.server.server_state import Phase
 from tests.scenarios import reader
 
 
@@ -18,3 +20,26 @@ def test_only_the_stop_of_a_primary_begins_an_outage(was_primary, least):
     restart = JobState(Restart(), view.now - 11, ended=True, ok=True, writes_refused_at=view.now - 10)
     view = replace(view, job=restart, memory=view.memory.put(Outage(view.now - 12, was_serving=was_primary)))
     assert downtime.ended_at(view, view.now).min_s == least
+
+
+@pytest.mark.parametrize(("first_seen", "least"), [(Phase.DOWN, 11.0), (Phase.STARTING, 1.0)])
+def test_a_server_that_recovers_by_itself_may_have_served_between_two_cycles(first_seen, least):
+    down = reader.read(["host a", "leader a", 'server down control "in production"'])
+    first = replace(
+        down,
+        now=down.now - 10,
+        server=replace(down.server, phase=first_seen),
+        memory=down.memory.put(Outage(down.now - 12, was_serving=True)),
+    )
+    down = replace(down, memory=down.memory.put(downtime.observe(first)))
+    start = JobState(StartPrimary(), down.now, ended=True, ok=True)
+    started = replace(down, now=down.now + 1, job=start, memory=down.memory.put(downtime.observe(down)))
+    assert downtime.ended_at(started, started.now) == (least, 13.0)
+
+
+@pytest.mark.parametrize(("lease_left", "is_outage"), [(-1.0, True), (5.0, False)])
+def test_the_restart_of_a_standby_begins_no_outage_while_the_former_leader_may_serve(lease_left, is_outage):
+    view = reader.read(["host b", "server down"])
+    vacancy = Vacancy(since=view.now, former_lease_until=view.now + lease_left)
+    view = replace(view, job=JobState(Restart(), view.now - 1), memory=view.memory.put(vacancy))
+    assert (downtime.observe(view).refused_since is not None) is is_outage

@@ -22,7 +22,7 @@ from pgctl.model.event_history.events import Event, EventHistory, LostWal, Repor
 from pgctl.model.features.upgrade import Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName
 from pgctl.model.server.server_config import ServerConfig
-from pgctl.model.server.server_state import Phase, ServerState, WalSender
+from pgctl.model.server.server_state import ControlData, Phase, ServerState, WalSender
 from pgctl.model.stored import settings_events
 from pgctl.model.stored.cluster import Cluster, Revision, Status
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -399,3 +399,27 @@ def test_a_start_counts_from_an_earlier_stop_only_if_the_server_was_meant_to_sta
     cluster = Cluster("prod", members=(Member(MemberName("b"), recent_events=(stop, start)),))
     journal = event_history.with_missing_events(replace(view(), host=replace(view().host, name="a")), cluster, "")
     assert [event.refused.min_s for event in journal.events if event.what == "start"] == [least]
+
+
+@pytest.mark.parametrize(("state", "recorded"), [("in production", []), ("shut down", [("demotion", "", True)])])
+def test_a_job_that_finds_the_primary_down_is_not_said_to_have_stopped_it(state, recorded):
+    """A crash is told by the next start. Somebody else's stop is told with the time at which it was noticed."""
+    serving = view(memory=update_memory.update(view()))
+    memory = begun(serving, "paused.60", (StartJob(Stop()),), "")
+    down = ServerState(Phase.DOWN, control=ControlData(state, "1", Lsn(0), 2))
+    for job in JobState(Stop(), 100.0), JobState(Stop(), 100.0, ended=True, ok=True):
+        memory = memory.put(own_events.observe(replace(view(now=105, memory=memory, pause=True), server=down, job=job)))
+    assert [(event.what, event.rule, event.noticed) for event in memory.of(OwnEvents).recent_events] == recorded
+
+
+@pytest.mark.parametrize(
+    ("noticed", "synchronous", "least"), [(False, False, 12.0), (True, False, 16.0), (False, True, 16.0)]
+)
+def test_a_primary_that_outlived_its_leader_lock_shortens_the_certain_downtime(noticed, synchronous, least):
+    stop = Event(events.stamp(1000), "demotion", "a", rule="race.13", noticed=noticed)
+    failover = Event(
+        events.stamp(1012), "failover", "b", "a", "b", 2, refused=WriteDowntime(16.0, 27.0), synchronous=synchronous
+    )
+    members = (Member(MemberName("a"), recent_events=(stop,)), Member(MemberName("b"), recent_events=(failover,)))
+    journal = event_history.with_missing_events(view(me="c"), Cluster("prod", members=members), "")
+    assert [event.refused for event in journal.events if event.what == "failover"] == [WriteDowntime(least, 27.0)]
