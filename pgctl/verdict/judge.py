@@ -18,6 +18,7 @@ from pgctl.model.overview.pictures import MemberPicture, Source
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.serving import Wraparound
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.sync import SyncState
 from pgctl.model.values import json_values
 from pgctl.primitives.units import show_duration, show_list
 from pgctl.verdict import checks, commits, drained, kept_data, promises, promotion, proxies, quorum, scheduled, sites, trials
@@ -338,9 +339,10 @@ def writes(reading: Reading) -> Writes:
 
 def _writes_on_primary(reading: Reading, primary: PeerStatus) -> Writes:
     """Judges a running primary. It accepts writes unless it fails its clients, commits wait, or no proxy leads to it."""
-    obstacle = (
-        _why_not_serving(primary) or commits.why_waiting(reading.known_cluster, primary) or proxies.why_blocked(reading)
-    )
+    cluster = reading.known_cluster
+    if cluster is not None and reading.cluster is None:  # an earlier `/sync` does not say whom commits wait for now
+        cluster = cluster._replace(sync=SyncState())
+    obstacle = _why_not_serving(primary) or commits.why_waiting(cluster, primary) or proxies.why_blocked(reading)
     if obstacle is None and primary.name in reading.listening:
         return Writes(work=True, why=f"the agent of {primary.name} is unreachable, and its server answers", primary=primary)
     return Writes(work=obstacle is None, why=obstacle or "", primary=primary)

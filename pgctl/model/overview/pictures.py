@@ -292,14 +292,16 @@ def _lag_from_dcs(cluster: Cluster, member: Member) -> WalLag:
     received = max(member.receive_lsn or 0, member.replay_lsn or 0) or member.xlog_location
     if member.name == cluster.leader_name or not leader_lsn or not received:
         return WalLag()
+    # The last primary may have written more than it has published. And one that stops publishes the end of its WAL beside
+    # the positions that its slots had before.
+    if not membership.is_leading(cluster.leader_member):
+        return WalLag()
     # The leader's slot follows only a standby that streams from the leader itself.
     uses_slot = membership.is_streaming(member) and member.tags.replicatefrom in (None, cluster.leader_name)
     confirmed = cluster.status.slots.get(slot_name(member.name)) if uses_slot else None
     if confirmed is None and received < leader_lsn:  # the standby may lag, or only its key may be old
         return WalLag()
     receive = lsns.lag(leader_lsn, max(received, confirmed or 0))
-    if not membership.is_leading(cluster.leader_member):  # the last primary may have written more than it has published
-        return WalLag(at_least=receive)
     if not member.replay_lsn:
         return WalLag(receive=receive, at_least=receive)
     # The replay lag is the receive lag plus the backlog in the standby's key, but no more than its replay position allows.

@@ -146,6 +146,20 @@ def test_without_a_primary_the_dcs_does_not_show_that_a_standby_has_all_wal():
     assert pictures.draw(WITHOUT_A).members["b"].lag.replay is None
 
 
+def test_the_slots_of_a_primary_that_has_stopped_show_no_lag():
+    old = END - 2**24
+    stopped = at(WITHOUT_A, "b", old)._replace(status=Status(END, slots={"b": old}))
+    assert pictures.draw(stopped).members["b"].lag.at_least == 0
+
+
+def test_an_earlier_sync_key_does_not_show_that_commits_wait():
+    """The primary does not say how many standbys it needs, as when its agent cannot log in."""
+    earlier = PAIR._replace(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",)))
+    uncertain = {"standbys_needed": None, "replication": ()}
+    assert not judge.writes(reporting(read(earlier), "a", **uncertain)).work
+    assert judge.writes(reporting(without_dcs(earlier), "a", **uncertain)).work
+
+
 def test_a_server_that_cannot_be_queried_says_nothing_about_streaming():
     hung = site.changed(at(PAIR, "b", None), "b", replication_state=None)
     assert pictures.draw(hung).members["b"].streams is None
