@@ -115,10 +115,10 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
     cluster = seen.keys
     standbys = [member for member in cluster.members if member.name != cluster.leader_name and not member.tags.nofailover]
     has_synchronous_standby = any(is_streaming(member) and cluster.sync.is_standby(member.name) for member in standbys)
-    # Waiting cannot help without a promotable standby, without synchronous mode, or in maintenance mode.
-    if has_synchronous_standby or not standbys or not cluster.synchronous or cluster.settings.pause:
-        return None
     eligible = [member for member in standbys if sync_eligibility.may_confirm(cluster, member)]
+    # Waiting cannot help if no promotable standby may be synchronous, without synchronous mode, or in maintenance mode.
+    if has_synchronous_standby or not eligible or not cluster.synchronous or cluster.settings.pause:
+        return None
     lags = {
         str(member.name): lsns.lag(cluster.status.optime, member.xlog_location)
         for member in eligible

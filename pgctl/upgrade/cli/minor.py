@@ -143,7 +143,10 @@ def _no_candidate_blocker(cluster: Cluster, members_to_restart: Sequence[Member]
     """Blocks an upgrade whose last step, the switchover, would be refused."""
     standbys = [member for member in cluster.members if member.name != cluster.leader_name]
     needs_switchover = cluster.leader_member in members_to_restart
-    if needs_switchover and standbys and all(member.tags.nofailover for member in standbys):
+    candidates = [member for member in standbys if not member.tags.nofailover]
+    if cluster.synchronous:  # the switchover names no candidate, so it goes only to a synchronous standby
+        candidates = [member for member in candidates if sync_eligibility.may_confirm(cluster, member)]
+    if needs_switchover and standbys and not candidates:
         return ("no standby may take over: `pgctl restart` stops each server for some seconds",)
     return ()
 

@@ -555,9 +555,19 @@ def test_a_minor_upgrade_does_not_wait_for_a_standby_that_is_not_to_stream(prod:
     assert (done.exit_code, restarts(prod)) == (0, ["b", "c"]) and "The server on b was restarted.\n" in done.stdout
 
 
-def test_a_minor_upgrade_does_not_begin_if_no_standby_may_take_over(prod: FakeCluster) -> None:
+@pytest.mark.parametrize(
+    ("config", "fields"),
+    [
+        ({}, {"tags": {"nofailover": True}}),
+        ({"synchronous_mode": True, "synchronous_cross_site": "local_only"}, {"site": "west"}),
+    ],
+)
+def test_a_minor_upgrade_does_not_begin_if_no_standby_may_take_over(prod: FakeCluster, config, fields) -> None:
     installed(prod, "a", "b", "c")
+    prod.put("config", {**prod.get("config"), **config})
+    prod.put("sync", {"leader": "a"})
+    prod.member("a", "primary", site="east")
     for name in "bc":
-        prod.member(name, tags={"nofailover": True})
+        prod.member(name, **fields)
     refused = prod.run("upgrade", "--force")
     assert (refused.exit_code, restarts(prod)) == (1, []) and "no standby may take over" in refused.stderr
