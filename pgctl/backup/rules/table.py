@@ -86,6 +86,8 @@ def recover_beside(view: ReadView) -> Plan:
     """Starts the recovery in a second directory. The server stays the primary until the data is restored."""
     request = view.member_request
     assert isinstance(request, RecoverRequest)
+    if not request.as_leader:
+        return refuse_recovery(view)
     job = RecoverBeside(
         to=request.to,
         line=catalog.current_history(view.cluster),
@@ -145,17 +147,11 @@ RULES = (
         [recovery_pending],
         waiting.wait_soon,
     ),
-    rule(
-        "lead.81",
-        "point-in-time recovery was requested while this member was a standby: refuse it",
-        [recovery_requested, ~requested_as_leader],
-        refuse_recovery,
-    ),
     # In restored.30 a standby stops its server to recover. The only member of a cluster has nobody to serve in its place,
     # so it stays the primary until the data is restored in a second directory.
     rule(
         "lead.82",
-        "point-in-time recovery is requested, and this member is alone: restore beside the server, and change over",
+        "point-in-time recovery is requested: if that was meant for the leader, restore beside the server, and change over",
         [recovery_requested],
         recover_beside,
     ),
