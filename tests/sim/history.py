@@ -189,6 +189,7 @@ class Watchers:
             if holder
             else frozenset(),
             spread.contained(world, holder) if holder else frozenset(),
+            stored.drained(shared_store),
         )
 
     def _sync_changed(self) -> None:

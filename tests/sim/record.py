@@ -126,7 +126,7 @@ class DataRemoved:
 class KeySet:
     """The leader key is `holder`'s now, or nobody's. `phase` and `timeline` are its server's; `latest` is the last
     timeline in `/history`, `sync` is `/sync`, `named` the candidate of an open manual failover, `fitter` those who
-    should lead instead, `contains` the other members whose WAL it has in full.
+    should lead instead, `contains` the other members whose WAL it has in full, `drained` those that are marked so.
     """
 
     at: float
@@ -139,6 +139,7 @@ class KeySet:
     paused: bool = False
     fitter: frozenset[str] = frozenset()
     contains: frozenset[str] = frozenset()
+    drained: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from pgctl.dcs import keys
 from pgctl.model.documents import cluster_documents
 from pgctl.model.event_history import events
 from pgctl.model.settings import settings_document, settings_table
+from pgctl.model.stored import drains
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.history import History
@@ -22,6 +23,11 @@ def sync(shared_store: SharedStore) -> SyncState:
 def failover_request(shared_store: SharedStore) -> FailoverRequest | None:
     text = _text(shared_store, keys.FAILOVER)
     return None if text is None else cluster_documents.read_failover_request(text)
+
+
+def drained(shared_store: SharedStore) -> frozenset[str]:
+    text = _text(shared_store, keys.DRAINS)
+    return frozenset(() if text is None else drains.read(text))
 
 
 def optime(shared_store: SharedStore) -> int:

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.sim.checkers import Result
+from tests.sim.checks import requests
 from tests.sim.example_agent_records import (
     BEGAN,
     CASES,
@@ -19,6 +20,7 @@ from tests.sim.record import (
     Event,
     JobStarted,
     KeySet,
+    RequestSet,
     WritesBegan,
     WritesEnded,
 )
@@ -32,6 +34,7 @@ from tests.sim.record_agents import (
     SlotChanged,
     WatchdogChanged,
 )
+from tests.sim.record_procedures import Ran
 
 EMPTY_KEY = (*A_LEADS, WritesEnded(50, "a", "crashed"), KeySet(50.5, None))
 FREED, RETRIED = KeySet(48, None), JobStarted(41, "a", "StartPrimary", "lame.90", False)
@@ -147,3 +150,19 @@ def test_a_cluster_that_was_made_and_never_led_counts_for_nothing_once_it_is_gon
     led = (KeySet(1.2, None), KeySet(1.3, "c", "primary"))
     assert broken(record(*FAILOVER, *beside)) == set()
     assert "one system identifier" in broken(record(*FAILOVER, *beside, *led))
+
+
+@pytest.mark.parametrize(("drained", "is_violated"), [("b", False), ("c", True)])
+def test_nobody_has_to_lead_who_is_drained(drained, is_violated) -> None:
+    """c has the tag nofailover."""
+    found = record(*BEGAN, *A_LEADS, KeySet(40, None, drained=frozenset(drained)), KeySet(70, "a", "standby"))
+    assert results(found)["free key is taken"].passes is not is_violated
+
+
+@pytest.mark.parametrize(
+    ("flushed", "ended", "is_violated"), [("switchover", 9.1, False), ("switchover", 8.5, True), ("restart", 9.1, True)]
+)
+def test_a_scheduled_switchover_may_be_dropped_while_it_is_flushed(flushed, ended, is_violated) -> None:
+    flush = Ran(ended, 8, ("pgctl", "flush", "sim", flushed), 0, {})
+    found = record(*A_LEADS, RequestSet(3, 7, due=60), RequestSet(9, 0), flush)
+    assert bool(list(requests.schedule_kept(found))) is is_violated

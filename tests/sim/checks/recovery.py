@@ -40,14 +40,14 @@ def led_again(record: Record) -> Seen:
 
 def _another(record: Record, event: KeySet, former: str | None) -> bool:
     """Whether another member may acquire the lock: with synchronous replication one that is listed, after an upgrade one
-    that has the new data, and never one that follows a foreign timeline.
+    that has the new data, and never one that is drained or follows a foreign timeline.
     """
     able = {each.member for each in record.events if isinstance(each, AgentBegan)}
     if record.mode is Mode.UPGRADE:
         able = upgrades.equipped(record, event.at)
     if record.mode in SYNCHRONOUS:
         able = {*event.sync.standbys}
-    return bool(able - record.nofailover - _astray(record, event.at) - {former})
+    return bool(able - record.nofailover - event.drained - _astray(record, event.at) - {former})
 
 
 def _astray(record: Record, at: float) -> set[str]:

@@ -6,6 +6,7 @@ from tests.sim.checks import quiet
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.modes import EMPTIED, WITHDRAWAL, WRITTEN_REQUEST
 from tests.sim.record import ActBegan, HandedOver, JobStarted, KeySet, Record, RequestSet, WritesBegan
+from tests.sim.record_procedures import Ran
 
 
 def carried_out_once(record: Record) -> Seen:
@@ -44,6 +45,8 @@ def schedule_kept(record: Record) -> Seen:
     """A scheduled switchover stays until it is due, unless a person replaces or withdraws it, or the leader changes."""
     requests = [event for event in record.events if isinstance(event, RequestSet)]
     jumps = [event for event in record.events if isinstance(event, ActBegan) and event.kind == "jump clock"]
+    runs = (event for event in record.events if isinstance(event, Ran))
+    flushes = [ran for ran in runs if ran.procedure == "flush" and "switchover" in ran.words]  # also on advice
     for scheduled, following in pairwise(requests):
         if not scheduled.due or following.revision:
             continue
@@ -51,6 +54,7 @@ def schedule_kept(record: Record) -> Seen:
         leader_changed = any(isinstance(each, KeySet) and each.at > scheduled.at for each in meanwhile)
         kinds = {each.kind for each in meanwhile if isinstance(each, ActBegan)}
         excused = bool(kinds & {EMPTIED, WRITTEN_REQUEST, WITHDRAWAL})
+        excused = excused or any(ran.began <= following.at <= ran.at for ran in flushes)
         wrong_clock = any(jump.at <= following.at <= jump.until + quiet.LINGERS for jump in jumps)
         if following.at >= scheduled.due:
             yield HELD
