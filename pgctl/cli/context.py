@@ -85,15 +85,6 @@ class CommandContext:
         self.outbox = Outbox(self.seconds_until_timeout)
         self.output_error: OSError | None = None
         """Why output was lost after a change had begun."""
-        # A command keeps the next four up to date, and `invocation` makes the message after Ctrl-C from them.
-        self.sent_requests: list[str] = []
-        """Descriptions of the requests that the members carry out even after Ctrl-C, such as "restart of db2"."""
-        self.withdrawal_hint = ""
-        """The sentence that tells the user after Ctrl-C how the last request can still be withdrawn."""
-        self.not_begun = ""
-        """A description of the requests that are yet to be sent, such as "restart of db3, db1"."""
-        self.hint_if_interrupted = ""
-        """What to do after Ctrl-C, once a command has begun changes that it does not undo."""
         self.excluded_patterns: tuple[str, ...] = ()
         """The patterns of --exclude, which name the clusters that a command for several clusters leaves out."""
         self.relayed_store: RelayedStore | None = None
@@ -306,19 +297,6 @@ class CommandContext:
         else:
             hint = EMPTY_DCS
         return NoSuchCluster(f'there is no cluster "{scope}" in the DCS', hint=hint)
-
-    def read_until(
-        self, scope: str, deadline: Instant, reached: Callable[[Cluster], bool], longest: float = DEFAULT_TIMEOUT
-    ) -> Cluster:
-        """Reads the cluster until `reached` holds or the deadline passes, and returns the last reading.
-
-        It reads again on every change, and after `longest` seconds at the latest.
-        """
-        while True:
-            cluster = self.read_cluster(scope)
-            if reached(cluster) or self.clock.now() >= deadline:
-                return cluster
-            self.wait_for_change(cluster, self.time_left(deadline, longest))
 
     def wait_for_change(self, cluster: Cluster, longest: float, *, key: str | None = None) -> bool:
         """Waits at most `longest` seconds for a change since `cluster` was read. Returns whether there was one.

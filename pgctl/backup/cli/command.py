@@ -14,9 +14,8 @@ from pgctl.backup import operations
 from pgctl.backup.cli import follow, plan
 from pgctl.backup.cli.follow import Recovery
 from pgctl.cli import choices, options
-from pgctl.cli.changes import consent
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
+from pgctl.cli.operations import consent, member_operations
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format
 from pgctl.model.server import outside_links

@@ -7,10 +7,9 @@ from typing import NamedTuple
 from pgctl.backup import repository
 from pgctl.backup.cli import runs
 from pgctl.cli import options
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import settings_operations
+from pgctl.cli.operations import consent, settings_operations
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.procedure import TimeUp
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output.formats import CommandOutput

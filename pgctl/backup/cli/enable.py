@@ -22,11 +22,10 @@ from pgctl.backup.cli import questions, runs
 from pgctl.backup.kinds import RepositoryOptions
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.cli import options
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, rolling_restart, settings_operations
+from pgctl.cli.operations import consent, member_operations, rolling_restart, settings_operations
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.member_operations import RequestOutcome
 from pgctl.cli.operations.procedure import TimeUp
 from pgctl.cli.operations.restart_turn import RestartOptions, current_cluster

@@ -30,10 +30,9 @@ from pgctl.backup.inventory import AskPgBackRest
 from pgctl.backup.kinds import RepositoryOptions
 from pgctl.backup.repository import Repository
 from pgctl.backup.signs_of_life import ArchiveWatch
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
+from pgctl.cli.operations import consent, member_operations
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt, times

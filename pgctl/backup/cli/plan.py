@@ -14,9 +14,9 @@ from pgctl.backup.operations import Target
 from pgctl.backup.rules import catalog, served
 from pgctl.backup.rules.catalog import Backup
 from pgctl.cli import target
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations, permission
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.member_operations import LONGEST
 from pgctl.cli.output import times
 from pgctl.ha.sync import release as sync_release

@@ -1,1 +1,1 @@
-"""The course of a command that changes something: the user's consent, its requests, and its ending."""
+"""What a command that changes something has requested, and how it ends."""

@@ -12,7 +12,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pgctl.cli import fleet, target
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.operations import (
@@ -25,6 +24,7 @@ from pgctl.cli.operations import (
     restart_turn,
     rolling_restart,
 )
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, current_cluster

@@ -1,9 +1,10 @@
-"""Asks agents whether they would accept a request from this account, for `--dry-run`. Changes nothing."""
+"""Asks agents whether they would accept a request now, and from this account. Changes nothing."""
 
 from collections.abc import Sequence
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
+from pgctl.model.documents import explanation_document
 from pgctl.model.members.member import Member
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import RequestRefused
@@ -28,3 +29,16 @@ def check_leader(context: CommandContext, cluster: Cluster, path: str) -> None:
     If there is no leader, all members are asked.
     """
     check(context, (cluster.leader_member,) if cluster.leader_member else cluster.members, path)
+
+
+def find_unready_members(context: CommandContext, members: Sequence[Member], *, busy: bool = True) -> dict[str, str]:
+    """Returns why members would not accept a request now, by name: they do not answer, or, with `busy`, they run a job."""
+    calls = [member_operations.get_call(member, schema.EXPLAIN) for member in members]
+    reasons = {}
+    for answer in context.client.call_all(calls, budget=context.budget(3.0)):
+        if answer.response is None:
+            reasons[answer.call.name] = f"is unreachable ({answer.problem})" if answer.call.api_url else "has no API"
+            continue
+        if busy and (job := member_operations.describe_job(explanation_document.read(answer.document))) is not None:
+            reasons[answer.call.name] = f"is busy: {job}"
+    return reasons

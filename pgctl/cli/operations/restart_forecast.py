@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, leader_restart, procedure, schedules
+from pgctl.cli.operations import leader_restart, permission, procedure, schedules
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome, ask_status
 from pgctl.cli.operations.procedure import Observation, Step, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current_cluster
@@ -172,7 +172,7 @@ def _describe_conditions(options: RestartOptions) -> str:
 def predict(context: CommandContext, restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> Announcement:
     """Returns the forecast for --dry-run, after asking the members whether they would accept the request."""
     options = restart.options
-    unready = forecast.find_unready_members(context, restart.members, busy=options.scheduled_at is None)
+    unready = permission.find_unready_members(context, restart.members, busy=options.scheduled_at is None)
     if options.scheduled_at and not options.force:
         scheduled = [member.name for member in restart.members if member.scheduled_restart]
         unready = {**dict.fromkeys(scheduled, "has another restart scheduled, which --force replaces"), **unready}

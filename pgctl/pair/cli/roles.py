@@ -14,11 +14,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, outcome, permission
+from pgctl.cli.operations import consent, member_operations, outcome, permission
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.member_operations import RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
 from pgctl.cli.operations.runner import Runner

@@ -9,10 +9,9 @@ from functools import partial
 import click
 
 from pgctl.cli import options, session
-from pgctl.cli.changes import consent
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, outcome, permission
+from pgctl.cli.operations import consent, member_operations, outcome, permission
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.session import Login

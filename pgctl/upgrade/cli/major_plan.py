@@ -4,9 +4,9 @@ Each function runs again after the user's answer. For a `dry_run` a blocker is a
 otherwise it raises RequestRefused. `keeper` is the member that keeps the former version for a rollback.
 """
 
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.output import prompt
 from pgctl.cli.session import Login
 from pgctl.model.features.upgrade import FORCED, Step, UpgradePlan

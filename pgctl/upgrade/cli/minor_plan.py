@@ -6,9 +6,9 @@ do not depend on that answer.
 
 from typing import NamedTuple
 
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.restart_turn import RestartOptions
 from pgctl.cli.output import prompt
 from pgctl.cli.session import Login

@@ -7,12 +7,12 @@ from functools import partial
 import click
 
 from pgctl.cli import choices, members_on_host, options, target
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
 from pgctl.cli.members_on_host import MemberOfCluster, OnHost
+from pgctl.cli.operations import consent
 from pgctl.cli.operations import drain as drain_operations
 from pgctl.cli.operations import undrain as undrain_operations
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.drain_steps import Complete, DrainOptions
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table

@@ -11,10 +11,9 @@ import click
 from click.shell_completion import CompletionItem
 
 from pgctl.cli import options
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import settings_operations
+from pgctl.cli.operations import consent, settings_operations
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.settings_operations import ParameterCheck, Restarts
 from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table

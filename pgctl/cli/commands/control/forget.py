@@ -7,11 +7,10 @@ the proxies, and out of the etcd that runs on the cluster's own hosts.
 from collections.abc import Mapping, Sequence
 
 from pgctl.cli import options, own_hosts, target
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
+from pgctl.cli.operations import consent, member_operations
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import TimeUp
 from pgctl.cli.operations.runner import Runner

@@ -12,11 +12,10 @@ from typing import NamedTuple
 import click
 
 from pgctl.cli import options, target
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, jobs, member_operations, outcome, permission
+from pgctl.cli.operations import consent, jobs, member_operations, outcome, permission
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.jobs import JobState
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step
@@ -153,7 +152,7 @@ def _propose(
     unready = {name: f"cannot be cloned: {reason}" for name, reason in plans.refusals.items()}
     if is_dry_run:
         permission.check(context, members, schema.REINITIALIZE)
-        unready |= forecast.find_unready_members(context, members, busy=not body.force)
+        unready |= permission.find_unready_members(context, members, busy=not body.force)
     elif unready:
         detail = "; ".join(f"{name} {refusal}" for name, refusal in unready.items())
         raise PgctlError(

@@ -3,11 +3,10 @@
 from collections.abc import Sequence
 
 from pgctl.cli import options, target
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
+from pgctl.cli.operations import consent, member_operations
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.members.member import Member

@@ -5,9 +5,9 @@ from functools import partial
 import click
 
 from pgctl.cli import options, patronictl, watch
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import consent
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster_view

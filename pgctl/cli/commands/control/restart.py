@@ -14,10 +14,9 @@ from typing import Any
 import click
 
 from pgctl.cli import options, target
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, outcome, permission, restart_forecast, rolling_restart
+from pgctl.cli.operations import consent, member_operations, outcome, permission, restart_forecast, rolling_restart
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.fleet_restart import FleetRestart
 from pgctl.cli.operations.procedure import Detail, Observation, Wait
 from pgctl.cli.operations.restart_turn import RestartOptions, await_others, current_cluster

@@ -11,11 +11,10 @@ from typing import Any, NamedTuple
 import click
 
 from pgctl.cli import options, other_site
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import monitor, outcome, settings_operations
+from pgctl.cli.operations import consent, outcome, settings_operations, switchover_phases
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.procedure import Observation, TimeUp
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.other_site import RemoteCheck
@@ -248,7 +247,7 @@ def describe_phases(before: Cluster, change: RoleChange, seen: Observation) -> d
     if leader is None:
         sentences = ["No member holds the leader lock."]
     elif change.is_complete(leader):
-        streaming, _ = monitor.split_standbys(before, seen.keys)
+        streaming, _ = switchover_phases.split_standbys(before, seen.keys)
         sentences = [
             f"{leader.name} is the {change.leader_title} now, on timeline {leader.timeline or 'unknown'}.",
             *(f"{name} streams from {leader.name}." for name in streaming),
@@ -263,7 +262,7 @@ def find_missing(before: Cluster, change: RoleChange, latest: Cluster) -> str | 
     leader = latest.leader_member
     if leader is None or not change.is_complete(leader):
         return f"there is no {change.leader_title}"
-    _, not_streaming = monitor.split_standbys(before, latest)
+    _, not_streaming = switchover_phases.split_standbys(before, latest)
     return ", ".join(f"{name} does not follow {leader.name}" for name in not_streaming) or None
 
 

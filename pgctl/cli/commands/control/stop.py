@@ -8,10 +8,9 @@ from functools import partial
 from itertools import chain
 
 from pgctl.cli import options, other_site
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, member_operations, outcome, stop_and_start
+from pgctl.cli.operations import consent, member_operations, outcome, permission, stop_and_start
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output.formats import CommandOutput
@@ -124,7 +123,7 @@ def _check_can_stop(context: CommandContext, cluster: Cluster) -> None:
     if cluster.upgrade.open:
         raise RequestRefused("an upgrade is under way", hint="Finish or cancel it first: pgctl upgrade.")
     stop_and_start.refuse_if_primary_is_out_of_reach(member_operations.read_picture(context, cluster))
-    if unready := forecast.find_unready_members(context, cluster.members):
+    if unready := permission.find_unready_members(context, cluster.members):
         raise RequestRefused("nothing was stopped", detail="; ".join(f"{name} {why}" for name, why in unready.items()))
     answers = member_operations.send(context, cluster.members, operations.STOP, DryRun(dry_run=True), timeout=10.0)
     if refused := [answer for answer in answers if answer.outcome not in SUCCESSFUL]:

@@ -12,11 +12,10 @@ from typing import NamedTuple
 import click
 
 from pgctl.cli import choices, options, other_site, target
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, outcome, permission, schedules
+from pgctl.cli.operations import consent, member_operations, outcome, permission, schedules
 from pgctl.cli.operations import switchover as switchover_operations
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.switchover_course import SwitchoverResult, leader_without_dcs
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput

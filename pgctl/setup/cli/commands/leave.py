@@ -17,11 +17,10 @@ from typing import NamedTuple
 import click
 
 from pgctl.cli import options
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.commands.control import forget
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.cli.operations import member_operations, switchover
+from pgctl.cli.operations import consent, member_operations, switchover
+from pgctl.cli.operations.consent import Proposal
 from pgctl.config import distribution
 from pgctl.model.features.backups import READ_ONLY_MARK, Ordinal
 from pgctl.model.overview.announcement import Announcement, Cost

@@ -5,9 +5,9 @@ from functools import partial
 import click
 
 from pgctl.cli import options
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import consent
+from pgctl.cli.operations.consent import Proposal
 from pgctl.config import privileges
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.stored.cluster import Cluster

@@ -9,10 +9,9 @@ from contextlib import closing, suppress
 from functools import partial
 
 from pgctl.cli import options
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import switchover
+from pgctl.cli.operations import consent, switchover
+from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.operations.procedure import Observation, TimeUp, Wait
 from pgctl.cli.operations.runner import Runner
 from pgctl.model.failover import failover_outcome

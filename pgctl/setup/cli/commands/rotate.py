@@ -10,9 +10,9 @@ from typing import NamedTuple
 import click
 
 from pgctl.cli import options
-from pgctl.cli.changes import consent
-from pgctl.cli.changes.consent import Proposal
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import consent
+from pgctl.cli.operations.consent import Proposal
 from pgctl.model.overview.announcement import Announcement
 from pgctl.primitives.errors import ConfigError, ExitCode, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
