@@ -17,6 +17,7 @@ from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.members.member import State
 from pgctl.model.overview import pictures
 from pgctl.model.overview.announcement import Announcement
+from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused
@@ -86,7 +87,7 @@ def start(context: CommandContext, cluster: str | None) -> CommandOutput:
     results_by_step = Runner(context, current).run(stop_and_start.next_start) if current.settings.pause else ()
     results = list(chain.from_iterable(results_by_step))
     # An agent refuses to start data that needs a rewind or a clone. Now that maintenance mode is off, it repairs that data.
-    code = member_operations.exit_code([result for result in results if result.outcome is not RequestOutcome.REFUSED])
+    code = member_operations.exit_code([result for result in results if not _was_not_tried(result)])
     if code is ExitCode.DONE:
         # This waits until the cluster serves again.
         code = outcome.confirm(context, current, [result.member for result in results])
@@ -97,10 +98,16 @@ def start(context: CommandContext, cluster: str | None) -> CommandOutput:
     return output._replace(code=code) if output.code is ExitCode.DONE else output
 
 
+def _was_not_tried(result: MemberResult) -> bool:
+    """Returns whether the agent has declined to start its server. It may do so with the status of a failed start."""
+    has_tried = result.answer in (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING)
+    return result.outcome in (RequestOutcome.REFUSED, RequestOutcome.FAILED) and not has_tried
+
+
 def _unless_started_by_agent(result: MemberResult, cluster: Cluster) -> MemberResult:
     """Returns the result, or a success in place of a refusal if the member's server runs by now."""
     member = cluster.member(result.member)
-    if result.outcome is not RequestOutcome.REFUSED or member is None or member.state != State.RUNNING:
+    if not _was_not_tried(result) or member is None or member.state != State.RUNNING:
         return result
     sentence = f"The server on {result.member} was started by its agent, after maintenance mode had ended."
     return MemberResult(result.member, RequestOutcome.DONE, "started", sentence=sentence)
