@@ -150,7 +150,7 @@ def _caller(rng: random.Random, words: Sequence[str]) -> Caller:
     if trouble == callers.DEADLINE:  # it counts from the start
         for_question = rng.choice((0, 1, 1)) * caller.answers_after
         return replace(caller, trouble=trouble, delay=round(for_question + _moment(rng) + 0.01, 2))
-    step = rng.choice((0, 1, 1, 1, 2, 2, 3, 4))
+    step = rng.choice((0, 1, 1, 1, 1, 2, 2, 3))
     delay = _moment(rng) if step == 0 or rng.random() < (0.2 if trouble in callers.OF_REQUESTS else 0.6) else 0.0
     late_by = rng.choice((2.0, 12.0, 40.0)) if trouble == callers.REQUEST_LATE else 0.0
     return replace(caller, trouble=trouble, step=step, delay=delay, late_by=late_by)

@@ -359,7 +359,7 @@ def advice_in(ran: Ran) -> list[tuple[str, ...]]:
     for line in ran.output.splitlines():
         label, _, hint = line.partition(": ")
         if label == "hint":
-            asks_to_repeat = re.search(r"(^|\. )(Run (it|the( same)? command) again|The same command continues)", hint)
+            asks_to_repeat = re.search(r"(^|\. )(Run the( same)? command again|The same command (continues|restarts))", hint)
             commands += [ran.words] if asks_to_repeat else fixes_in(hint)
     return list(dict.fromkeys(commands))
 

@@ -15,7 +15,7 @@ from tests.sim.record_procedures import Ran, StoppedOnRequest
 def yes_covers_all(record: Record) -> Seen:
     """No server is stopped, and no second primary is made, beyond the announcement to which the operator said yes."""
     for ran in runs.events(record, Ran):
-        if ran.consented_at is None or not ran.announcement.strip():
+        if not ran.announcement.strip() and ran.procedure != "start":  # which asks nothing, because it stops nothing
             continue
         stops = [each for each in runs.events(record, StoppedOnRequest) if each.sender == ran.label]
         excesses = (*_excess_stops(ran, [each for each in stops if _could_know(record, ran, each)]), *_second_primary(ran))
@@ -38,9 +38,10 @@ def _excess_stops(ran: Ran, stops: list[StoppedOnRequest]) -> Iterator[str]:
         yield from (f"stops {each.member} at {each.at:.3f}, while {each.primary} accepts writes" for each in early)
         return
     of_primary = [each for each in stops if each.primary == each.member]
+    names_no_leader = ran.procedure == "drain"  # it announces a switchover of a cluster
     if len(of_primary) > runs.announces_pause(ran.announcement) * len(ran.effects):
         yield f"stops the primary {of_primary[-1].member} at {of_primary[-1].at:.3f}"
-    for name in sorted({each.member for each in stops}):
+    for name in sorted({each.member for each in stops if not (names_no_leader and each in of_primary)}):
         if (count := sum(each.member == name for each in stops)) > runs.announced_stops(ran.announcement, name):
             yield f"stops the server of {name} {count} times"
 
