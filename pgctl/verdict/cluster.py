@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from pgctl.model.event_history.events import EventKind
 from pgctl.model.failover.election import Reason
-from pgctl.model.members.member import slot_name
+from pgctl.model.members.member import State, slot_name
 from pgctl.model.overview import agent_advice, restarts
 from pgctl.model.settings import pair_setting, settings_document
 from pgctl.model.stored.cluster import Cluster
@@ -102,8 +102,18 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             members_by_changes.setdefault(changes or "the parameters are not reported", []).append(member.name)
     if members_by_changes:
         evidence = "; ".join(f"{changes} (on {', '.join(names)})" for changes, names in members_by_changes.items())
-        remedy = restarts.blocker(cluster) or reading.command("restart", "--pending")
-        yield Finding("changed parameters wait for a restart", evidence, remedy)
+        remedy = reading.command("restart", "--pending")
+        if _lacks_standby_to_try_changes(cluster):
+            remedy = f"if a standby runs again, `{remedy}` lets that one try them before the primary"
+        yield Finding("changed parameters wait for a restart", evidence, restarts.blocker(cluster) or remedy)
+
+
+def _lacks_standby_to_try_changes(cluster: Cluster) -> bool:
+    """Returns whether the leader would be skipped even after all running standbys had restarted."""
+    tried = {
+        str(member.name): restarts.testable_changes(member) for member in cluster.members if member.state == State.RUNNING
+    }
+    return restarts.why_untried(cluster, cluster.leader_name or "", serving=tried.keys(), tried=tried) is not None
 
 
 def settings_errors(cluster: Cluster, reading: Reading) -> Iterator[Finding]:

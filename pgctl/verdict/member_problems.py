@@ -229,6 +229,9 @@ def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
         if failure is not None and failure.work == "bootstrap":
             return f"fix what keeps {member.name} from creating the cluster"
     explain = reading.explain_command()
+    if cluster.settings.pause and reading.last_leader in membership.silent_members(cluster):
+        start_agent = agent_advice.how_to_start(cluster, reading.last_leader, reading.answers)
+        return f"{start_agent}. If that host is lost, `{reading.command('resume')}` lets a standby take over"
     if cluster.settings.pause:
         return _how_to_start_in_maintenance(reading)
     if primary := next((answer.name for answer in reading.answers if _is_running_primary(cluster, answer)), None):

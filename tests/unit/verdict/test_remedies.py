@@ -7,7 +7,10 @@ import pytest
 from pgctl.cli.doctor import checks as doctor_checks
 from pgctl.model.failover.election import Blocker, Reason
 from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Status
+from pgctl.model.stored.sync import SyncState
 from pgctl.verdict import blockers, checks, judge
+from pgctl.verdict import cluster as cluster_checks
 from tests.docs import finding_examples
 from tests.unit.agent import site
 from tests.unit.verdict.causes import findings
@@ -45,6 +48,22 @@ def test_a_server_that_is_down_in_maintenance_mode_needs_a_command():
     cluster = site.changed(healthy(), "c", state="stopped")._replace(settings=Settings(pause=True))
     (remedy,) = [finding.remedy for finding in findings(cluster) if finding.member == "c"]
     assert "`pgctl start prod`" in remedy
+
+
+def test_a_stopped_cluster_cannot_be_started_without_the_host_of_its_primary():
+    cluster = site.cluster(
+        "a", "b", leader=None, settings=Settings(pause=True), status=Status(retain_slots=("a",)), sync=SyncState("a")
+    )
+    without_a = site.changed(cluster._replace(members=cluster.members[1:]), "b", state="stopped")
+    remedy = findings(without_a)[0].remedy
+    assert "on the host of a" in remedy and "`pgctl resume prod`" in remedy and "pgctl start" not in remedy
+
+
+@pytest.mark.parametrize(("state", "opening"), [("running", "pgctl restart"), ("stopped", "if a standby runs again")])
+def test_a_pending_restart_of_the_primary_needs_a_standby(state, opening):
+    cluster = site.changed(site.cluster("a", "b", leader="a"), "b", state=state, pending_restart=True)
+    (finding,) = cluster_checks.pending_restarts(site.changed(cluster, "a", pending_restart=True), read(cluster))
+    assert finding.remedy.startswith(opening)
 
 
 def test_explain_is_advised_only_for_an_election_and_never_by_itself():
