@@ -97,6 +97,14 @@ def test_a_point_in_time_recovery_is_one_change(prod):
     assert [row["timeline"] for row in prod.rows("history", "--summary")] == [3]
 
 
+def test_a_failover_during_a_recovery_makes_no_change_of_its_timeline(prod):
+    prod.put("history", [[1, 100, "before 2030-01-01"], [2, 200, "why"], [3, 200, SKIPPED_REASON, FAILOVER.at, "b"]])
+    meanwhile = FAILOVER._replace(at="2030-01-02T00:00:10+00:00", member="c", target="c")
+    told = (meanwhile, FAILOVER._replace(timeline=4, restored_to="2030-01-01"))
+    prod.put("events", {"seen": {"leader": "b"}, "events": [events.to_mapping(each) for each in told]})
+    assert [row["timeline"] for row in prod.rows("history", "--summary")] == [3, 4]
+
+
 def test_edit_config_names_its_user(failed_over):
     failed_over.run("edit-config", "--set", "ttl=77", "--force")
     (change,) = (row for row in failed_over.rows("history", "--events") if row["what"] == "settings")
