@@ -99,7 +99,8 @@ def _members_running_again(seen: Observation, results: Results) -> list[Member]:
 
 
 def _members_not_running(members: Sequence[Member]) -> list[Member]:
-    return [member for member in members if member.state != State.RUNNING]
+    """A server that is starting is left alone. The request would begin its recovery anew, or restart it once it is up."""
+    return [member for member in members if member.state not in (State.RUNNING, State.STARTING)]
 
 
 @dataclass(frozen=True)

@@ -80,6 +80,13 @@ def test_start_waits_for_a_standby_that_is_rewound_after_the_pause(prod, impatie
     assert result.exit_code == code and said in result.stdout, result.stderr
 
 
+def test_start_leaves_a_primary_alone_that_is_still_starting(prod):
+    prod.put("config", {"pause": True})
+    prod.member("a", "primary", state="starting")
+    prod.run("--timeout", "0.3", "start")
+    assert prod.agent("a").changes() == []
+
+
 def test_flush_makes_no_promise_for_a_leader_that_knows_only_scheduled_switchovers(prod):
     prod.put("failover", {"leader": "a", "member": "b"})
     prod.agent("a").answers["DELETE", "/switchover"] = (404, "no switchover is scheduled")
