@@ -53,7 +53,7 @@ def decide(
     lines = (
         *_list_changes(entries, not_begun, has_printed_results=error is None),
         *left_behind,
-        *_advice(entries, announcement.if_unfinished if needs_advice else ""),
+        *_advice(entries, announcement.if_unfinished if needs_advice else "", error),
     )
     return Ending(_exit_code(own_code, error, entries, not_begun), error, lines)
 
@@ -121,6 +121,7 @@ def _left_behind(before: Cluster | None, latest: Cluster | None) -> list[str]:
     return lines
 
 
-def _advice(entries: Sequence[Entry], if_unfinished: str) -> list[str]:
+def _advice(entries: Sequence[Entry], if_unfinished: str, error: PgctlError | None) -> list[str]:
     of_open_changes = [entry.change.advice for entry in entries if OPEN & entry.recipients_by_outcome().keys()]
-    return [f"hint: {advice}" for advice in dict.fromkeys((*of_open_changes, if_unfinished)) if advice]
+    printed = error.hint if error is not None else ""
+    return [f"hint: {advice}" for advice in dict.fromkeys((*of_open_changes, if_unfinished)) if advice not in ("", printed)]

@@ -7,10 +7,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from pgctl.cli.changes import ending
+from pgctl.cli.changes.record import Change, Entry, Outcome, Request
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import schedules
 from pgctl.cli.operations.procedure import TimeUp
 from pgctl.model.reports import api_answers
+from pgctl.primitives.errors import OutcomeUnknown
 from tests.unit.cli.agent_replies import DONE, hand_over
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME
 from tests.unit.cli.troubles import Run, run_command
@@ -150,3 +153,9 @@ def test_a_forced_failover_warns_of_the_wal_that_it_loses(prod, lag):
     prod.agent("a").answers["POST", "/failover"] = hand_over(prod)
     run = run_command(prod, "failover b --force")
     assert run.code == 0 and ("will be lost. At present that is 4 kB" in run.stderr) is bool(lag), run
+
+
+def test_the_hint_of_an_error_is_not_repeated_as_advice():
+    entry = Entry(Change("the end of the drain of a", advice="Look."), [Request("a", Outcome.UNKNOWN)])
+    lines = ending.decide(OutcomeUnknown("a did not answer", hint="Look."), [entry], None, None).lines
+    assert lines == ("requested, and may still happen: the end of the drain of a",)
