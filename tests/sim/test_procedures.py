@@ -101,6 +101,19 @@ def test_a_standby_cluster_is_promoted_and_demoted():
     assert codes(events) == [("promote-cluster", 0), ("demote-cluster", 0)]
 
 
+def test_a_scheduled_restart_says_that_patroni_takes_no_turns():
+    plan = replace(called("pgctl restart", options=("--scheduled", "+4s")), patroni=(("a", "4.1.0"),))
+    ran = next(each for each in play(plan) if isinstance(each, Ran))
+    assert "Patroni waits for no other member, so a" in ran.announcement and "one at a time" not in ran.announcement
+
+
+def test_a_member_that_was_announced_as_skipped_is_not_restarted_when_it_returns():
+    acts = (Act(0.5, "kill agent", "c", 2.0), Act(0.5, "slow stop", "b", 9.0, number=3.0))
+    plan = called("pgctl restart", LEADER, *acts)
+    ran = next(each for each in play(plan) if isinstance(each, Ran))
+    assert "c will be skipped" in ran.announcement and "c was skipped: that was announced" in ran.output
+
+
 def test_a_fleet_is_restarted_and_its_host_is_drained():
     neighbour = replace(busy_plan(), members=procedure_plans.NEIGHBOURS[0], first="l")
     events = play(work(modes.CHANGE_SIZE, modes.PENDING_IN_FLEET, "pgctl drain --host HOST", neighbours=(neighbour,)))

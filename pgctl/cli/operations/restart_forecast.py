@@ -19,6 +19,7 @@ from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.overview.forecast import cautions, of_restart
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -119,10 +120,12 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
     down = {name: f"{name} is unreachable" for name in unreachable} | down
     expected = predict(context, restart, seen, down) if is_dry_run else _build_forecast(restart, seen, unreachable, down)
     scheduled = [member for member in restart.members if member.scheduled_restart and options.scheduled_at and options.force]
+    statuses = ask_status(context, restart.members) if options.scheduled_at else ()
+    expected = _with_members_out_of_turn(expected, restart, statuses)
     all_warnings = (
         *_warnings(restart, down),
         *(f"this replaces the restart of {member.name} that is scheduled" for member in scheduled),
-        *(schedules.clock_warnings(context, ask_status(context, restart.members)) if options.scheduled_at else ()),
+        *schedules.clock_warnings(context, statuses),
     )
     suggestion = () if is_dry_run else _switchover_suggestion(restart, down)
     rest = "The same command restarts the rest." if options.pending else "`pgctl restart MEMBER` restarts a single server."
@@ -137,6 +140,22 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
         ),
         changes=tuple(dict.fromkeys(options.title(restart.before.scope, member.name) for member in restart.members)),
         if_unfinished=rest if len(restart.members) > 1 else "",
+    )
+
+
+def _with_members_out_of_turn(
+    expected: Announcement, restart: RollingRestart, statuses: Sequence[PeerStatus]
+) -> Announcement:
+    """Corrects the first step of a scheduled restart, which promises turns, for the members that run Patroni."""
+    names = [status.name for status in statuses if status.answered and status.patroni]
+    if not names or len(restart.members) == 1:
+        return expected
+    opening = f"Patroni waits for no other member, so {show_list(names)} will restart right{_describe_time(restart.options)}"
+    if restart.before.leader_name in names:
+        opening += ", the leader even with settings that no standby has tried"
+    return expected._replace(
+        steps=(f"{opening}:", *expected.steps[1:]),
+        costs=(*expected.costs, *(Cost(f"a restart of {name} out of turn") for name in names)),
     )
 
 
@@ -184,28 +203,40 @@ def predict(context: CommandContext, restart: RollingRestart, seen: Observation,
     return expected
 
 
+def announced_as_skipped(restart: RollingRestart, seen: Observation) -> frozenset[str]:
+    """Returns the members of which the question says that they will be skipped."""
+    unreachable = {} if restart.options.scheduled_at else unreachable_members(seen)
+    return frozenset(_why_skipped(restart, seen, unreachable))
+
+
+def _why_skipped(restart: RollingRestart, seen: Observation, unready: Mapping[str, str]) -> dict[str, str]:
+    """Returns why members would not be restarted, by name. Those in `unready` would refuse."""
+
+    def assumed_turn(step: Step[Turn]) -> Turn:
+        assert isinstance(step, RestartServer)
+        outcome = RequestOutcome.REFUSED if step.member.name in unready else RequestOutcome.DONE
+        return Turn.of(MemberResult(step.member.name, outcome), restart.before)
+
+    # Only the planned turns are previewed. Whether a standby needs a further one is known only after the leader's restart.
+    turns = procedure.preview(restart.next_step, seen, assumed_turn)[: len(restart.members)]
+    unsuccessful_results = (turn.result for turn in turns if turn.result.outcome not in SUCCESSFUL)
+    return {result.member: f"will be skipped: {result.text}" for result in unsuccessful_results} | dict(unready)
+
+
 def _build_forecast(
     restart: RollingRestart, seen: Observation, unready: Mapping[str, str], down: Mapping[str, str]
 ) -> Announcement:
     """Returns what the procedure would do. Members in `unready` would refuse, and those in `down` confirm no commits."""
     cluster = restart.before
     options = restart.options
-
-    def assumed_turn(step: Step[Turn]) -> Turn:
-        assert isinstance(step, RestartServer)
-        outcome = RequestOutcome.REFUSED if step.member.name in unready else RequestOutcome.DONE
-        return Turn.of(MemberResult(step.member.name, outcome), cluster)
-
-    # Only the planned turns are previewed. Whether a standby needs a further one is known only after the leader's restart.
-    turns = procedure.preview(restart.next_step, seen, assumed_turn)[: len(restart.members)]
-    unsuccessful_results = (turn.result for turn in turns if turn.result.outcome not in SUCCESSFUL)
-    skipped = {result.member: f"will be skipped: {result.text}" for result in unsuccessful_results} | dict(unready)
+    skipped = _why_skipped(restart, seen, unready)
     expected = of_restart(  # the steps and the write downtime
         cluster, restart.members, skipped, _describe_time(options), _describe_conditions(options), moves=options.switchover
     )
     second_restart = "will be restarted once more if a limit such as max_connections is lowered"
     expected = expected._replace(
-        steps=(*expected.steps, *(f"{name} {second_restart}." for name in restart.may_restart_twice))
+        steps=(*expected.steps, *(f"{name} {second_restart}." for name in restart.may_restart_twice)),
+        premises={"the list of skipped members": ", ".join(sorted(skipped))},
     )
     return _with_commits_warning(expected, restart, down)
 

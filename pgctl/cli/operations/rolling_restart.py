@@ -77,6 +77,13 @@ class SpareNewLeader(RestartServer):
         return Turn.skipped(name, "it has become the leader meanwhile. Run the command again")
 
 
+class SkipAsAnnounced(RestartServer):
+    """This step skips a member that could restart by now. The user has agreed to a run without it."""
+
+    def precondition(self, seen: Observation) -> Turn:
+        return Turn.skipped(self.member.name, "that was announced. It could be restarted by now")
+
+
 @dataclass(frozen=True)
 class RollingRestart:
     """This is what the user has agreed to: these `members` have their turns, in the cluster as it was `before`."""
@@ -86,6 +93,8 @@ class RollingRestart:
     options: RestartOptions
     not_streaming: Collection[str]
     """These standbys did not stream before the first turn, so no turn waits for them to stream."""
+    skipped: Collection[str] = ()
+    """The user was told that these members would be skipped."""
 
     @classmethod
     def of(cls, seen: Observation, chosen: Sequence[Member], options: RestartOptions) -> "RollingRestart":
@@ -110,7 +119,15 @@ class RollingRestart:
         if self._has_become_leader(seen, member) and not self._may_still_restart_leader(turns):
             return SpareNewLeader(member, options, turns, later_names)
         step_class = RestartBySwitchover if options.switchover and member.name == seen.keys.leader_name else RestartServer
-        return step_class(member, options, turns, later_names, broken=self.not_streaming)
+        step = step_class(member, options, turns, later_names, broken=self.not_streaming)
+        # While the reason for skipping it lasts, the step itself reports that reason.
+        if (
+            member.name in self.skipped
+            and seen.answer(member.name).answered
+            and not isinstance(step.precondition(seen), Turn)
+        ):
+            return SkipAsAnnounced(member, options, turns, later_names)
+        return step
 
     @property
     def may_restart_twice(self) -> list[str]:

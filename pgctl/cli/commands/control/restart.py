@@ -94,6 +94,7 @@ def _restart_cluster(
     chosen_names = {member.name for member in target.select_members(cluster, names, role)}
     restart_options = replace(restart_options, leader_only=chosen_names <= {cluster.leader_name})
     runner = Runner(context, cluster)
+    asks_nobody = restart_options.force or context.quiet
 
     def propose() -> Proposal[RollingRestart]:
         # A scheduled restart is planned from the DCS alone. For an immediate one the members are asked for their status.
@@ -103,14 +104,16 @@ def _restart_cluster(
             return Proposal(Announcement("restart"), plan)
         if dry_run:
             permission.check(context, plan.members, schema.RESTART)
-        return Proposal(restart_forecast.announce(context, plan, runner.seen, is_dry_run=dry_run), plan)
+        announcement = restart_forecast.announce(context, plan, runner.seen, is_dry_run=dry_run)
+        skipped = () if asks_nobody else restart_forecast.announced_as_skipped(plan, runner.seen)
+        return Proposal(announcement, replace(plan, skipped=skipped))
 
     if dry_run:
         announcement, plan = propose()
         if plan.members:
             return consent.dry_run(cluster.scope, announcement)
     else:
-        plan = consent.obtain(context, propose, force=restart_options.force or context.quiet)
+        plan = consent.obtain(context, propose, force=asks_nobody)
     if plan.members:
         return _restart_members(context, plan, runner)
     _report_nothing_to_restart(context, cluster, role, pending=restart_options.pending)
