@@ -97,6 +97,8 @@ _VIOLATING_EVENTS = (
     (procedures.COSTS, ran("restart --pending", cost=Cost(interruptions=1), before=B_UNAWARE)),
     (procedures.COSTS, ran("restart --pending", changed(SOUND, "c", starts=2), before=B_UNAWARE)),
     (procedures.TRUE, ran("restart b", cost=Cost(lost_commits=1), **SAID_YES)),
+    (procedures.COSTS, ran("recover", SOUND, Cost(destroyed_commits=1), announcement="Today's data is kept on a")),
+    (consent.COVERED, STOPS_B, ran("start")),
     (procedures.TRUE, ran("restart b", dry_run_requests=(TO_B,))),
     (procedures.TRUE, ran("restart b --scheduled +1h", requests=(TO_B,))),
     (procedures.TRUE, ran("pause --wait")),

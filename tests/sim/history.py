@@ -18,7 +18,7 @@ from tests.sim.modes import Mode
 from tests.sim.node import SOUND, Mutation, Node
 from tests.sim.patroni_member import Patroni
 from tests.sim.reachability import Reachability
-from tests.sim.record import End, FailsafeSet, FinalServer, KeySet, Record, RequestSet, SyncSet, WritesBegan
+from tests.sim.record import End, FailsafeSet, FinalServer, KeySet, Record, RequestSent, RequestSet, SyncSet, WritesBegan
 from tests.sim.record_agents import ConfigSet, InitializeSet
 from tests.sim.remote_model import Remote
 from tests.sim.status_model import Questioner
@@ -146,6 +146,7 @@ class Watchers:
     def __init__(self, world: World, nodes: dict[str, Node]) -> None:
         self._world, self._nodes = world, nodes
         self._holder: tuple[str, Revision] | None = None
+        self._is_promoted = False
         world.shared_store.listeners.append(self._changed)
 
     def _changed(self, keys: frozenset[str]) -> None:
@@ -209,6 +210,10 @@ class Watchers:
 
     def _configured(self) -> None:
         shared_store = self._world.shared_store
+        is_standby_cluster = stored.read_settings(shared_store).standby_cluster is not None
+        if is_standby_cluster and self._is_promoted:
+            self._world.note(RequestSent(self._world.now, "demote cluster", "", self._world.now, order=True))
+        self._is_promoted = not is_standby_cluster
         self._world.note(ConfigSet(self._world.now, stored.paused(shared_store), stored.strict(shared_store)))
 
     def _request_changed(self) -> None:

@@ -31,6 +31,8 @@ from tests.sim.scheduler import Event
 
 ONE_WAY = (0.001, 0.02)
 """Seconds that a message takes."""
+BREAKS_AFTER = 30.0
+"""Seconds until a connection breaks whose `Fate` is to lose something. To wait out a restart's timeout would be slow."""
 OPERATOR = "operator"
 """The name of the operator's host, which no fault cuts off."""
 
@@ -126,7 +128,8 @@ class Http:
         way += self._fate.late_by
         if way < math.inf:
             agent.process.spawn("rest", serve)
-        if not answered.wait(timeout):
+        is_lost = self._fate.loses_answer or way == math.inf
+        if not answered.wait(min(timeout, BREAKS_AFTER) if is_lost else timeout):
             raise NoReply("no answer in time")
         return responses[0]
 

@@ -66,6 +66,8 @@ class Cost(NamedTuple):
     """For so many seconds no server accepted writes, and none was being stopped, started or promoted."""
     lost_commits: int = 0
     """So many acknowledged commits have vanished from the primary's WAL."""
+    destroyed_commits: int = 0
+    """So many of those are on no member's disk any more."""
     disturbed: frozenset[str] = frozenset()
     """These members received WAL at the beginning, and at some moment did not."""
     leaders: frozenset[str] = frozenset()

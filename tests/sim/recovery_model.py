@@ -19,6 +19,7 @@ from pgctl.backup.rules.served import Goal
 from pgctl.model.server import permissions
 from pgctl.model.server.outside_links import Links
 from pgctl.model.server.permissions import Permission, Removal
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.server.server_state import ServerState
 from pgctl.primitives.errors import NotBegun, ServerError
 from tests.sim.local_server import LocalServer, nothing
@@ -39,7 +40,7 @@ class Restore(NamedTuple):
 
 
 class RecoverableServer(LocalServer):
-    """It also reports that its data are those of a recovery target."""
+    """It also knows whether its data are those of a recovery target, or those from before a recovery."""
 
     restore: Restore
     """What the job that has this copy of the server has restored."""
@@ -52,8 +53,22 @@ class RecoverableServer(LocalServer):
 
     def probe(self, budget: float) -> ServerState:
         state = super().probe(budget)
+        if self._own_data in self.world.data_to_keep:
+            state = replace(state, can_rewind=False)
         target = target_of(self.node)
         return replace(state, restored_to=target) if target else state
+
+    def keep_data(self) -> None:
+        self.world.data_to_keep.add(self._own_data)
+
+    def start(self, conf: ServerConfig, **options: Any) -> None:
+        if not conf.standby:
+            self.world.data_to_keep.discard(self._own_data)
+        super().start(conf, **options)
+
+    @property
+    def _own_data(self) -> tuple[str, int]:
+        return self.node.name, self.node.server.timeline
 
 
 def target_of(node: Any) -> str:

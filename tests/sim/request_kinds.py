@@ -24,8 +24,8 @@ _BY_REQUEST = {
     "POST /recover": modes.RECOVER,
     f"DELETE {schema.SWITCHOVER}": modes.WITHDRAWAL,
 }
-_BY_COMMAND = {"promote-cluster": modes.TURNS[0], "demote-cluster": modes.TURNS[1], "pause": "pause"}
-"""Every request of these commands is that order."""
+_BY_COMMAND = {"promote-cluster": modes.TURNS[0], "pause": "pause"}
+"""Every request of these commands is that order. A demotion counts only once it is stored (`history.Watchers`)."""
 
 
 def may_change_something(method: str, path: str, body: Mapping[str, object]) -> bool:

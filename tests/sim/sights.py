@@ -170,11 +170,14 @@ class Meter:
         primary = _primary(world)
         own = ((at, number) for at, number, member in acknowledged if member != REMOTE)
         to_keep = {number for at, number in own if at >= self._began or number in self._former_wal}
+        lost = to_keep.difference(primary.wal) if primary else set()
+        logs = (log for server in world.servers.values() for log in (server.wal, *server.kept_logs))
         cost = Cost(
             interruptions=sum(isinstance(each, WritesEnded) and each.at >= self._began for each in world.record.events),
             longest_gap=max(until - since for since, until in gaps),
             needless_downtime=self._needless_downtime,
-            lost_commits=len(to_keep.difference(primary.wal)) if primary else 0,
+            lost_commits=len(lost),
+            destroyed_commits=len(lost.difference(*logs)),
             disturbed=frozenset(self._disturbed),
             leaders=frozenset(self._leaders),
         )

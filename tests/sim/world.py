@@ -52,6 +52,8 @@ class World:
     """Those that the archive holds, and no member has opened."""
     recovery_targets: dict[tuple[str, int], str] = field(default_factory=dict)
     """By member and timeline, the target of the point-in-time recovery that has begun it (`recovery_model`)."""
+    data_to_keep: set[tuple[str, int]] = field(default_factory=set)
+    """By member and timeline, the data that a leader has marked before it handed over to recovered ones."""
     voters: tuple[str, ...] = ()
     """The hosts on which the DCS runs; empty if it has hosts of its own."""
     witness_lost: bool = False

@@ -38,10 +38,10 @@ def _excess_stops(ran: Ran, stops: list[StoppedOnRequest]) -> Iterator[str]:
         yield from (f"stops {each.member} at {each.at:.3f}, while {each.primary} accepts writes" for each in early)
         return
     of_primary = [each for each in stops if each.primary == each.member]
-    names_no_leader = ran.procedure == "drain"  # it announces a switchover of a cluster
+    is_for_any_leader = ran.procedure in ("drain", "recover")  # their cost is the same, whoever leads by then
     if len(of_primary) > runs.announces_pause(ran.announcement) * len(ran.effects):
         yield f"stops the primary {of_primary[-1].member} at {of_primary[-1].at:.3f}"
-    for name in sorted({each.member for each in stops if not (names_no_leader and each in of_primary)}):
+    for name in sorted({each.member for each in stops if not (is_for_any_leader and each in of_primary)}):
         if (count := sum(each.member == name for each in stops)) > runs.announced_stops(ran.announcement, name):
             yield f"stops the server of {name} {count} times"
 

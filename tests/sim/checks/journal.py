@@ -35,7 +35,7 @@ PLAIN_FAULTS = {
 """A fault of the leader → what the history must name in the end, if nothing else has happened."""
 STANDSTILLS = frozenset({"freeze agent", "freeze guards", "freeze machine"})
 JOBS = {
-    "start": ("StartPrimary", "StartStandby"),
+    "start": ("StartPrimary", "StartStandby", "Restart"),  # the last one in maintenance mode
     "restart": ("Restart",),
     "clone": ("Clone",),
     "rewind": ("Rewind",),

@@ -62,6 +62,8 @@ def _excesses(ran: Ran, effect: Effect) -> Iterator[str]:
         return
     if cost.lost_commits and not runs.announces_loss(announced):
         yield f"{cost.lost_commits} commits were lost after this announcement: {announced}"
+    if cost.destroyed_commits and "Today's data is kept" in announced:
+        yield f"{cost.destroyed_commits} commits are kept nowhere after this announcement: {announced}"
     if ran.dry_run_code and not announced:  # it was refused, and has become possible since
         return
     may_pause = runs.announces_pause(announced)
@@ -74,6 +76,8 @@ def _excesses(ran: Ran, effect: Effect) -> Iterator[str]:
     for name, member in before.members.items():
         is_turned_back = ran.procedure == "recover" and "All others follow it" in announced
         allowed = runs.announced_stops(announced, name) + is_turned_back
+        if ran.procedure == "drain" and name == before.leader:  # its question names the cluster, and not the leader
+            allowed = runs.announces_new_leader(announced)
         if (starts := after.members[name].starts - member.starts) > allowed and ran.procedure != "demote-cluster":
             yield f"the server of {name} was started {starts} times after this announcement: {announced}"
 
@@ -107,6 +111,9 @@ def primary_is_not_first(record: Record) -> Seen:
         if not senders or any(tried.member in ran.words or ran.procedure == "start" for ran in senders):
             continue
         ran = senders[0]
+        said = (ran.announcement, *(each.announced for each in ran.effects.values()))
+        if "the leader even with settings that no standby has tried" in " ".join(said):
+            continue  # the operator has accepted that for a restart that Patroni schedules
         if "--pending" in ran.words and "=" not in tried.change:
             continue  # it may restart no standby for binaries alone
         faults = runs.faults(record, ran.began, tried.at)
