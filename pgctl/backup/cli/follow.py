@@ -251,6 +251,9 @@ def hand_over(context: CommandContext, cluster: Cluster, recovery: Recovery) -> 
     result = runner.take(_HandOver(request, operations.HAND_OVER, recovery=recovery))
     if result.code is ExitCode.UNKNOWN:
         raise OutcomeUnknown(f"it is not known whether {name} becomes the leader", detail=result.detail)
+    if result.result == "elsewhere":  # the usual advice could turn the cluster back a second time
+        hint = "`pgctl history --summary` shows whether the cluster continues from the recovered data."
+        raise PgctlError(f"{name} is not the leader", detail=result.detail, hint=hint)
     if result.code is not ExitCode.DONE:
         raise PgctlError(f"{name} is not the leader: {result.result}", detail=result.detail)
     context.print_message(f"{name} is the leader, and accepts writes.")

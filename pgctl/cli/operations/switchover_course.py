@@ -128,6 +128,10 @@ def follow(request: FailoverRequest, seen: Observation, sent: SentRequest) -> Wa
     before = sent.keys
     if phases.is_promoted(before, seen.keys):
         return _after_promotion(request, seen, sent)
+    if _REJOIN in seen.waits and seen.keys.leader_name == before.leader_name:  # as by a colleague's switchover
+        promoted = (seen.since(_REJOIN).reading.cluster or seen.keys).leader_name
+        detail = f"{promoted} was promoted, but {before.leader_name} is the leader again"
+        return SwitchoverResult(ExitCode.FAILED, "elsewhere", detail, before.leader_name)
     if _is_given_up(seen.keys, sent):
         return _await_failure_reason(seen, sent)
     has_no_trace = seen.keys.revision("failover") == before.revision("failover") and seen.keys.leader == before.leader

@@ -66,6 +66,17 @@ def test_another_node_than_asked_for_is_no_success(prod: FakeCluster) -> None:
     assert "c was promoted instead of b" in result.stderr
 
 
+def test_a_promotion_that_a_colleague_takes_back_is_not_denied(prod: FakeCluster, while_waiting) -> None:
+    def lead(name: str, timeline: int) -> None:
+        prod.member(name, "primary", timeline)
+        prod.put("leader", name)
+
+    prod.agent("a").answers["POST", "/switchover"] = (503, "Switchover status unknown after 20 seconds")
+    while_waiting(lambda: lead("b", 4), lambda: lead("a", 5))
+    result = prod.run("switchover", "--candidate", "b", "--force")
+    assert result.exit_code == 1 and "b was promoted, but a is the leader again" in result.stderr
+
+
 def test_every_objection_is_named_and_nothing_is_ordered(prod: FakeCluster) -> None:
     prod.agent("a").answers["POST", "/switchover"] = (200, "")
     result = prod.run("switchover", "--leader", "x", "--candidate", "y", "--force")
