@@ -95,10 +95,15 @@ def test_a_recovery_turns_the_cluster_back(members):
     assert ran.code == 0 and ran.effects["sim"].cost.lost_commits
 
 
-def test_a_standby_cluster_is_promoted_and_demoted():
-    acts = (Act(1, modes.REMOTE_STOPS, LEADER, 6.0), Act(2, modes.PROMOTE_CLUSTER, LEADER, 24.0))
+def test_a_standby_cluster_is_promoted_and_demoted_twice():
+    """The second promotion continues the remote primary's WAL, and not that of its own clean shutdown."""
+    acts = (
+        Act(1, modes.REMOTE_STOPS, LEADER, 4.0),
+        Act(2, modes.PROMOTE_CLUSTER, LEADER, 16.0),
+        Act(3, modes.PROMOTE_CLUSTER, LEADER, 2.0, caller=Caller(("--force",))),
+    )
     events = play(busy_plan(*acts, first="a", after=0.0, mode=Mode.STANDBY, beside=()))
-    assert codes(events) == [("promote-cluster", 0), ("demote-cluster", 0)]
+    assert codes(events) == [("promote-cluster", 0), ("demote-cluster", 0)] * 2
 
 
 def test_a_scheduled_restart_says_that_patroni_takes_no_turns():

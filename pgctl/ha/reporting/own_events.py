@@ -369,6 +369,11 @@ def _continues_own_wal(view: View) -> bool:
     timeline = view.recall(OwnEvents).shutdown_timeline
     if timeline is None or not was_read(view) or own_data.has_lost_own_wal(view):
         return False
+    if view.server.timeline not in (
+        None,
+        timeline,
+    ):  # it has followed a remote primary since, which `/history` need not show
+        return False
     has_reported_wal = (view.server.lsn or 0) >= view.cluster.status.optime
     return has_reported_wal and all(promoted_to <= timeline for _, promoted_to in view.cluster.history.promotions)
 
