@@ -66,6 +66,13 @@ class RecoverableServer(LocalServer):
             self.world.data_to_keep.discard(self._own_data)
         super().start(conf, **options)
 
+    def promote(self, **options: Any) -> int:
+        if target := target_of(self.node):  # the operator has given up what was written since, also on this member
+            since = _instant(self.world, datetime.fromisoformat(target))
+            later = frozenset(number for number, (at, _) in self.world.record.commits.items() if at > since)
+            self.world.note(LastCopyRemoved(self.world.now, self.node.name, later))
+        return super().promote(**options)
+
     @property
     def _own_data(self) -> tuple[str, int]:
         return self.node.name, self.node.server.timeline
@@ -74,6 +81,10 @@ class RecoverableServer(LocalServer):
 def target_of(node: Any) -> str:
     """Returns the recovery target of the member's data, or "". A promotion or a clone ends that, as it ends the timeline."""
     return node.world.recovery_targets.get((node.name, node.server.timeline), "")
+
+
+def _instant(world: Any, moment: datetime) -> float:
+    return moment.timestamp() - round(world.clock.wall() - world.now)
 
 
 def _backup(server: LocalServer) -> Backup:
@@ -91,7 +102,7 @@ def _prepare(server: LocalServer, goal: Goal, _source: str = ARCHIVE) -> Restore
     world.catch_up()
     latest = next(each for each in reversed(world.record.events) if isinstance(each, WritesBegan))
     primary = world.servers[latest.member]
-    target = goal.to.timestamp() - world.clock.wall() + world.now
+    target = _instant(world, goal.to)
     written = world.record.commits
     commits = [(place, written[each][0]) for place, each in enumerate(primary.wal) if each in written]
     archived_until = commits[-1][1] - (0.0 if primary.writable else UNARCHIVED) if commits else 0.0
