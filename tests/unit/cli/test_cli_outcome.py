@@ -73,7 +73,7 @@ def test_start_is_no_success_while_the_primary_is_down(prod, impatient):
 def test_start_waits_for_a_standby_that_is_rewound_after_the_pause(prod, impatient, while_waiting, is_repaired, code, said):
     prod.put("config", {"pause": True})
     prod.member("b", state="stopped", replication_state=None, pause=True)
-    prod.agent("b").answers["POST", "/restart"] = (409, "its data has diverged from the leader's")
+    prod.agent("b").answers["POST", "/restart"] = (503, "its data has diverged from the leader's")
     prod.agent("a").answers["PATCH", "/config"] = lambda _: (prod.put("config", {}), (200, {}))[1]
     while_waiting(lambda: prod.member("b") if is_repaired else prod.member("b", state="stopped", replication_state=None))
     result = prod.run("start")
