@@ -53,6 +53,8 @@ def beside_faults(seed: int, plan: Plan) -> Plan:
         at = max(1.0, other.at + rng.choice((0.0, other.lasts)) + rng.uniform(-8, 3))
         *reason, act = work(rng, plan, at)
         acts += (*reason, replace(act, other=modes.BY_COLLEAGUE) if number and not act.other else act)
+    if any(act.kind == modes.EMPTIED for act in acts):  # the operator could not take the value back in an empty DCS
+        acts = [replace(act, kind=modes.CHANGE_SIZE) if act.kind == modes.SET_UNUSABLE else act for act in acts]
     return with_patroni(rng, replace(plan, acts=tuple(sorted(acts, key=lambda act: act.at))))
 
 

@@ -141,10 +141,10 @@ OF_STATUS = (
 )
 
 
-def questioned(*said: Said) -> Record:
+def questioned(*said: Said, **others: MemberTruth) -> Record:
     """The commands say that of a sound cluster, in which a is the primary."""
     primary = MemberTruth(Phase.PRIMARY, streams=False, commits=True, has_lock=True, had_lock_last=True)
-    truth = Truth({"a": {primary: 0.0}, "b": {MemberTruth(): 0.0}})
+    truth = Truth({"a": {primary: 0.0}, "b": {MemberTruth(): 0.0}, **{name: {each: 0.0} for name, each in others.items()}})
     return record(*A_LEADS, Questioned(4.0, Place("a"), said, said[0], truth))
 
 
@@ -153,6 +153,7 @@ OF_STATEMENTS = (
     (statements.TRUE, questioned(Said(STATUS, rows=(Row("b", "Last Leader", "streaming"),)))),
     (statements.CONSISTENT, questioned(Said(STATUS, level="unknown"), Said(CHECK))),
     (statements.DEFINITE, questioned(Said(STATUS, level="unknown"))),
+    (statements.DEFINITE, questioned(Said(STATUS, level="unknown"), c=MemberTruth(is_drained=True))),
 )
 COUNTEREXAMPLES = counterexamples()
 

@@ -108,7 +108,7 @@ def primary_is_not_first(record: Record) -> Seen:
             for ran in runs.events(record, Ran)
             if any(name == tried.member and tried.at - LINGERS < at <= tried.at for at, name in ran.restart_requests)
         ]
-        if not senders or any(tried.member in ran.words or ran.procedure == "start" for ran in senders):
+        if not senders or any(_names_leader(ran, tried.member) or ran.procedure == "start" for ran in senders):
             continue
         ran = senders[0]
         said = (ran.announcement, *(each.announced for each in ran.effects.values()))
@@ -131,6 +131,11 @@ def primary_is_not_first(record: Record) -> Seen:
         elif witnesses := sorted((failed | able) - struck):
             what = "has failed with it" if witnesses[0] in failed else "could have tried it"
             yield f"{ran} restarts the leader {tried.member} with {tried.change}, and {witnesses[0]} {what}"
+
+
+def _names_leader(ran: Ran, leader: str) -> bool:
+    """Returns whether the command line names the leader, or its role."""
+    return not {leader, "leader", "primary", "standby-leader"}.isdisjoint(ran.words)
 
 
 def _could_try(member: MemberSight, change: str) -> bool:

@@ -300,7 +300,9 @@ def _drained(truth: Truth) -> set[str]:
 
 def _reports_drain(text: str, asked: Questioned) -> bool:
     """Returns whether the text reports the drain of a member that is marked so. The operator forgets some on purpose."""
-    return any(re.search(rf"\b{name} is (still|marked as) drained", text) for name in _drained(asked.truth))
+    return any(
+        re.search(rf"\b{name} is (still|marked as) drained|the drain of {name}\b", text) for name in _drained(asked.truth)
+    )
 
 
 def _doubts(asked: Questioned, record: Record) -> Iterator[str]:
@@ -310,7 +312,8 @@ def _doubts(asked: Questioned, record: Record) -> Iterator[str]:
 
 
 def _doubts_in(said: Said, asked: Questioned, record: Record) -> Iterator[str]:
-    needs_every_host = said.command == MAY_REBOOT and Mode.STRICT in record.modes
+    may_lack_voter = bool(_drained(asked.truth) & asked.truth.etcd.keys() - {asked.place.host})  # its host may go down
+    needs_every_host = said.command == MAY_REBOOT and (Mode.STRICT in record.modes or may_lack_voter)
 
     def has_true_finding(text: str) -> bool:
         return _reports_lost_slot(text, asked, record) or _reports_drain(text, asked)
