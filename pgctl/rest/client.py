@@ -74,6 +74,8 @@ class ApiCall:
     cluster: ClusterId = ClusterId()
     """The agent must be the member `name` of this cluster. It is empty for an address that stands for no member."""
     may_change_something: bool = False
+    is_question: bool = False
+    """The call is for an operation that changes nothing, so it is sent again if its connection breaks."""
     premises: Premises | None = None
     """What the agent is to check before it acts."""
 
@@ -86,7 +88,8 @@ class ApiCall:
     @classmethod
     def for_operation(cls, member: Member, operation: Operation[Q, Any], request: Q) -> "ApiCall":
         call = cls.for_path(member, operation.method, operation.path, operation.write_request(request))
-        return replace(call, may_change_something=operation.may_change_something(request))
+        may_change_something = operation.may_change_something(request)
+        return replace(call, may_change_something=may_change_something, is_question=not may_change_something)
 
     @property
     def asks_for_status(self) -> bool:
@@ -446,8 +449,9 @@ class MemberClient:
             )
         except NoReply as error:
             # A reused connection may be dead, as after a reboot of the member. So a poll is repeated once, on a new one.
-            if call.is_poll and self._clock.now() < deadline:
-                return self._send(replace(call, is_poll=False), deadline, login)
+            # So is a question, or one broken connection would undo the user's answer and all the checks before it.
+            if (call.is_poll or call.is_question) and self._clock.now() < deadline:
+                return self._send(replace(call, is_poll=False, is_question=False), deadline, login)
             return CallResult(call, problem=str(error), unknown=call.method != "GET")
         return CallResult(call, response)
 

@@ -13,6 +13,8 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import schedules
 from pgctl.cli.operations.procedure import TimeUp
 from pgctl.model.reports import api_answers
+from pgctl.primitives.errors import NoReply
+from pgctl.primitives.net import Http
 from pgctl.primitives.errors import OutcomeUnknown
 from tests.unit.cli.agent_replies import DONE, hand_over
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME
@@ -159,3 +161,19 @@ def test_the_hint_of_an_error_is_not_repeated_as_advice():
     entry = Entry(Change("the end of the drain of a", advice="Look."), [Request("a", Outcome.UNKNOWN)])
     lines = ending.decide(OutcomeUnknown("a did not answer", hint="Look."), [entry], None, None).lines
     assert lines == ("requested, and may still happen: the end of the drain of a",)
+
+
+@pytest.mark.parametrize(("path", "times_sent"), [("/reinitialize-check", 2), ("/reinitialize", 1)])
+def test_only_a_question_is_sent_again_after_its_connection_has_broken(prod, monkeypatch, path, times_sent):
+    sent = []
+    request = Http.request
+
+    def break_connection(http, method, url, **options):
+        if not url.endswith(path):
+            return request(http, method, url, **options)
+        sent.append(url)
+        raise NoReply("the connection broke")
+
+    monkeypatch.setattr(Http, "request", break_connection)
+    prod.run("reinit", "b", "--yes")
+    assert len(sent) == times_sent
