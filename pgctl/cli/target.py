@@ -11,7 +11,7 @@ from pgctl.model.members.member import Member, Role
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
-from pgctl.primitives.errors import PgctlError, UsageError
+from pgctl.primitives.errors import PgctlError, StoreUnreachable, UsageError
 from pgctl.primitives.spelling import did_you_mean
 
 _Server = tuple[str, str, int]
@@ -83,6 +83,10 @@ def _is_member_name(context: CommandContext, word: str) -> bool:
         if word not in known_members:
             raise _unknown_word_error(word, configured_scope, known_members, error) from None
         return True
+    except StoreUnreachable as error:  # a login that is confined to its own cluster cannot mean another one
+        if error.is_denial and word in member_names(context.read_cluster(configured_scope)):
+            return True
+        raise
     return False
 
 

@@ -6,6 +6,8 @@ import click
 import pytest
 
 from pgctl.cli.command_table import all_commands, load_command
+from pgctl.cli.context import CommandContext
+from pgctl.primitives.errors import StoreUnreachable
 from tests.unit.cli.fake_cluster import BUDGET
 
 
@@ -53,3 +55,18 @@ def test_an_option_in_seconds_takes_units(prod):
     refused = prod.run("--timeout", "soon", "list")
     assert refused.exit_code == 2 and '"soon" is not a duration' in refused.stderr
     assert prod.run("--timeout", "0m", "list").exit_code == 2
+
+
+@pytest.mark.parametrize(("word", "is_denial", "code"), [("b", True, 0), ("shop", True, 4), ("b", False, 4)])
+def test_a_login_that_may_read_only_its_own_cluster_can_name_a_member(prod, monkeypatch, word, is_denial, code):
+    read_keys = CommandContext.read_keys
+    error = StoreUnreachable("the DCS refused the request")
+    error.is_denial = is_denial
+
+    def read_own_keys(context, name=None, **options):
+        if name not in (None, "prod"):
+            raise error
+        return read_keys(context, name, **options)
+
+    monkeypatch.setattr(CommandContext, "read_keys", read_own_keys)
+    assert prod.run("dsn", word).exit_code == code
