@@ -71,9 +71,11 @@ def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:
     return [host.name for host in hosts if host.problem and cluster.member(host.name) is None]
 
 
-def _warnings(restart: RollingRestart, down: Mapping[str, str]) -> tuple[str, ...]:
+def _warnings(restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> tuple[str, ...]:
     """Returns the warnings about members that are down, and about a scheduled switchover that would be replaced."""
-    return (*_down_member_warnings(restart.before, restart.members, down), *_switchover_cautions(restart))
+    skipped = announced_as_skipped(restart, seen)
+    restarted = [member for member in restart.members if member.name not in skipped]
+    return (*_down_member_warnings(restart.before, restarted, down), *_switchover_cautions(restart))
 
 
 def _switchover_cautions(restart: RollingRestart) -> tuple[str, ...]:
@@ -123,7 +125,7 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
     statuses = ask_status(context, restart.members) if options.scheduled_at else ()
     expected = _with_members_out_of_turn(expected, restart, statuses)
     all_warnings = (
-        *_warnings(restart, down),
+        *_warnings(restart, seen, down),
         *(f"this replaces the restart of {member.name} that is scheduled" for member in scheduled),
         *schedules.clock_warnings(context, statuses),
     )

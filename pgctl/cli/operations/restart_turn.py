@@ -130,6 +130,8 @@ class Turn(NamedTuple):
         """Returns the turn that ends with this result. `before` is the cluster as it was before the request."""
         if result.answer is ApiAnswer.WITHDRAWN:
             return cls(result, why_stop=f"the restart of {result.member} was withdrawn")
+        if result.outcome is RequestOutcome.UNKNOWN:
+            return cls(result, why_stop=f"it is not known whether the server on {result.member} runs")
         if may_have_left_server_down(result):
             return cls(result, why_stop=f"{result.member} did not come up as configured")
         member = before.member(result.member) if before else None
@@ -205,7 +207,7 @@ class RestartServer(Step[Turn]):
         return member_operations.settled_outcome(result.result)
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
-        return self.member.name, "restart"
+        return () if seen.answer(self.member.name).patroni else (self.member.name, "restart")
 
     # --- the precondition ---
 
@@ -231,7 +233,26 @@ class RestartServer(Step[Turn]):
             return Turn.skipped(name, "it is being cloned, and starts with the present settings afterwards")
         if self.options.pending and self.options.insist and not member.pending_restart:
             return Turn.not_needed(name)
-        return self._skip_primary_if_untried(seen, member) or self._await_lowered_limits(seen, member)
+        return (
+            self._skip_primary_if_untried(seen, member)
+            or self._await_clone(seen)
+            or self._await_lowered_limits(seen, member)
+        )
+
+    def _await_clone(self, seen: Observation) -> Wait | Turn | None:
+        """Spares a server from which a member is being cloned. With --pending it first waits for the end of the clone.
+
+        pgctl's agent refuses such a restart too, but Patroni does not, and nobody refuses a switchover for that.
+        """
+        name = self.member.name
+        clone = restarts.clone_in_progress(current_cluster(seen), name, seen.answer(name).report.replication or ())
+        if clone is None:
+            return None
+        skipped = Turn.skipped(name, f"its restart would end {clone}")
+        if not self.options.pending:
+            return skipped
+        patience = self.options.longest_restart(seen.keys)
+        return seen.wait("clone", f"{clone} is under way", patience, notes={name: f"waiting for {clone}"}).or_else(skipped)
 
     def _await_restarted_standbys(self, seen: Observation) -> Wait | str | None:
         """Waits until the members that have restarted stream again, so that no two are out of service at once."""

@@ -13,7 +13,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from pgctl.cli.changes.record import Outcome
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.operations import member_operations
@@ -126,7 +126,7 @@ class Runner:
         if change is not None:
             context.outbox.begin(change)
             context.print_status(f"waiting for {change.title}")
-        self._advise_withdrawal(step, request=None)
+        self._advise_withdrawal(step, change, request=None)
         sent_at = context.clock.now()
         answers_or_call = step.send(context, self.seen)
         answers = () if isinstance(answers_or_call, PendingCall) else answers_or_call
@@ -141,7 +141,7 @@ class Runner:
             return step.sources(self.seen, request)
 
         def check_end(seen: Observation) -> Wait | Again | R:
-            self._advise_withdrawal(step, request)
+            self._advise_withdrawal(step, change, request)
             return step.end(seen, request)
 
         condition = self._with_phases(check_end, lambda seen: step.phases(seen, request), sent_at, set())
@@ -243,13 +243,13 @@ class Runner:
     def _wall_time(self) -> datetime:
         return datetime.fromtimestamp(self._context.clock.wall(), UTC)
 
-    def _advise_withdrawal(self, step: Step[R], request: SentRequest | None) -> None:
+    def _advise_withdrawal(self, step: Step[R], change: Change | None, request: SentRequest | None) -> None:
         """Tells the outbox how the step's request can still be withdrawn, or else followed."""
         scope = self.seen.keys.scope
         if flush_arguments := step.withdrawal(self.seen, request):
             flush = shlex.join(("pgctl", "flush", scope, *flush_arguments))
             self._context.outbox.advise(f"Until the server begins to stop, `{flush}` withdraws it.")
-        elif step.withdrawal(self.seen, None):  # it is too late by now
+        elif change is not None and not change.advice:
             self._context.outbox.advise(f"`{shlex.join(('pgctl', 'status', scope))}` shows how it proceeds.")
 
 

@@ -26,6 +26,7 @@ from pgctl.cli.output import times
 from pgctl.dcs.store import Rejected
 from pgctl.model.failover import election, failover_checks
 from pgctl.model.members.member import Member, Role, State
+from pgctl.model.overview import forecast
 from pgctl.model.reports import api_answers
 from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
 from pgctl.model.stored import membership
@@ -211,6 +212,9 @@ class Switchover(Step[SwitchoverResult]):
         return course.phase_sentences(seen, request) if self._immediate_result(seen, request) is None else {}
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
+        keys, reading = (seen.keys, seen.reading) if request is None else (request.keys, request.before)
+        if self.request.scheduled_at is None and forecast.leader_runs_patroni(keys, reading.answer_by_name):
+            return ()
         # `pgctl flush CLUSTER switchover` is offered until the promotion is seen.
         return () if request is not None and phases.is_promoted(request.keys, seen.keys) else ("switchover",)
 

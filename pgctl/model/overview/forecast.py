@@ -11,7 +11,7 @@ from pgctl.model.failover import election, holdups, promotion_losses, sync_candi
 from pgctl.model.failover.election import Assume, Election
 from pgctl.model.failover.promotion_losses import Kind, Wal
 from pgctl.model.members.member import Member
-from pgctl.model.overview import pictures
+from pgctl.model.overview import pictures, restarts
 from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait, leader_premise
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import WalLag
@@ -60,7 +60,7 @@ def of_switchover(
     if request.scheduled_at:
         steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *steps)
     lost = _losses_besides_commits(cluster, request, statuses)
-    warnings = cautions(cluster, request)
+    warnings = (*cautions(cluster, request), *_leader_cautions(cluster, request, statuses))
     costs = (
         *(Cost(f"the promotion of {status.name}") for status in _candidates(cluster, request, statuses)),
         *(Cost(f"the loss of {what}") for what in lost),
@@ -93,7 +93,27 @@ def leader_runs_patroni(cluster: Cluster, statuses: Mapping[str, PeerStatus]) ->
     return leader is not None and leader.answered and leader.patroni
 
 
+def silent_leader(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str | None:
+    """Returns the leader's name if it was asked and has not answered. A lost host keeps the leader lock for up to a ttl."""
+    leader = statuses.get(cluster.leader_name or "")
+    is_silent = leader is not None and not (leader.answered or leader.refused or leader.access_problem)
+    return cluster.leader_name if is_silent else None
+
+
+def _leader_cautions(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
+    """Returns warnings about a leader that may be lost already, and about a clone that its stop would end."""
+    leader = statuses.get(cluster.leader_name or "")
+    if leader is None or request.scheduled_at is not None:
+        return ()
+    if request.switchover and (name := silent_leader(cluster, statuses)):
+        return (f"the leader {name} does not answer: if its host is lost, there is a failover, which may lose commits",)
+    clone = restarts.clone_in_progress(cluster, leader.name, leader.report.replication or ())
+    return () if clone is None else (f"this ends {clone}",)
+
+
 def _loss_of_switchover(cluster: Cluster, statuses: Mapping[str, PeerStatus], lost: Sequence[str]) -> str:
+    if (name := silent_leader(cluster, statuses)) and not lost:
+        return f"No data will be lost if {name} still runs, and hands over."
     if leader_runs_patroni(cluster, statuses) and not lost:
         return f"No data will be lost if the new leader still streams when {cluster.leader_name} stops."
     return loss_with_all_wal(lost)

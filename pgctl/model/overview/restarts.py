@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from pgctl.model.members.member import FailedStart, Member, PendingParameter, ScheduledRestart, Stage, State, is_failed_start
+from pgctl.model.server.observations import Replication
 from pgctl.model.server.server_state import WalSender
 from pgctl.model.settings.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.model.stored import membership
@@ -260,7 +261,7 @@ def share_a_parameter(some: Collection[tuple[str, str]], others: Collection[tupl
 # --- a clone that a restart of its source would end -----------------------------------------------------------------
 
 
-def clone_in_progress(cluster: Cluster, name: str, senders: Iterable[WalSender]) -> str | None:
+def clone_in_progress(cluster: Cluster, name: str, senders: Iterable[WalSender | Replication]) -> str | None:
     """Returns a phrase that names the clone which the server of that member feeds, or None. `senders` are that server's.
 
     pg_basebackup does not say which member runs it, so any base backup counts while a member is being cloned.

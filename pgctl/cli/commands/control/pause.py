@@ -1,10 +1,13 @@
 """`pgctl pause` and `pgctl resume`: maintenance mode on and off."""
 
+import shlex
+
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError
 
@@ -42,6 +45,8 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
         detail = "already so"
     else:
         title = f"the {'beginning' if paused else 'end'} of maintenance mode in {cluster.scope}"
+        undo = f"`{shlex.join(('pgctl', 'resume', cluster.scope))}` turns automatic failover on again." if paused else ""
+        context.outbox.announcement = Announcement("pause" if paused else "resume", if_unfinished=undo, cluster=cluster)
         # None deletes the setting.
         detail = settings_operations.change(context, cluster, {"pause": True if paused else None}, title)
     late_members = _await_agents(context, cluster, paused) if wait else ()

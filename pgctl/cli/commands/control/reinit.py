@@ -24,7 +24,7 @@ from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.members.member import Member, State, is_failed_start, state_phrase
 from pgctl.model.overview.announcement import Cost
-from pgctl.model.overview.forecast import of_reinit, reinit_step
+from pgctl.model.overview.forecast import of_reinit, reinit_step, silent_leader
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
@@ -85,8 +85,8 @@ class Reinitialization(Step[list[MemberResult]]):
         return Change(title, is_followed=self.is_followed, premises=Premises.of(seen.keys))
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
-        """Returns the arguments of the `pgctl flush` that withdraws the requests."""
-        return *(member.name for member in self.members), "reinit"
+        """Returns the arguments of the `pgctl flush` that withdraws the requests. Patroni, which has no plans, cannot."""
+        return () if self.plans.without_plan else (*(member.name for member in self.members), "reinit")
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         """Sends the requests. A member may delete its data first only if it has planned that, and the user was told."""
@@ -160,6 +160,11 @@ def _propose(
         )
     expected = of_reinit(cluster, members, unready, plans.may_delete_first, plans.set_aside)
     risks = [_describe_possible_loss(cluster, member) for member in members] if body.accept_data_loss else []
+    leader = [cluster.leader_member] if cluster.leader_member else []
+    if name := silent_leader(cluster, {status.name: status for status in member_operations.ask_status(context, leader)}):
+        risks.append(
+            f"The leader {name} does not answer. If its host is lost, a standby may have the only copy of the data."
+        )
     announcement = expected._replace(
         question=f"Reinitialize {', '.join(member.name for member in members)}?",
         warnings=(*(_warnings_of_force(context, members, plans) if body.force and not is_dry_run else ()), *risks),

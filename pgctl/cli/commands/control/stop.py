@@ -109,7 +109,8 @@ def _unless_started_by_agent(result: MemberResult, cluster: Cluster) -> MemberRe
     member = cluster.member(result.member)
     if not _was_not_tried(result) or member is None or member.state != State.RUNNING:
         return result
-    sentence = f"The server on {result.member} was started by its agent, after maintenance mode had ended."
+    how = "for another request" if result.answer is ApiAnswer.BUSY else "by its agent, after maintenance mode had ended"
+    sentence = f"The server on {result.member} was started {how}."
     return MemberResult(result.member, RequestOutcome.DONE, "started", sentence=sentence)
 
 
