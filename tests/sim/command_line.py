@@ -44,6 +44,8 @@ from tests.sim.world import World
 
 T = TypeVar("T")
 DCS = "the DCS"
+_GIVES_UP_EARLY = 0.5
+"""With fewer seconds left until its deadline, a command for a fleet asks no further cluster."""
 _LATER_ANSWERS_AFTER = 1.0
 """Seconds that a person takes for each question but the first."""
 
@@ -92,10 +94,13 @@ class Run(Process):
     def _run(self, arguments: list[str]) -> None:
         self._main = getcurrent()
         self._begin_step()
+        deadline = self.world.now + self.caller.delay if self.caller.trouble == callers.DEADLINE else math.inf
         try:
             program.cli.main(args=arguments, prog_name="pgctl", obj=_Context(self))
         except SystemExit as end:
             self.code = end.code
+            if self.world.now > deadline - _GIVES_UP_EARLY:
+                self.troubled_at = deadline
         except KeyboardInterrupt as signal_error:  # which would end the tests
             raise AssertionError("a signal was not handled") from signal_error
         finally:
