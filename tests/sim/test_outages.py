@@ -80,5 +80,6 @@ def test_the_only_complete_standby_keeps_its_data():
 
 def test_without_the_gate_it_loses_the_last_copy(monkeypatch):
     monkeypatch.setattr(irreversible, "objection", lambda view, effect, cases: None)
+    monkeypatch.setattr(irreversible, "why_keep_replaced_data", lambda view: None)
     broken = {finding.invariant for finding in run(1, REINIT_AFTER_LOSS).violations}
     assert {"a member in /sync keeps its data", "the last copy of a commit is kept"} <= broken
