@@ -74,8 +74,7 @@ def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:
 def _warnings(restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> tuple[str, ...]:
     """Returns the warnings about members that are down, and about a scheduled switchover that would be replaced."""
     skipped = announced_as_skipped(restart, seen)
-    restarted = [member for member in restart.members if member.name not in skipped]
-    return (*_down_member_warnings(restart.before, restarted, down), *_switchover_cautions(restart))
+    return (*_down_member_warnings(restart.before, restart.members, down, skipped), *_switchover_cautions(restart))
 
 
 def _switchover_cautions(restart: RollingRestart) -> tuple[str, ...]:
@@ -84,7 +83,9 @@ def _switchover_cautions(restart: RollingRestart) -> tuple[str, ...]:
     return cautions(cluster, FailoverRequest(cluster.leader_name)) if switches_over else ()
 
 
-def _down_member_warnings(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> tuple[str, ...]:
+def _down_member_warnings(
+    cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str], skipped: frozenset[str]
+) -> tuple[str, ...]:
     """Returns the warning about restarting these members while those in `down` are down. It is empty if none is."""
     restarted_names = {member.name for member in restarted} - down.keys()
     if not down or not restarted_names:
@@ -96,7 +97,7 @@ def _down_member_warnings(cluster: Cluster, restarted: Sequence[Member], down: M
         sentences.append(f"{standbys[0]} is the only standby left, so no failover is possible while it restarts.")
     if not standbys and leader in restarted_names:
         sentences.append(f"No standby can take over if the server on {leader} does not start again.")
-    elif leader in restarted_names:
+    elif leader in restarted_names - skipped:
         sentences.append(f"The primary on {leader} is restarted all the same.")
     return (" ".join(sentences),)
 
