@@ -184,7 +184,11 @@ class RollingRestart:
                 context.print_message(member_operations.describe(turn.result))
 
         turns = runner.run(self.next_step, report, Detail.KEYS if self.options.scheduled_at else Detail.STATUSES)
-        return _fail_if_still_pending(runner.seen, turns) if self.options.pending else [turn.result for turn in turns]
+        reported = [turn.result for turn in turns]
+        results = _fail_if_still_pending(runner.seen, turns) if self.options.pending else reported
+        corrected = (result for result in results if result not in reported and result.outcome in SUCCESSFUL)
+        context.print_message(*map(member_operations.describe, corrected))  # failures get a warning at the end
+        return results
 
 
 def await_late_members(seen: Observation, options: RestartOptions) -> Wait | None:

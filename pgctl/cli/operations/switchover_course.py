@@ -145,8 +145,9 @@ def follow(request: FailoverRequest, seen: Observation, sent: SentRequest) -> Wa
     missing = phases.waiting_for(before, seen.keys)
     reason = f"{missing} has not ended" if phases.has_new_leader(before, seen.keys) else "there is no new leader yet"
     detail = f"the command stopped waiting for {missing}, but the request may still be carried out"
+    new_leader = seen.keys.leader_name if phases.has_new_leader(before, seen.keys) else None
     wait = seen.wait("promotion", reason, patience, is_at_work=is_at_work)
-    return wait.or_else(SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, seen.keys.leader_name))
+    return wait.or_else(SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, new_leader))
 
 
 def sources(seen: Observation, sent: SentRequest) -> Sources:

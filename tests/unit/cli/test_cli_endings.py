@@ -177,3 +177,10 @@ def test_only_a_question_is_sent_again_after_its_connection_has_broken(prod, mon
     monkeypatch.setattr(Http, "request", break_connection)
     prod.run("reinit", "b", "--yes")
     assert len(sent) == times_sent
+
+
+@pytest.mark.parametrize(("option", "is_sent"), [("--yes", False), ("--force", False), ("--yes --accept-data-loss", True)])
+def test_patroni_is_not_told_to_delete_data_while_the_leader_is_silent(prod, option, is_sent):
+    prod.member("a", "primary", reachable=False)
+    run = run_command(prod, f"reinit b {option}")
+    assert bool(run.requests) is is_sent and "only copy of the data" in run.stderr, run

@@ -32,7 +32,7 @@ from pgctl.model.server import clone_plan
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import is_streaming
 from pgctl.model.stored.premises import Premises
-from pgctl.primitives.errors import PgctlError, UsageError
+from pgctl.primitives.errors import PgctlError, RequestRefused, UsageError
 from pgctl.rest import operations, schema
 from pgctl.rest.client import ApiCall
 from pgctl.rest.operations import Reinitialize
@@ -160,17 +160,29 @@ def _propose(
         )
     expected = of_reinit(cluster, members, unready, plans.may_delete_first, plans.set_aside)
     risks = [_describe_possible_loss(cluster, member) for member in members] if body.accept_data_loss else []
-    leader = [cluster.leader_member] if cluster.leader_member else []
-    if name := silent_leader(cluster, {status.name: status for status in member_operations.ask_status(context, leader)}):
-        risks.append(
-            f"The leader {name} does not answer. If its host is lost, a standby may have the only copy of the data."
-        )
+    risks += _check_leader_answers(context, cluster, plans, body)
     announcement = expected._replace(
         question=f"Reinitialize {', '.join(member.name for member in members)}?",
         warnings=(*(_warnings_of_force(context, members, plans) if body.force and not is_dry_run else ()), *risks),
         costs=(*expected.costs, *(Cost(f"this: {risk}") for risk in risks)),
     )
     return Proposal(announcement, (cluster, Reinitialization(members, body, plans, is_followed=wait)))
+
+
+def _check_leader_answers(context: CommandContext, cluster: Cluster, plans: ClonePlans, body: Reinitialize) -> list[str]:
+    """Returns a warning if the leader does not answer. Raises RequestRefused if a member would delete its data regardless.
+
+    pgctl's agent waits for evidence that another member has its commits. Patroni deletes the data at once.
+    """
+    leader = [cluster.leader_member] if cluster.leader_member else []
+    name = silent_leader(cluster, {status.name: status for status in member_operations.ask_status(context, leader)})
+    if name is None:
+        return []
+    risk = f"The leader {name} does not answer. If its host is lost, a standby may have the only copy of the data."
+    if plans.without_plan and not body.accept_data_loss and not context.is_patronictl:
+        hint = f"{risk} Wait for a leader that answers, or add --accept-data-loss."
+        raise RequestRefused(f"{', '.join(plans.without_plan)} may delete its data first, so nothing was changed", hint=hint)
+    return [risk]
 
 
 def _warnings_of_force(context: CommandContext, members: Sequence[Member], plans: ClonePlans) -> list[str]:

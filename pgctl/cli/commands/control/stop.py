@@ -45,10 +45,13 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> CommandOu
     # These members have no key in the runner's last reading of the DCS, so they could not be asked to stop.
     unreachable = membership.silent_members(runner.seen.keys)
     results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in unreachable]
-    results_with_sentences = [
-        result.with_sentence_if(RequestOutcome.DONE, f"The server on {result.member} was stopped.") for result in results
-    ]
-    return member_operations.render(results_with_sentences)
+    were_down = {member.name for member in current.members if member.state == State.STOPPED}
+
+    def with_sentence(result: MemberResult) -> MemberResult:
+        what = "is stopped" if result.member in were_down else "was stopped"
+        return result.with_sentence_if(RequestOutcome.DONE, f"The server on {result.member} {what}.")
+
+    return member_operations.render([with_sentence(result) for result in results])
 
 
 def _propose_stop(context: CommandContext, scope: str | None) -> Proposal[Cluster]:
