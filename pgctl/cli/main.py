@@ -2,6 +2,7 @@
 
 import atexit
 import gc
+import io
 import os
 import signal
 import sys
@@ -12,6 +13,8 @@ def main() -> str:
     gc.set_threshold(100_000)  # collecting garbage during the imports would take a tenth of the time of `list`
     atexit.register(gc.freeze)  # and collecting it at the exit a seventh
     sys.unraisablehook = _repeat_lost_interrupt
+    sys.stdout = sys.stdout or _null_stream()
+    sys.stderr = sys.stderr or _null_stream()
     try:
         from pgctl.config import privileges
 
@@ -29,9 +32,14 @@ def main() -> str:
     return ""
 
 
+def _null_stream() -> io.TextIOWrapper:
+    """Returns a stream in place of one that the caller has closed, for which Python has None."""
+    return open(os.devnull, "w", encoding="utf-8")
+
+
 def _discard_unwritten_output() -> None:
     """Keeps Python from exiting with a status of its own, because it still cannot write what it has buffered."""
-    for stream in filter(None, (sys.stdout, sys.stderr)):
+    for stream in (sys.stdout, sys.stderr):
         try:
             stream.flush()
         except OSError:

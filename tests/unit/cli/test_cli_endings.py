@@ -1,6 +1,8 @@
 """What particular commands say and do when a promise fails, a request is refused, or time runs out."""
 
 import json
+import subprocess
+import sys
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
 from types import SimpleNamespace
@@ -16,7 +18,8 @@ from pgctl.model.reports import api_answers
 from pgctl.primitives.errors import NoReply
 from pgctl.primitives.net import Http
 from pgctl.primitives.errors import OutcomeUnknown
-from tests.unit.cli.agent_replies import DONE, hand_over
+from tests.checks.source import ROOT
+from tests.unit.cli.agent_replies import DONE, hand_over, record_order
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME
 from tests.unit.cli.troubles import Run, run_command
 
@@ -184,3 +187,13 @@ def test_patroni_is_not_told_to_delete_data_while_the_leader_is_silent(prod, opt
     prod.member("a", "primary", reachable=False)
     run = run_command(prod, f"reinit b {option}")
     assert bool(run.requests) is is_sent and "only copy of the data" in run.stderr, run
+
+
+@pytest.mark.parametrize("redirection", [">&-", "2>&-", ">/dev/full 2>&1"])
+def test_a_restart_is_finished_although_its_output_goes_nowhere(prod, redirection):
+    order = record_order(prod)
+    command = [sys.executable, "-m", "pgctl.cli.main", "-c", str(prod.config), "restart", "--force"]
+    done = subprocess.run(
+        ["/bin/sh", "-c", f'"$@" {redirection}', "sh", *command], capture_output=True, cwd=ROOT, check=False
+    )
+    assert (done.returncode, order) == (0, ["b", "c", "a"]), done
