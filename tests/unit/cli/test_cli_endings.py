@@ -15,9 +15,8 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import schedules
 from pgctl.cli.operations.procedure import TimeUp
 from pgctl.model.reports import api_answers
-from pgctl.primitives.errors import NoReply
+from pgctl.primitives.errors import NoReply, OutcomeUnknown
 from pgctl.primitives.net import Http
-from pgctl.primitives.errors import OutcomeUnknown
 from tests.checks.source import ROOT
 from tests.unit.cli.agent_replies import DONE, hand_over, record_order
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME
