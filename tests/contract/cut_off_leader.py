@@ -355,7 +355,10 @@ def _joined(cut: int, ours: Store, holder: Holder) -> None:
     say("the one that was cut off has heard", began)
     wait_for(lambda: bool(holder.lost), what="the old holder to be told no")
     say(f"and the old holder: {holder.lost}", began)
-    assert read(ours, "leader") == "b"
+    # The server has only just joined again, and may miss the short time limit of one reading.
+    answers: list[str | None] = []
+    wait_for(lambda: answers.append(read(ours, "leader")) or answers[-1] != "silent", what="an answer about the leader")
+    assert answers[-1] == "b", answers
 
 
 def say(words: str, since: float) -> None:
