@@ -47,7 +47,7 @@ def obtain(context: CommandContext, propose: Callable[[], Proposal[P]], *, force
     """Returns the plan to which the user has consented, made from a reading that is younger than the answer.
 
     Nobody is asked with `force`, or if the announcement has no question. Raises what `propose` and `ask` raise, and
-    RequestRefused if the answer no longer covers the change and nobody can be asked again.
+    RequestRefused if the answer no longer covers the change and no second question is asked.
     """
     proposal = propose()
     while not force and proposal.announcement.question:
@@ -56,10 +56,14 @@ def obtain(context: CommandContext, propose: Callable[[], Proposal[P]], *, force
         if prompt.assumes_yes():  # no time has passed
             return _proceed(context, proposal)
         proposal = propose()
+        if not proposal.announcement.question:  # what is left to do needs no consent
+            break
         reasons = "; ".join(objections(accepted, proposal.announcement))
         if not reasons:
             return _proceed(context, proposal)
-        if proposal.announcement.question and not prompt.is_interactive():
+        # A command that was to lose nothing does not ask its way into a loss. The user must begin that one anew.
+        may_ask_again = prompt.is_interactive() and (proposal.announcement.keeps_commits or not accepted.keeps_commits)
+        if not may_ask_again:
             raise RequestRefused(
                 "nothing was changed, because the answer no longer covers what would happen",
                 detail=reasons,

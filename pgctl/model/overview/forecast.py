@@ -76,8 +76,8 @@ def of_switchover(
         cluster=cluster,
     )
     if request.switchover:
-        is_immediate = request.scheduled_at is None
-        return announcement._replace(loss=_loss_of_switchover(cluster, statuses, lost), keeps_commits=is_immediate)
+        keeps_commits = request.scheduled_at is None and silent_leader(cluster, statuses) is None
+        return announcement._replace(loss=_loss_of_switchover(cluster, statuses, lost), keeps_commits=keeps_commits)
     also_lost = f" The promotion may also lose {' and '.join(lost)}." if lost else ""
     candidate = request.candidate or ""
     return announcement._replace(

@@ -295,3 +295,14 @@ def test_a_restart_spares_the_source_of_a_clone(prod, words):
 def test_the_other_users_setting_stays(prod):
     run_command(prod, "edit-config -s ttl=40", at_question=lambda: prod.put("config", {"ttl": 30, "loop_wait": 5}))
     assert prod.get("config") == {"ttl": 40, "loop_wait": 5}
+
+
+def test_a_switchover_does_not_ask_its_way_into_a_loss(prod):
+    run = run_command(prod, "switchover b", at_question=lambda: primary_falls_silent(prod), is_terminal=True)
+    assert (run.code, run.questions, run.requests) == (1, 1, []) and "commits could now be lost" in run.stderr, run
+
+
+def test_a_restart_that_another_run_has_done_meanwhile_ends_without_a_warning(prod):
+    prod.member("b", pending_restart=True)
+    run = run_command(prod, "restart --pending", at_question=lambda: prod.member("b"))
+    assert (run.code, run.requests) == (0, []) and "warning" not in run.stderr, run
