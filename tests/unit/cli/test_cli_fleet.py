@@ -441,8 +441,10 @@ def test_a_run_waits_for_the_last_restart_of_another_one(fleet, while_waiting, h
 
 def test_ctrl_c_says_where_the_run_was(pending):
     second = pending[1]
-    second.agent("b").answers["POST", "/restart"] = lambda _: interrupt() or (200, "restarted successfully")
+    ended = threading.Event()  # an answer that came first would make the restart a known success
+    second.agent("b").answers["POST", "/restart"] = lambda _: interrupt() or (ended.wait() and (200, ""))
     result = second.run(*CRON)
+    ended.set()
     assert (result.exit_code, second.restarted) == (3, turns("app-1"))
     assert (
         "may still happen: the restart of b in app-2" in result.stderr
