@@ -1,10 +1,12 @@
 """A disk that hangs under some processes, which run on: strace lets no write to it come to its end."""
 
+import glob
 import shutil
 import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -38,10 +40,13 @@ def hanging_disk(*pids: int) -> Iterator[None]:
 
 
 def _traced(pid: int) -> bool:
-    """Also when it has ended meanwhile."""
+    """Whether all its threads are, which strace attaches one by one. Also when it has ended meanwhile."""
+    return all(_is_thread_traced(Path(each)) for each in glob.glob(f"/proc/{pid}/task/*/status"))
+
+
+def _is_thread_traced(status: Path) -> bool:
     try:
-        with open(f"/proc/{pid}/status") as status:
-            known = dict(line.split(":", 1) for line in status)
+        known = dict(line.split(":", 1) for line in status.read_text().splitlines())
     except OSError:
         return True
     return known["TracerPid"].strip() != "0" or known["State"].split()[0] in "ZX"

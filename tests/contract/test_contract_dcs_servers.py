@@ -99,9 +99,11 @@ def test_etcd_shows_a_member_whose_disk_is_too_slow_although_it_answers(tmp_path
             assert_never_up("etcd3", options, slow.data_dir.name)
             await_healths("etcd3", options, UP, UP, IN_DOUBT)
             as_own_etcd = etcd_members.read_voting_members(options, SystemClock(), 10)
-            assert slow.url in [each.url for each in as_own_etcd if each.lags]
+            # If the disk has stopped in a commit of etcd's database, and not in one of its log, `status` waits for that too.
+            assert [each.url for each in as_own_etcd if each.lags or each.problem] == [slow.url]
         await_healths("etcd3", options, UP, UP, UP)
-        assert not any(each.lags for each in etcd_members.read_voting_members(options, SystemClock(), 10))
+        as_own_etcd = etcd_members.read_voting_members(options, SystemClock(), 10)
+        assert not any(each.lags or each.problem for each in as_own_etcd)
 
 
 @pytest.mark.store("etcd3")
