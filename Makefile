@@ -83,7 +83,7 @@ check: venv
 	@$(PYTEST) -n auto -m "not pg and not browser" tests/checks tests/unit $(PYTEST_ARGS)
 
 release-check:
-	@scripts/package/release-check.sh $(PARTS)
+	@python3 scripts/package/release_check.py $(PARTS)
 
 docs: venv
 	@$(PYTEST) tests/docs --rewrite

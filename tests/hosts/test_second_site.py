@@ -1,4 +1,4 @@
-"""What test_rehearsal_sites.py leaves out: faults and refusals at two sites that are 30 ms apart, while two clients write.
+"""Faults and refusals at two sites that are 30 ms apart, while two clients write. test_rehearsal_sites.py has the rest.
 
 It logs the longest gap of each client in each procedure. SITE=1 gives each site one host, and leaves out the failovers.
 """

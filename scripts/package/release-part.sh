@@ -1,25 +1,15 @@
 #!/bin/sh
-# release-check.sh [PART...]: what CI has no time for. Runs the parts that are named, else all that have not passed yet.
-#
-# A part that passes is recorded in build/release-check, for this state of the source. So a run that was interrupted, or that
-# had a failure, continues with what is left. Each part's output is kept there too. Needs root, and `make services`.
-# Each end of a range in docs/reference/versions.md is a part, such as postgresql-13. So is each test file of tests/hosts, such
-# as hosts-faults; "hosts" names all of those. PYTEST_ARGS and IP narrow a part, which is then not recorded.
+# release-part.sh PART: runs one part of the release check. release_check.py calls it, and says what each part covers.
+# release-part.sh --is-installed PART: whether the part would try the version of a program that this machine has anyway.
 set -eu
 cd "$(dirname "$0")/../.."
 . scripts/lib.sh
-
-# The parts deb and hosts try this machine's own Debian.
-ends=$(awk -F ' *[|] *' '$3 ~ /^[0-9.]+$/ { print tolower($2) "-" $3; print tolower($2) "-" $4 }' docs/reference/versions.md |
-    uniq | grep -vx "debian-$(. /etc/os-release && echo "${VERSION_ID:-}")" | xargs)
-hosts=$(scripts/hosts/hosts-test.sh --list | sed 's/[^ ][^ ]*/hosts-&/g')
-all="bare-12 bare-13 lowest slow e2e upgrades patroni deb $hosts chaos $ends"
 
 pytest() { make -s test PYTEST_ARGS="-ra $* ${PYTEST_ARGS:-}"; }
 
 part_bare() { SUITE=$(debian_suite "$1") scripts/hosts/bare-test.sh; }
 part_slow() { pytest --slow -m "'slow and not e2e'"; }
-part_e2e() { need_emulators && pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"; }
+part_e2e() { need_emulators && scripts/develop/kube-apiserver.sh >/dev/null && pytest --slow -m "'slow and e2e'" -k "'not e2e_upgrade and not e2e_patroni'"; }
 part_upgrades() (
     # Logical slots survive an upgrade only from 17 on, so their tests need a version after that.
     conda_environment postgresql/18 postgresql=18 >/dev/null && regress=$(need_regression_tests) || exit
@@ -57,8 +47,8 @@ with() (
 
 # With the newest pgBackRest, because an older one does not know the newest PostgreSQL.
 part_postgresql() (
-    newest=${ends##*pgbackrest-}
-    PATH=$(scripts/program.sh pgbackrest "${newest%% *}"):$PATH || exit
+    newest=$(awk -F ' *[|] *' '$2 == "pgBackRest" { print $4 }' docs/reference/versions.md)
+    PATH=$(scripts/program.sh pgbackrest "$newest"):$PATH || exit
     with postgresql "$1" -m "'not slow and (pg or e2e)'" tests/unit tests/contract \
         tests/e2e/test_e2e_life.py tests/e2e/test_e2e_data.py tests/e2e/test_e2e_synchronous.py tests/e2e/test_e2e_slots.py \
         tests/e2e/test_e2e_pair.py tests/e2e/test_e2e_pair_losses.py
@@ -85,7 +75,6 @@ part_debian() (
     scripts/hosts/deb-test.sh "$package" && IP=4 scripts/hosts/hosts-test.sh "$package" faults rehearsal
 )
 
-# is_installed PART: whether the part would try the version of a program that CI and the slow parts use on this machine.
 is_installed() (
     PATH=$PATH:/usr/sbin
     case ${1%%-*} in
@@ -93,36 +82,13 @@ is_installed() (
     pgbackrest) said=$(pgbackrest version) ;;
     haproxy) said=$(haproxy -v) ;;
     python) scripts/develop/env.sh >/dev/null && said=$(.venv/bin/python --version) ;;
+    debian) said=$(cat /etc/debian_version) && [ "${said%%.*}" = "${1#*-}" ]; exit ;;
     *) exit 1 ;;
     esac
     [ "$(echo "$said" | grep -oE '[0-9]+\.[0-9]+' | head -n 1)" = "${1#*-}" ]
 )
 
-named=
-for part; do
-    case " hosts $all " in *" $part "*) ;; *) fail "there is no part \"$part\"" "The parts are: $all." ;; esac
-    if [ "$part" = hosts ]; then named="$named $hosts"; else named="$named $part"; fi
-done
-[ "$(id -u)" = 0 ] || [ $# -gt 0 ] || fail "only root can make the hosts that some parts need" "Run it by sudo, or name parts."
-results=build/release-check/$(fingerprint pgctl tests scripts systemd kubernetes setup.cfg)
-mkdir -p "$results"
-trap 'exit 130' INT
-failed=
-for part in ${named:-$all}; do
-    if [ $# = 0 ] && [ -e "$results/$part.passed" ]; then
-        say "release-check: $part has passed already"
-        continue
-    fi
-    if [ $# = 0 ] && is_installed "$part"; then
-        say "release-check: $part is installed here, so CI and the slow parts try it"
-        continue
-    fi
-    say "release-check: $part"
-    begun=$(date +%s)
-    rm -f "$results/$part.passed"
-    { "part_${part%%-*}" "${part#*-}" && : >"$results/$part.passed"; } 2>&1 | tee "$results/$part.log"
-    if [ -e "$results/$part.passed" ]; then result=passed; else result=failed failed="$failed $part"; fi
-    [ -z "${PYTEST_ARGS:-}${IP:-}" ] || rm -f "$results/$part.passed"
-    say "release-check: $part $result after $(($(date +%s) - begun)) s"
-done
-[ -z "$failed" ] || fail "these parts failed:$failed" "Their output is in $results."
+case $1 in
+--is-installed) is_installed "$2" ;;
+*) "part_${1%%-*}" "${1#*-}" ;;
+esac
