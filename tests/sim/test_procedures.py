@@ -38,7 +38,14 @@ def test_the_records_that_violate_an_invariant_are_made_from_sound_ones(invarian
     assert results(record(*A_LEADS, *SOUND_EVENTS[invariant]))[invariant] is Result.YES
 
 
-@pytest.mark.parametrize("seed", [*range(10), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(10, 60))])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        *(pytest.param(seed, marks=pytest.mark.sample) for seed in range(2)),
+        *range(2, 10),
+        *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(10, 60)),
+    ],
+)
 def test_no_seed_breaks_an_invariant(seed):
     play(swarm.plan(seed, Mode.PROCEDURES), seed)
 
