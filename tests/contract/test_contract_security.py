@@ -125,12 +125,10 @@ def test_a_client_certificate_lets_in(secured: Secured) -> None:
     assert works(secured.open(**secured.authority.client()))
 
 
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # kazoo leaves the socket to the collector
 def test_without_a_certificate_nobody_gets_in(secured: Secured) -> None:
     refused(secured.open(cacert=secured.authority.cacert))
 
 
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_a_server_of_an_unknown_authority_is_not_talked_to(secured: Secured, tmp_path: Path) -> None:
     stranger = Authority(tmp_path / "other")
     refused(secured.open(**{**secured.authority.client(), "cacert": stranger.cacert}), "certificate")

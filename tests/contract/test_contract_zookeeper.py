@@ -190,7 +190,6 @@ def test_nodes_belong_to_those_whom_the_acls_name(port: int, opened: Open) -> No
     assert keys_of(friend) == {"config", "leader"}
 
 
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # kazoo leaves the socket to the collector
 def test_a_server_without_tls_is_unreachable_by_tls(port: int, opened: Open) -> None:
     """A server that speaks no TLS, asked for it: no connection, no traceback."""
     store = opened(port, use_ssl=True, verify=False)

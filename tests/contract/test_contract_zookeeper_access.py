@@ -91,7 +91,7 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
 
 @pytest.fixture
 def tls_store(secured: Secured) -> Iterator[Open]:
-    """Closes its stores also after a failure: kazoo would go on connecting, and its warnings would fail later tests."""
+    """Closes its stores also after a failure: kazoo would go on connecting."""
     with ExitStack() as stack:
 
         def open_store(host: str, **options: object) -> Store:
@@ -116,7 +116,6 @@ def test_a_server_says_its_mode_with_tls_too(secured: Secured, monkeypatch: pyte
     )
 
 
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # kazoo leaves the socket to the collector
 def test_a_certificate_for_another_name_is_not_accepted(tls_store: Open) -> None:
     """The accepted ones come first, as the server's first handshake takes seconds."""
     assert keys_of(tls_store("127.0.0.1")) == keys_of(tls_store("localhost", verify=False)) == set()
@@ -124,7 +123,6 @@ def test_a_certificate_for_another_name_is_not_accepted(tls_store: Open) -> None
         tls_store("localhost").snapshot(budget=Seconds(3))
 
 
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_renewed_certificates_are_used_by_the_next_connection(secured: Secured, tls_store: Open, tmp_path: Path) -> None:
     """The files are those of another authority at first."""
     here = {name: str(tmp_path / name) for name in ("cacert", "cert", "key")}

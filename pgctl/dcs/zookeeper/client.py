@@ -13,6 +13,7 @@ Only this module uses kazoo's internals, for what kazoo does not offer:
 - to leave an unresponsive server, which kazoo notices only while no request is pending;
 - to let a session expire, because kazoo's `stop` would end it and delete its keys;
 - to reconnect to the last addresses of the servers while DNS does not answer;
+- to close the socket of a TLS connection that has failed;
 - to keep errors in kazoo's thread from being printed.
 """
 
@@ -21,6 +22,7 @@ import logging
 import random
 import socket
 import threading
+import traceback
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
@@ -269,7 +271,11 @@ class ZookeeperConnection:
             return invoke(min(timeout, limit_s), *arguments, **keywords)
 
         def create_limited(*arguments: Any, timeout: float, **keywords: Any) -> Any:
-            return create(*arguments, timeout=min(timeout, limit_s), **keywords)
+            try:
+                return create(*arguments, timeout=min(timeout, limit_s), **keywords)
+            except OSError as error:
+                _close_sockets_left_by(error)
+                raise
 
         connection._invoke = invoke_limited
         connection.handler.create_connection = create_limited
@@ -285,6 +291,14 @@ def _resolve_servers(client: Any) -> list[tuple[str, str, int]]:
     if client.randomize_hosts:
         random.shuffle(servers)
     return servers
+
+
+def _close_sockets_left_by(error: OSError) -> None:
+    """Closes the socket of a TLS connection that has failed. kazoo keeps it only in a variable of the call that raised."""
+    for frame, _line in traceback.walk_tb(error.__traceback__):
+        for value in frame.f_locals.values():
+            if isinstance(value, socket.socket):
+                value.close()
 
 
 def _close_silently(client: Any) -> None:

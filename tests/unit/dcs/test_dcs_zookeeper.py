@@ -1,6 +1,7 @@
 """The section `zookeeper` as kazoo's arguments; what is said when kazoo is missing."""
 
 import socket
+import ssl
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -138,3 +139,17 @@ def test_the_end_of_a_session_ends_the_wait_for_its_connection() -> None:
         connection.end()
         with pytest.raises(StoreUnreachable, match="was closed"):
             waiting.result(30)
+
+
+def test_the_socket_of_a_failed_tls_handshake_is_closed() -> None:
+    """The error is kept here, and with it the socket, which kazoo would leave to the garbage collector."""
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        address = silent.getsockname()
+        connection = zookeeper_client.ZookeeperConnection(
+            {"hosts": f"127.0.0.1:{address[1]}"}, 4, SystemClock(), reopens=False
+        )
+        connection.abandon()
+        with pytest.raises(OSError) as failure:
+            connection._client.handler.create_connection(address, timeout=0.05, use_ssl=True)
+    left = [each for entry in failure.traceback for each in entry.locals.values() if isinstance(each, ssl.SSLSocket)]
+    assert left and {each.fileno() for each in left} == {-1}
