@@ -26,8 +26,15 @@ def assert_serves(cluster):
 
 @pytest.fixture
 def archived(build, tmp_path):
-    """A running cluster with a plain archive, and a moment after its backup, before a table was dropped."""
-    cluster = build(nodes=2, settings=archive.settings(tmp_path / "archive")).start()
+    """A running cluster with a plain archive, and a moment after its backup, before a table was dropped.
+
+    A recovery to a target gets no WAL while there is a file `held`.
+    """
+    settings = archive.settings(tmp_path / "archive")
+    recovery = settings["postgresql"]["recovery_conf"]
+    wait = f"while test -e recovery.signal && test -e {tmp_path}/held; do sleep 0.1; done"
+    recovery["restore_command"] = f"{wait}; {recovery['restore_command']}"
+    cluster = build(nodes=2, settings=settings).start()
     archive.back_up(cluster, cluster.leader(), tmp_path / "archive/backups/monday")
     return cluster, drop_a_table(cluster)
 
@@ -53,10 +60,12 @@ def test_rows_are_fetched_back_beside_the_running_cluster(archived, tmp_path):
     assert mark.exists(), "it goes on with its data, and is not copied again"
     unreadable.chmod(0o600)
 
+    (tmp_path / "held").touch()  # or the recovery could end before the signal
     begun = cluster.begin("recover", "--to", moment, "--member", name, "--only", "--force")
     assert any(line.startswith(f"{name}: ") for line in begun.stdout)  # it has begun
     begun.send_signal(signal.SIGINT)
     assert "--only` continues it" in begun.communicate(timeout=60)[1] and begun.returncode == 3
+    (tmp_path / "held").unlink()
 
     assert restored().returncode == 0
     assert rows(cluster, name) == 100
