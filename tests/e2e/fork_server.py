@@ -13,7 +13,7 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from functools import cache
 from pathlib import Path
@@ -43,14 +43,24 @@ _LONGEST_REQUEST = 2**17
 class Forked:
     """A running program, with the methods of `subprocess.Popen` that tests use."""
 
-    def __init__(self, program: Program, arguments: Sequence[str], stdout: IO, stderr: IO) -> None:
+    def __init__(
+        self,
+        program: Program,
+        arguments: Sequence[str],
+        stdout: IO,
+        stderr: IO,
+        *,
+        stdin: IO | None = None,
+        variables: Mapping[str, str] | None = None,
+    ) -> None:
+        """`variables` are added to the environment, too late for what the interpreter reads at its start."""
         self.args = [program.name, *map(os.fspath, arguments)]
         self.returncode: int | None = None
         server = _server(program, tuple(sorted(each for each in os.environ.items() if each[0].startswith(_READ_AT_START))))
         self._reports, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
-            request = json.dumps([self.args, dict(os.environ), os.getcwd()]).encode()
-            socket.send_fds(server, [request], [theirs.fileno(), stdout.fileno(), stderr.fileno()])
+            request = json.dumps([self.args, {**os.environ, **(variables or {})}, os.getcwd()]).encode()
+            socket.send_fds(server, [request], [each.fileno() for each in (theirs, stdout, stderr, stdin) if each])
         self.pid = self._report()
         self._process = process.identify(self.pid)
 
@@ -120,7 +130,7 @@ def _serve() -> None:
     requests = socket.socket(fileno=0)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     while True:
-        request, descriptors, _, _ = socket.recv_fds(requests, _LONGEST_REQUEST, 3)
+        request, descriptors, _, _ = socket.recv_fds(requests, _LONGEST_REQUEST, 4)
         if not request:
             os._exit(0)
         if os.fork() == 0:
@@ -131,10 +141,10 @@ def _serve() -> None:
             os.close(descriptor)
 
 
-def _fork_and_report(request: bytes, reports: int, stdout: int, stderr: int) -> None:
+def _fork_and_report(request: bytes, reports: int, stdout: int, stderr: int, stdin: int | None = None) -> None:
     """Reports the pid of a new child, and later its exit code. Returns only in that child."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    os.dup2(os.open(os.devnull, os.O_RDONLY) if stdin is None else stdin, 0)
     os.dup2(stdout, 1)
     os.dup2(stderr, 2)
     if pid := os.fork():

@@ -57,7 +57,8 @@ def promote(cluster: FakeCluster, new: str, old: str | None = "a") -> None:
 
 
 def switch_over(cluster: FakeCluster, new: str, reply: Reply = (200, "done")) -> Callable[[Mapping[str, object]], Reply]:
-    """An agent's answer to /switchover, given when all is over."""
+    """An agent's answer to /switchover, given when all is over. The command watches the steps meanwhile."""
+    cluster.slow |= {"a/switchover", "a/failover"}
 
     def answer(body: Mapping[str, object]) -> Reply:
         cluster.put("failover", {"leader": body.get("leader"), "member": body.get("candidate")})

@@ -7,12 +7,10 @@ import select
 import signal
 import socket
 import subprocess
-import sys
 import threading
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import Any
 
@@ -23,12 +21,19 @@ from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.store import Store
 from pgctl.primitives.clock import SystemClock
-from pgctl.primitives.units import Seconds
+from tests.e2e import fork_server
+from tests.unit.cli import patience
+from tests.unit.cli.patience import PATIENCE, PatientContext, PatientPatronictl
 
 Reply = tuple[int, object]
 Answer = Reply | Callable[[Mapping[str, object]], Reply]
-BUDGET = Seconds(5.0)
+BUDGET = PATIENCE
 OPTIME = 0x5000000
+_ON_A_TERMINAL = fork_server.Program(
+    "pgctl",
+    patience.__name__,
+    (*fork_server.COMMAND_LINE.imports, "pgctl.cli.operations.runner", "pgctl.cli.operations.consent"),
+)
 
 
 def interrupt() -> None:
@@ -38,14 +43,21 @@ def interrupt() -> None:
     signal.pthread_kill(main, signal.SIGINT)
 
 
-def delayed(seconds: float, reply: Reply) -> Answer:
-    """An answer that takes its time."""
+class _Handler(BaseHTTPRequestHandler):
+    server: "FakeAgent"
 
-    def answer(_: Mapping[str, object]) -> Reply:
-        time.sleep(seconds)
-        return reply
+    def _reply(self) -> None:
+        text = self.rfile.read(int(self.headers.get("content-length") or 0))
+        status, data = self.server.reply(self.command, self.path, text)
+        self.send_response(status)
+        self.send_header("content-length", str(len(data)))
+        self.end_headers()
+        self.wfile.write(data)
 
-    return answer
+    do_GET = do_POST = do_PATCH = do_DELETE = _reply
+
+    def log_message(self, format: str, *args: object) -> None:
+        pass
 
 
 class FakeAgent:
@@ -54,53 +66,49 @@ class FakeAgent:
     def __init__(self) -> None:
         self.answers: dict[tuple[str, str], Answer] = {}
         self.asked: list[tuple[str, str, Mapping[str, object]]] = []
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler())
-        self._server.daemon_threads = True
-        self.url = f"http://127.0.0.1:{self._server.server_address[1]}/patroni"
-        threading.Thread(target=self._server.serve_forever, daemon=True).start()
+        self.closed = threading.Event()
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}/patroni"
+        self._accepting = threading.Thread(target=self._accept, daemon=True)
+        self._accepting.start()
 
-    def _handler(self) -> type[BaseHTTPRequestHandler]:
-        agent = self
+    def reply(self, method: str, path: str, text: bytes | None) -> tuple[int, bytes]:
+        """Returns the status and the body of its answer to a request."""
+        body = json.loads(text) if text else {}
+        self.asked.append((method, path, body))
+        answer = self.answers.get((method, path.partition("?detail=true")[0]), (404, "not told"))
+        before = self.answers.get(("GET", "/patroni"))
+        status, found = answer(body) if callable(answer) else answer
+        if (method, path, status) == ("POST", "/restart", 200) and isinstance(before, tuple):
+            before[1].pop("pending_restart", None)
+            before[1].pop("pending_restart_reason", None)
+        return status, (found if isinstance(found, str) else json.dumps(found)).encode()
 
-        class Handler(BaseHTTPRequestHandler):
-            def _reply(self) -> None:
-                text = self.rfile.read(int(self.headers.get("content-length") or 0))
-                body = json.loads(text) if text else {}
-                agent.asked.append((self.command, self.path, body))
-                answer = agent.answers.get((self.command, self.path.partition("?detail=true")[0]), (404, "not told"))
-                before = agent.answers.get(("GET", "/patroni"))
-                status, found = answer(body) if callable(answer) else answer
-                if (self.command, self.path, status) == ("POST", "/restart", 200) and isinstance(before, tuple):
-                    before[1].pop("pending_restart", None)
-                    before[1].pop("pending_restart_reason", None)
-                data = (found if isinstance(found, str) else json.dumps(found)).encode()
-                self.send_response(status)
-                self.send_header("content-length", str(len(data)))
-                self.end_headers()
-                self.wfile.write(data)
+    def _accept(self) -> None:
+        with suppress(OSError):  # `close` has shut the socket down
+            while True:
+                threading.Thread(target=self._serve, args=self._listener.accept(), daemon=True).start()
 
-            do_GET = do_POST = do_PATCH = do_DELETE = _reply
-
-            def log_message(self, format: str, *args: object) -> None:
-                pass
-
-        return Handler
+    def _serve(self, connection: socket.socket, address: object) -> None:
+        with connection, suppress(ConnectionError):  # the command has not waited for the answer
+            _Handler(connection, address, self)
 
     def changes(self) -> list[tuple[str, str, Mapping[str, object]]]:
         """What it was asked beyond reading."""
         return [request for request in self.asked if request[0] != "GET"]
 
     def close(self) -> None:
+        self.closed.set()
         with suppress(OSError):  # a test may have closed it already
-            self._server.socket.shutdown(socket.SHUT_RDWR)  # wakes its thread
-        self._server.shutdown()
-        self._server.server_close()
+            self._listener.shutdown(socket.SHUT_RDWR)  # wakes its thread
+        self._accepting.join()
+        self._listener.close()
 
 
 class Terminal:
     """A program and the terminal it runs on."""
 
-    def __init__(self, master: int, process: "subprocess.Popen[bytes]") -> None:
+    def __init__(self, master: int, process: "subprocess.Popen[bytes] | fork_server.Forked") -> None:
         self._master = master
         self._process = process
         self.shown = ""
@@ -114,15 +122,15 @@ class Terminal:
     def until(self, words: str) -> None:
         """Reads on until `words` stand on the screen."""
         while words not in self.shown:
-            assert select.select([self._master], [], [], 20)[0], self.shown
+            assert select.select([self._master], [], [], PATIENCE)[0], self.shown
             self.shown += os.read(self._master, 4096).decode()
 
     def end(self) -> int:
         """Reads all that is left; the exit code."""
         with suppress(OSError):  # EIO: the other side is closed
-            while select.select([self._master], [], [], 20)[0]:
+            while select.select([self._master], [], [], PATIENCE)[0]:
                 self.shown += os.read(self._master, 4096).decode()
-        return self._process.wait(20)
+        return self._process.wait(PATIENCE)
 
 
 class FakeCluster:
@@ -134,6 +142,8 @@ class FakeCluster:
         self.config = directory / "pgctl.yaml"
         self.configure()
         self.agents: dict[str, FakeAgent] = {}
+        self.slow: set[str] = set()
+        """The members, or routes such as `b/restart`, whose answers a command does not wait for: see `patience`."""
         self.stores: list[Store] = []
         self.store = self.open("prod")
 
@@ -169,6 +179,18 @@ class FakeCluster:
         if name not in self.agents:
             self.agents[name] = FakeAgent()
         return self.agents[name]
+
+    def withhold_answer(self, name: str, path: str, on_arrival: Callable[[], object] = lambda: None) -> None:
+        """Has the member's agent take a POST, and answer it only when the test is over."""
+        agent = self.agent(name)
+
+        def answer(_: object) -> Reply:
+            on_arrival()
+            agent.closed.wait()
+            return 200, ""
+
+        agent.answers["POST", path] = answer
+        self.slow.add(name + path)
 
     def member(
         self, name: str, role: str = "replica", timeline: int = 3, lag: int = 0, *, reachable: bool = True, **fields: object
@@ -225,7 +247,13 @@ class FakeCluster:
 
     def run(self, *arguments: str, input: str | None = None) -> Result:
         """The program, as from a shell without a terminal."""
-        return CliRunner().invoke(cli, ["-c", str(self.config), *arguments], input=input, prog_name="pgctl")
+        words = ["-c", str(self.config), *arguments]
+        return CliRunner().invoke(cli, words, input=input, prog_name="pgctl", obj=PatientContext(self.slow))
+
+    def patronictl(self, *arguments: str, input: str | None = None) -> Result:
+        """The same under the name `patronictl`."""
+        words = ["-c", str(self.config), *arguments]
+        return CliRunner().invoke(cli, words, input=input, prog_name="patronictl", obj=PatientPatronictl(self.slow))
 
     def rows(self, *arguments: str) -> list[dict[str, Any]]:
         """The result as a list of objects; the program must have ended well."""
@@ -238,17 +266,10 @@ class FakeCluster:
     def terminal(self, *arguments: str, **environment: str) -> Iterator["Terminal"]:
         """The program on a terminal of its own."""
         master, slave = pty.openpty()
-        process = subprocess.Popen(
-            [sys.executable, "-m", "pgctl.cli.main", "-c", str(self.config), *arguments],
-            stdin=slave,
-            stdout=slave,
-            stderr=slave,
-            cwd=Path(__file__).parents[3],
-            env={**os.environ, "NO_COLOR": "1", **environment},
-            close_fds=True,
-            start_new_session=True,  # a password is asked for on the controlling terminal, which may be the tests' own
-        )
-        os.close(slave)
+        words = ["-c", str(self.config), *arguments]
+        variables = {"NO_COLOR": "1", patience.SLOW_VARIABLE: " ".join(self.slow), **environment}
+        with open(slave, "r+b", buffering=0) as screen:
+            process = fork_server.Forked(_ON_A_TERMINAL, words, screen, screen, stdin=screen, variables=variables)
         try:
             yield Terminal(master, process)
         finally:

@@ -16,20 +16,21 @@ import re
 import signal
 import threading
 from collections.abc import Callable, Mapping
+from itertools import count
 from pathlib import Path
 
 import pytest
 
 from pgctl.cli.context import local_user
 from pgctl.rest import schema
-from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, delayed
+from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply
+from tests.unit.cli.patience import PATIENCE
 
 INTERRUPT = "^C at "
 ANSWER = re.compile(r"\[y/N\]: (\S*)$")
 CHANGING = (
     (r"^ *\d+\.\ds  ", "   0.0s  "),
     (r"127\.0\.0\.1:\d+", "127.0.0.1:8008"),
-    (r"python -m pgctl\.cli\.main", "pgctl"),
     (r"for \d+ (s|min|h|days),", "for 3 days,"),
     (re.escape(local_user()), "alice@db1"),
 )
@@ -67,32 +68,38 @@ def slow(cluster: FakeCluster, name: str) -> None:
     """Its server takes long to restart, and its agent says so once the request has arrived."""
     agent = cluster.agent(name)
 
-    def restart(body):
+    def report_job():
         job = {"name": "restart", "progress": "writing a checkpoint"}
         agent.answers["GET", schema.EXPLAIN] = (200, {"name": name, "rule": "job.90", "job": job})
-        return delayed(30, (200, "restarted successfully"))(body)
 
-    agent.answers["POST", schema.RESTART] = restart
+    cluster.withhold_answer(name, schema.RESTART, report_job)
 
 
 def waits(cluster: FakeCluster, name: str) -> None:
     """The leader does not begin a switchover to that member, says why when it is asked, and gives it up then."""
-    asked = threading.Event()
+    readings = count(1)
+    has_explained = threading.Event()
     reason = f"{name} lags 20 MB"
     waiting = {"name": "a", "rule": "lead.65", "sentence": "a standby is catching up: wait a moment", "reason": reason}
 
     def explain(_: object) -> Reply:
-        asked.set()
+        """It goes by the command's readings, and not by the clock: each shows one more step, however late it comes."""
+        reading = next(readings)
+        if reading == 1:
+            return 200, {"name": "a", "rule": "lead.90"}
+        has_explained.set()
+        if reading == 4:  # two readings after the answer
+            cluster.put("failover", {})
         return 200, waiting
 
     def switch_over(_: object) -> Reply:
         cluster.agent("a").answers["GET", schema.EXPLAIN] = explain
         cluster.put("failover", {"leader": "a", "member": name})
-        asked.wait(20)
-        threading.Timer(1.0, cluster.put, ("failover", {})).start()
+        has_explained.wait(PATIENCE)
         return 503, f"Switchover failed: {reason}"
 
     cluster.agent("a").answers["POST", schema.SWITCHOVER] = switch_over
+    cluster.slow.add("a/switchover")
 
 
 def lags(cluster: FakeCluster, name: str) -> None:

@@ -27,6 +27,7 @@ from tests.unit.agent import snapshots
 from tests.unit.agent.all_handlers import HANDLERS
 from tests.unit.agent.fakes import rest_services
 from tests.unit.agent.site import LOCAL
+from tests.unit.cli.patience import PatientContext
 
 pytestmark = pytest.mark.needs("openssl")
 
@@ -75,7 +76,7 @@ def site(prod):
 
 
 def run(file, *words):
-    return CliRunner().invoke(cli, ["-c", str(file), *words])
+    return CliRunner().invoke(cli, ["-c", str(file), *words], obj=PatientContext(slow=()))
 
 
 def test_a_file_shows_what_a_member_sees(site) -> None:

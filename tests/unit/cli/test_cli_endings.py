@@ -3,7 +3,7 @@
 import json
 import subprocess
 import sys
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from email.utils import format_datetime
 from types import SimpleNamespace
 
@@ -18,6 +18,7 @@ from pgctl.model.reports import api_answers
 from pgctl.primitives.errors import NoReply, OutcomeUnknown
 from pgctl.primitives.net import Http
 from tests.checks.source import ROOT
+from tests.unit.cli import patience
 from tests.unit.cli.agent_replies import DONE, hand_over, record_order
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME
 from tests.unit.cli.troubles import Run, run_command
@@ -109,7 +110,7 @@ def test_an_expired_timeout_is_no_permission_to_skip_a_wait(prod):
 
 
 def test_the_timeout_ends_a_question(prod):
-    with prod.terminal("--timeout", "1", "switchover", "b") as terminal:
+    with prod.terminal("--timeout", "1", "switchover", "b", **{patience.VIRTUAL_TIME_VARIABLE: "on"}) as terminal:
         code = terminal.end()
     assert code == 1 and "--timeout has expired before the answer, and nothing was changed" in " ".join(
         terminal.shown.split()
@@ -125,8 +126,9 @@ def test_a_refused_schedule_leaves_the_former_one(prod):
 
 @pytest.mark.parametrize(("offset_s", "words"), [(2, None), (600, "that much earlier"), (-600, "that much later")])
 def test_a_schedule_warns_of_a_members_clock(offset_s, words):
-    answer = SimpleNamespace(name="a", date=format_datetime(datetime.now(UTC) + timedelta(seconds=offset_s)))
-    warnings = schedules.clock_warnings(CommandContext(), [answer])
+    context = CommandContext(SimpleNamespace(now=lambda: 0.0, wall=lambda: 2e9))
+    answer = SimpleNamespace(name="a", date=format_datetime(context.local_time() + timedelta(seconds=offset_s)))
+    warnings = schedules.clock_warnings(context, [answer])
     assert [words in warning for warning in warnings] == ([True] if words else [])
 
 

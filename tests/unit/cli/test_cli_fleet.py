@@ -282,6 +282,7 @@ def test_the_server_of_an_agent_that_hangs_is_tried_meanwhile(fleet, monkeypatch
     monkeypatch.setattr(MemberClient, "listens", lambda *_: threading.current_thread().name == "server")
     with socket.create_server(("127.0.0.1", 0)) as hanging:
         shop.member("a", api_url=f"http://127.0.0.1:{hanging.getsockname()[1]}/patroni")
+        shop.slow.add("a")
         worst = document(shop, "status", "--all")[0]
     assert worst["writes"] == {"work": True, "why": "the agent of a is unreachable, and its server answers"}
 
@@ -441,10 +442,8 @@ def test_a_run_waits_for_the_last_restart_of_another_one(fleet, while_waiting, h
 
 def test_ctrl_c_says_where_the_run_was(pending):
     second = pending[1]
-    ended = threading.Event()  # an answer that came first would make the restart a known success
-    second.agent("b").answers["POST", "/restart"] = lambda _: interrupt() or (ended.wait() and (200, ""))
+    second.withhold_answer("b", "/restart", interrupt)  # an answer that came first would make the restart a known success
     result = second.run(*CRON)
-    ended.set()
     assert (result.exit_code, second.restarted) == (3, turns("app-1"))
     assert (
         "may still happen: the restart of b in app-2" in result.stderr

@@ -1,14 +1,14 @@
 """restart, reload, reinit, forget, pause, resume, flush, remove: what is ordered of whom, and how that ends."""
 
 import json
+import threading
 from collections.abc import Mapping
 
 import pytest
-from click.testing import CliRunner
 
-from pgctl.cli.program import cli
 from tests.unit.cli.agent_replies import DONE, hand_over, record_order
-from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, delayed
+from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply
+from tests.unit.cli.troubles import run_command
 
 REASON = {"work_mem": {"old_value": "4MB", "new_value": "8MB"}}
 
@@ -192,11 +192,13 @@ def test_a_role_can_be_asked_for(prod: FakeCluster) -> None:
 
 
 def test_reload_goes_to_all_at_once_and_a_silent_member_delays_nobody(prod: FakeCluster) -> None:
-    answer_all(prod, "POST", "/reload", (202, "reload scheduled"))
-    prod.agent("b").answers["POST", "/reload"] = delayed(3600, (202, "reload scheduled"))
-    result = prod.run("--timeout", "1.5", "reload", "--force", "-f", "json")
-    assert result.exit_code == 3
-    assert {row["member"]: row["result"] for row in json.loads(result.stdout)} == {
+    b_is_asked = threading.Event()
+    prod.withhold_answer("b", "/reload", b_is_asked.set)
+    for name in "ac":
+        prod.agent(name).answers["POST", "/reload"] = lambda _: b_is_asked.wait() and (202, "reload scheduled")
+    run = run_command(prod, "--timeout 0.5 reload --force -f json")
+    assert run.code == 3
+    assert {row["member"]: row["result"] for row in json.loads(run.stdout)} == {
         "a": "done",
         "b": "outcome unknown",
         "c": "done",
@@ -395,8 +397,8 @@ def test_forget_waits_until_the_key_is_gone(prod: FakeCluster, while_waiting) ->
     """A member without an answer may be cut off from here alone, and then renews its key."""
     prod.member("b", reachable=False, tags={"replicatefrom": "c"})
     prod.agent("a").answers[FORGOTTEN] = (200, "forgotten")
-    result = CliRunner().invoke(cli, ["-c", str(prod.config), "--timeout", "1", "forget", "b", "--force"])
-    assert result.exit_code == 1 and "b is unreachable" in result.stderr
+    run = run_command(prod, "--timeout 1 forget b --force")
+    assert run.code == 1 and "b is unreachable" in run.stderr
     assert not prod.agent("a").changes()
     while_waiting(lambda: prod.store.delete("members/b", budget=BUDGET))
     result = prod.run("forget", "b", "--force")
@@ -490,9 +492,9 @@ def test_pause_waits_for_all_and_names_the_late(prod: FakeCluster) -> None:
         return 200, {}
 
     prod.agent("a").answers["PATCH", "/config"] = take
-    result = prod.run("--timeout", "2", "pause", "--wait")
-    assert result.exit_code == 3
-    assert "these members have not applied that yet: c" in result.stderr
+    run = run_command(prod, "--timeout 2 pause --wait")
+    assert run.code == 3
+    assert "these members have not applied that yet: c" in run.stderr
     prod.member("c", pause=True)
     assert prod.run("pause", "--wait").exit_code == 0
 

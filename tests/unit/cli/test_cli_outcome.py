@@ -6,6 +6,7 @@ import pytest
 
 from pgctl.cli.operations import outcome, switchover_course
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME
+from tests.unit.cli.troubles import run_command
 
 
 @pytest.fixture
@@ -83,7 +84,7 @@ def test_start_waits_for_a_standby_that_is_rewound_after_the_pause(prod, impatie
 def test_start_leaves_a_primary_alone_that_is_still_starting(prod):
     prod.put("config", {"pause": True})
     prod.member("a", "primary", state="starting")
-    prod.run("--timeout", "0.3", "start")
+    run_command(prod, "--timeout 5 start")
     assert prod.agent("a").changes() == []
 
 

@@ -6,26 +6,20 @@ import sys
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
 
 from pgctl.cli.commands.inspect import query
 from pgctl.cli.commands.inspect.query import QueryResult
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.cli.patronictl import ANSWERS, PatronictlContext
-from pgctl.cli.program import cli
 from tests.unit.cli.agent_replies import switch_over
 from tests.unit.cli.fake_cluster import FakeCluster
 
 ROOT = Path(__file__).parents[3]
 
 
-def run(cluster: FakeCluster, *arguments: str, input: str | None = None) -> Result:
-    return CliRunner().invoke(cli, ["-c", str(cluster.config), *arguments], input=input, prog_name="patronictl")
-
-
 def test_a_switchover_with_all_answers_from_a_pipe(prod: FakeCluster) -> None:
     prod.agent("a").answers["POST", "/switchover"] = switch_over(prod, "b")
-    result = run(prod, "switchover", input="a\nb\nnow\ny\n")
+    result = prod.patronictl("switchover", input="a\nb\nnow\ny\n")
     assert result.exit_code == 0, result.stderr
     assert prod.agent("a").changes() == [("POST", "/switchover", {"leader": "a", "candidate": "b"})]
     assert 'switched over to "b"' in result.stdout
@@ -36,18 +30,18 @@ def test_a_switchover_with_all_answers_from_a_pipe(prod: FakeCluster) -> None:
 
 def test_answers_left_empty_are_the_defaults_and_wrong_ones_are_refused(prod: FakeCluster) -> None:
     prod.agent("a").answers["POST", "/switchover"] = (202, "scheduled")
-    assert run(prod, "switchover", input="b\n\n\ny\n").exit_code == 1
-    assert run(prod, "switchover", input="\n\n01/02/2099\ny\n").exit_code == 2
-    assert run(prod, "switchover", "--leader", "a", "--candidate", "b", input="now\nn\n").exit_code == 1
+    assert prod.patronictl("switchover", input="b\n\n\ny\n").exit_code == 1
+    assert prod.patronictl("switchover", input="\n\n01/02/2099\ny\n").exit_code == 2
+    assert prod.patronictl("switchover", "--leader", "a", "--candidate", "b", input="now\nn\n").exit_code == 1
     assert not prod.agent("a").changes()
-    result = run(prod, "switchover", input="\n\n2099-01-01 10:00 UTC\ny\n")
+    result = prod.patronictl("switchover", input="\n\n2099-01-01 10:00 UTC\ny\n")
     assert "Switchover scheduled\n" in result.stdout
     assert prod.agent("a").changes()[0][2] == {"leader": "a", "scheduled_at": "2099-01-01T10:00:00+00:00"}
 
 
 def test_a_failover(prod: FakeCluster) -> None:
     prod.agent("a").answers["POST", "/failover"] = switch_over(prod, "c")
-    result = run(prod, "failover", input="c\ny\n")
+    result = prod.patronictl("failover", input="c\ny\n")
     assert result.exit_code == 0 and 'Successfully failed over to "c"' in result.stdout
 
 
@@ -80,26 +74,26 @@ def test_a_failover(prod: FakeCluster) -> None:
 def test_sentences(prod: FakeCluster, arguments, request_line, reply, wanted) -> None:
     for name in "ab":
         prod.agent(name).answers[request_line] = reply
-    assert run(prod, *arguments).stdout.startswith(wanted)
+    assert prod.patronictl(*arguments).stdout.startswith(wanted)
     assert wanted not in prod.run(*arguments).stdout.replace("Not changed\n", "") or wanted == "Not changed\n"
 
 
 def test_a_restart_asks_for_the_time_too(prod: FakeCluster) -> None:
     prod.agent("b").answers["POST", "/restart"] = (200, "restarted successfully")
-    result = run(prod, "restart", "prod", "b", input="now\ny\n")
+    result = prod.patronictl("restart", "prod", "b", input="now\ny\n")
     assert result.stdout == "Success: restart on member b\n" and result.exit_code == 0
 
 
 def test_the_leader_is_not_indented_and_lag_is_a_number(prod: FakeCluster) -> None:
     prod.member("c", lag=3 * 1048576, tags={"replicatefrom": "b"})
-    rows = [line.split("|")[1:-1] for line in run(prod, "topology").stdout.splitlines()[3:-1]]
+    rows = [line.split("|")[1:-1] for line in prod.patronictl("topology").stdout.splitlines()[3:-1]]
     assert [row[0].rstrip() for row in rows] == [" a", " + b", "   + c"]
     assert rows[2][6].strip() == "3" and rows[2][8].strip() == "3"
     assert [line.split("|")[1].rstrip() for line in prod.run("topology").stdout.splitlines()[3:5]] == [" + a", "   + b"]
 
 
 def test_every_cluster_is_listed_alike(prod: FakeCluster) -> None:
-    assert run(prod, "list", "--all").stdout == prod.run("list", "--all").stdout != ""
+    assert prod.patronictl("list", "--all").stdout == prod.run("list", "--all").stdout != ""
 
 
 def test_values_of_a_query() -> None:
@@ -110,7 +104,7 @@ def test_values_of_a_query() -> None:
 
 def test_programs_that_read_json_see_no_difference(prod: FakeCluster) -> None:
     for command in ("list", "history", "topology"):
-        assert run(prod, command, "-f", "json").stdout == prod.run(command, "-f", "json").stdout
+        assert prod.patronictl(command, "-f", "json").stdout == prod.run(command, "-f", "json").stdout
 
 
 def test_a_link_is_all_it_takes_and_the_pipe_may_stay_open(prod: FakeCluster, tmp_path: Path) -> None:
@@ -137,5 +131,5 @@ def test_after_waiting_a_copy_is_called_completed() -> None:
 
 
 def test_a_dsn_of_any_member_names_one_host(prod: FakeCluster) -> None:
-    assert run(prod, "dsn", "-r", "any").stdout == "host=a.example port=5432\n"
+    assert prod.patronictl("dsn", "-r", "any").stdout == "host=a.example port=5432\n"
     assert prod.run("dsn", "-r", "any").stdout == "host=a.example,b.example,c.example port=5432,5432,5432\n"

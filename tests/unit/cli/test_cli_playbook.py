@@ -7,14 +7,8 @@ import subprocess
 import sys
 
 import pytest
-from click.testing import CliRunner
 
-from pgctl.cli.program import cli
 from tests.unit.cli.fake_cluster import BUDGET, Terminal
-
-
-def patronictl(prod, *words, input=None):
-    return CliRunner().invoke(cli, ["-c", str(prod.config), *words], input=input, prog_name="patronictl")
 
 
 @pytest.mark.parametrize("command", ["list", "topology"])
@@ -22,19 +16,19 @@ def patronictl(prod, *words, input=None):
 def test_a_stopped_member_leaves_the_list(prod, command, form):
     prod.put("status", {"retain_slots": ["a", "b", "c"]})
     prod.store.delete("members/b", budget=BUDGET)
-    listed = patronictl(prod, command, "-f", form)
+    listed = prod.patronictl(command, "-f", form)
     assert listed.exit_code == 0 and "silent" not in listed.stdout and "c.example" in listed.stdout
     assert "silent" in prod.run(command, "-f", form).stdout
 
 
 def test_it_can_run_twice(prod):
-    first = patronictl(prod, "remove", "prod", input="prod\nYes I am aware\na\n")
+    first = prod.patronictl("remove", "prod", input="prod\nYes I am aware\na\n")
     assert first.exit_code == 0 and not prod.stored()
     for question in ("confirm the cluster name", "remove all information in DCS for prod", "specify the leader name"):
         assert question in first.stderr
-    assert json.loads(patronictl(prod, "list", "-f", "json").stdout) == []
-    assert "(uninitialized)" in patronictl(prod, "list").stdout
-    assert patronictl(prod, "remove", "prod", input="prod\nYes I am aware\n").exit_code == 0
+    assert json.loads(prod.patronictl("list", "-f", "json").stdout) == []
+    assert "(uninitialized)" in prod.patronictl("list").stdout
+    assert prod.patronictl("remove", "prod", input="prod\nYes I am aware\n").exit_code == 0
 
 
 def test_no_question_is_wrapped_on_a_terminal(prod):
@@ -54,5 +48,5 @@ def test_no_question_is_wrapped_on_a_terminal(prod):
 
 
 def test_an_unknown_cluster_is_an_error_otherwise(prod):
-    for result in (patronictl(prod, "list", "shop", "--check"), patronictl(prod, "pause", "shop"), prod.run("list", "shop")):
+    for result in (prod.patronictl("list", "shop", "--check"), prod.patronictl("pause", "shop"), prod.run("list", "shop")):
         assert result.exit_code == 1 and 'there is no cluster "shop"' in result.stderr

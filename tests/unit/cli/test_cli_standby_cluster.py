@@ -43,7 +43,7 @@ def test_a_cluster_is_demoted_and_followed_to_its_end(prod: FakeCluster) -> None
 def test_where_agents_ask_nobody_who_they_are_the_store_is_written(prod: FakeCluster) -> None:
     """They take a remote primary from their own hosts alone; this program may write to the store."""
     prod.agent("a").answers["PATCH", "/config"] = (403, f"nothing was stored: {ApiAnswer.ASKS_NO_LOGIN}")
-    prod.run("--timeout", "1", "demote-cluster", "--host", "remote", "--force")
+    run_command(prod, "--timeout 1 demote-cluster --host remote --force")
     stored = prod.get("config")
     assert isinstance(stored, dict) and stored["standby_cluster"] == {"host": "remote"}
 
@@ -99,8 +99,8 @@ def test_it_is_asked_first_and_no_ends_it(prod: FakeCluster) -> None:
 def test_what_does_not_come_about_in_time_is_unknown(prod: FakeCluster) -> None:
     standby(prod)
     prod.agent("a").answers["PATCH", "/config"] = (200, {})
-    done = prod.run("--timeout", "1", "promote-cluster", "--force")
-    assert done.exit_code == 3 and "there is no primary" in done.stderr
+    run = run_command(prod, "--timeout 1 promote-cluster --force")
+    assert run.code == 3 and "there is no primary" in run.stderr
 
 
 # --- troubles, and changes at the question ------------------------------------------------------------------------------

@@ -4,13 +4,15 @@ import json
 import threading
 import time
 from collections.abc import Mapping
+from itertools import count
 
 import pytest
 
 from pgctl.cli.operations import switchover_phases
 from pgctl.model.failover import election
 from tests.unit.cli.agent_replies import promote, switch_over
-from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, delayed, interrupt
+from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, interrupt
+from tests.unit.cli.troubles import Run, run_command
 
 
 def test_switchover_goes_to_the_leader_and_is_followed_to_the_end(prod: FakeCluster, monkeypatch) -> None:
@@ -31,6 +33,7 @@ def test_switchover_goes_to_the_leader_and_is_followed_to_the_end(prod: FakeClus
 
     monkeypatch.setattr(switchover_phases, "_former_leader_phases", note_the_stop)
     prod.agent("a").answers["POST", "/switchover"] = answer
+    prod.slow.add("a/switchover")
     result = prod.run("switchover", "--candidate", "b", "--force")
     assert result.exit_code == 0, result.stderr
     assert prod.agent("a").changes() == [("POST", "/switchover", {"leader": "a", "candidate": "b"})]
@@ -132,36 +135,32 @@ def test_an_order_that_the_leader_closes_failed(prod: FakeCluster) -> None:
         return 503, "Switchover failed: b lags"
 
     prod.agent("a").answers["POST", "/switchover"] = close
+    prod.slow.add("a/switchover")
     result = prod.run("switchover", "--force")
     assert result.exit_code == 1
     assert "failed" in result.stderr
 
 
-def test_an_agent_that_waits_no_longer_has_not_given_the_request_up(prod: FakeCluster) -> None:
+def test_an_agent_that_waits_no_longer_has_not_given_the_request_up(prod: FakeCluster, while_waiting) -> None:
     """A checkpoint before the stop takes longer than the agent's answer may."""
-    later: list[threading.Timer] = []
 
     def wait_no_longer(_: object) -> Reply:
         prod.put("failover", {"leader": "a"})
-        time.sleep(0.4)
-        later.append(threading.Timer(0.5, promote, (prod, "b")))
-        later[0].start()
         return 503, "Switchover status unknown after 20 seconds; operation may still be in progress"
 
     prod.agent("a").answers["POST", "/switchover"] = wait_no_longer
+    while_waiting(lambda: None, lambda: promote(prod, "b"))
     result = prod.run("switchover", "--force")
-    later[0].join()
     assert result.exit_code == 0, result.stderr
 
 
 def test_no_end_in_sight_is_unknown(prod: FakeCluster) -> None:
-    """The agent answers only after the command has ended."""
-    ended = threading.Event()
-    prod.agent("a").answers["POST", "/switchover"] = lambda _: ended.wait() and (200, "")
-    result = prod.run("--timeout", "2", "switchover", "--force")
-    ended.set()
-    assert result.exit_code == 3
-    assert "may still happen: the switchover of prod" in result.stderr
+    """The agent answers only after the command has ended. Time runs once the request has arrived."""
+    run = Run()
+    prod.withhold_answer("a", "/switchover", lambda: setattr(run.clock, "now", count().__next__))
+    run_command(prod, "--timeout 2 switchover --force", run)
+    assert run.code == 3
+    assert "may still happen: the switchover of prod" in run.stderr
 
 
 def test_without_the_leaders_agent_any_other_is_told(prod: FakeCluster) -> None:
@@ -177,6 +176,7 @@ def test_no_wait_still_waits_until_the_request_has_arrived(prod: FakeCluster) ->
         return 412, "no good candidates"
 
     prod.agent("a").answers["POST", "/switchover"] = refuse_late
+    prod.slow.add("a/switchover")
     result = prod.run("switchover", "--force", "--no-wait")
     assert result.exit_code == 1 and "no good candidates" in result.stdout + result.stderr
 
@@ -249,6 +249,7 @@ def test_failover_without_a_leader(prod: FakeCluster) -> None:
         return 200, 'Successfully failed over to "b"'
 
     prod.agent("b").answers["POST", "/failover"] = act
+    prod.slow.add("b/failover")
     result = prod.run("failover", "--candidate", "b", "--force")
     assert result.exit_code == 0, result.stderr
     assert prod.agent("b").changes() == [("POST", "/failover", {"candidate": "b"})]
@@ -270,14 +271,7 @@ def test_failover_to_an_asynchronous_member_warns(cluster: FakeCluster) -> None:
 
 def test_interrupted_says_what_was_ordered(prod: FakeCluster) -> None:
     """Ctrl-C as soon as the order has arrived."""
-    slow = delayed(3, (200, ""))
-    assert callable(slow)
-
-    def answer(body: Mapping[str, object]) -> Reply:
-        interrupt()
-        return slow(body)
-
-    prod.agent("a").answers["POST", "/switchover"] = answer
+    prod.withhold_answer("a", "/switchover", interrupt)
     result = prod.run("switchover", "--candidate", "b", "--force")
     assert result.exit_code == 3
     assert "interrupted" in result.stderr

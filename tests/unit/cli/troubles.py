@@ -5,25 +5,26 @@ Time is virtual: a wait takes none. So the fake agents must have done their work
 
 import signal
 import threading
-import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
+from email.utils import formatdate
 from itertools import count
 from typing import NamedTuple
 from unittest.mock import patch
+from urllib.parse import urlsplit
 
 from click.testing import CliRunner
 
 from pgctl.cli import signals
-from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages, prompt
 from pgctl.cli.program import cli
 from pgctl.dcs import keys
-from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown
+from pgctl.primitives.net import Response
 from pgctl.rest.client import CallResult
 from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.patience import PATIENCE, PatientContext, VirtualClock
 
 SIGNALS = ("SIGINT", "SIGTERM", "SIGHUP")
 LOSSES = ("request lost", "request late", "answer lost")
@@ -42,20 +43,6 @@ class Script(NamedTuple):
     """So many requests at its start change nothing that a user could notice, and are spared the trouble."""
 
 
-class _Clock:
-    skipped = 0.0
-
-    def now(self):
-        return SystemClock.now() + self.skipped
-
-    def wall(self):
-        return time.time() + self.skipped
-
-    def sleep(self, duration):
-        self.skipped += duration
-        time.sleep(0.001)  # for the threads of pending calls
-
-
 @dataclass
 class Run:
     """One run, in which `trouble` befalls the request with that `number`, counted from 1."""
@@ -68,7 +55,7 @@ class Run:
     stdout: str = ""
     stderr: str = ""
     questions: int = 0
-    clock: _Clock = field(default_factory=_Clock)
+    clock: VirtualClock = field(default_factory=VirtualClock)
     late: list[Callable[[], object]] = field(default_factory=list)
     ended: threading.Event = field(default_factory=threading.Event)
 
@@ -94,19 +81,39 @@ class Run:
         return unanswered() if self.trouble == "answer lost" else answer
 
 
-class _Context(CommandContext):
-    def __init__(self, run):
-        super().__init__(run.clock)
+class _DirectHttp:
+    """Hands a request to its fake agent without a socket, which would cost as much as the command. Others go by `http`."""
+
+    def __init__(self, cluster, http):
+        self._cluster = cluster
+        self._http = http
+        self.close = http.close
+
+    def request(self, method, url, **options):
+        address = urlsplit(url).netloc
+        for agent in self._cluster.agents.values():
+            if urlsplit(agent.url).netloc == address and not agent.closed.is_set():
+                status, body = agent.reply(method, url.partition(address)[2], options["body"])
+                return Response(status, {"date": formatdate(usegmt=True)}, body)
+        return self._http.request(method, url, **options)
+
+
+class _Context(PatientContext):
+    def __init__(self, cluster, run):
+        super().__init__(cluster.slow, run.clock)
+        self._cluster = cluster
         self._run = run
         self._is_signal_due = run.trouble == "signal after the answer"
 
     def _open_client(self):
         client = super()._open_client()
+        client._http = _DirectHttp(self._cluster, client._http)
+        client._http_for_polls = _DirectHttp(self._cluster, client._http_for_polls)
         make_call = client._call_with_logins
 
         def call_with_trouble(call, _deadline):
             def deliver():
-                return make_call(call, self.clock.now() + 30)
+                return make_call(call, self.clock.now() + PATIENCE)
 
             if not call.may_change_something:
                 return deliver()
@@ -134,7 +141,7 @@ class _Context(CommandContext):
             if self._is_signal_due and self._run.has_struck and is_main:
                 self._is_signal_due = False
                 signal.raise_signal(signal.SIGTERM)
-            return snapshot(budget=30)
+            return snapshot(budget=PATIENCE)
 
         store._write = write_with_trouble
         store.snapshot = snapshot_or_signal
@@ -144,7 +151,7 @@ class _Context(CommandContext):
         """Writes by a connection of its own, because a late request outlives the command's."""
         store = super()._open_store(scope)
         try:
-            return store._write(*arguments, 30)
+            return store._write(*arguments, PATIENCE)
         finally:
             store.close()
 
@@ -179,16 +186,23 @@ def run_command(cluster, words, run=None, *, at_question=None, is_terminal=False
         stack.enter_context(patch.multiple(prompt, _read_line=answer, is_interactive=lambda: is_terminal))
         stack.callback(run.ended.set)
         arguments = ["-c", str(cluster.config), *timeout, *words.split()]
-        result = CliRunner().invoke(cli, arguments, prog_name="pgctl", obj=_Context(run), catch_exceptions=False)
+        result = CliRunner().invoke(cli, arguments, prog_name="pgctl", obj=_Context(cluster, run), catch_exceptions=False)
     run.code = result.exit_code
     run.stdout = result.stdout
     run.stderr = result.stderr
     return run
 
 
+_request_counts = {}
+"""How many requests a script has sent in its run without trouble, which is the same for all troubles but the deadline."""
+
+
 def play_at_each_request(directory, script, trouble):
     """Plays the trouble at each request of the command in turn, each on a new cluster, and checks how the command ends."""
+    key = (script.words, script.is_done, trouble == "deadline")
     for number in count(1 + script.preparations):
+        if number > _request_counts.get(key, number):
+            return
         (directory / str(number)).mkdir()
         cluster = FakeCluster(directory / str(number))
         try:
@@ -197,6 +211,7 @@ def play_at_each_request(directory, script, trouble):
             run = run_command(cluster, script.words, Run(trouble, number))
             if not run.has_struck:
                 assert number > 1 + script.preparations and run.code == 0 and script.is_done(cluster), run
+                _request_counts[key] = len(run.requests)
                 return
             _check_ending(cluster, script, run)
         finally:

@@ -19,6 +19,7 @@ from pgctl.upgrade.cli import doctor, major, rollback
 from pgctl.upgrade.host_report import HostReport
 from pgctl.verdict.reading import Reading
 from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.troubles import run_command
 
 KEPT = UpgradePlan(
     17, LIVE, Step.DONE, "a", "1", "2", new_primary="b", former=15, rollback_member="a", rollback_step=Step.FOLLOWING
@@ -145,9 +146,10 @@ def test_a_dry_run_does_not_follow_an_upgrade_that_is_under_way(
 ) -> None:
     """Following ends with ALTER EXTENSION and ANALYZE."""
     prod.put("upgrade", json.loads(write_upgrade(plan)))
-    tried = prod.run("--timeout", "2", "upgrade", *words, "--dry-run")
-    assert tried.exit_code == 0 and "already on its way" in tried.stdout, tried.output
-    assert prod.run("--timeout", "0.5", "upgrade", *words).exit_code == 3
+    command = f"--timeout 2 upgrade {' '.join(words)}"
+    tried = run_command(prod, f"{command} --dry-run")
+    assert tried.code == 0 and "already on its way" in tried.stdout, tried
+    assert run_command(prod, command).code == 3
 
 
 def test_list_and_doctor_show_how_far_an_upgrade_is() -> None:
