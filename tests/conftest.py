@@ -112,6 +112,18 @@ def pytest_collection():
         gc.enable()
 
 
+SAMPLED = ("properties", "mutants", "sim", "e2e")
+"""The folders that take longest. The short run has only their tests with the marker `sample`."""
+
+
+def pytest_ignore_collect(collection_path, config):
+    """Each worker would import a file only to leave all its tests out."""
+    is_sampled = collection_path.name.startswith("test_") and collection_path.parent.name in SAMPLED
+    if is_sampled and _is_short(config) and b"mark.sample" not in collection_path.read_bytes():
+        return True
+    return None
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector):
     """Workers take turns at each file, so that the first one compiles it and the others read its bytecode."""
@@ -163,7 +175,7 @@ def _group(item):
 
 
 def _folder(item):
-    return item.path.relative_to(TESTS).parts[0]
+    return item.path.parts[len(TESTS.parts)]
 
 
 def pytest_sessionfinish(session, exitstatus):
@@ -188,8 +200,8 @@ def _is_short(config):
 
 
 def _needs_all(item):
-    """The short run has one store. Of the folders that take longest, it has only the tests with the marker `sample`."""
-    if _folder(item) in ("properties", "mutants", "sim", "e2e") and not item.get_closest_marker("sample"):
+    """The short run has one store, and a sample of the folders that take longest."""
+    if _folder(item) in SAMPLED and not item.get_closest_marker("sample"):
         return True
     stores = {marker.args[0] for marker in item.iter_markers("store")}
     if item.get_closest_marker("e2e"):
@@ -203,7 +215,7 @@ def _needs_all(item):
 
 def _named_stores(item):
     """Names tell the store, too, such as "test_no_answer_of_zookeeper..." and "[kubernetes with leases]"."""
-    return {store for store in _STORES if re.search(rf"(?<![a-z]){store}(?![a-z0-9])", item.nodeid)}
+    return set(re.findall(rf"(?<![a-z])({'|'.join(_STORES)})(?![a-z0-9])", item.nodeid))
 
 
 @cache

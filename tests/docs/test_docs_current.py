@@ -11,19 +11,19 @@ from tests.docs import configuration_page, man_page, messages_page, options_page
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
-    "reference/settings.md": settings_page.page(),
-    "reference/configuration.md": configuration_page.page(),
-    "reference/messages.md": messages_page.page(),
-    "reference/options.md": options_page.page(),
-    "reference/status-fields.md": status_page.page(),
-    "pgctl.1": man_page.page(),
-    "internals/rules.md": rule_pages.page(),
+    "reference/settings.md": settings_page.page,
+    "reference/configuration.md": configuration_page.page,
+    "reference/messages.md": messages_page.page,
+    "reference/options.md": options_page.page,
+    "reference/status-fields.md": status_page.page,
+    "pgctl.1": man_page.page,
+    "internals/rules.md": rule_pages.page,
 }
 
 
 @pytest.mark.parametrize("name", PAGES)
 def test_a_generated_page_is_current(name: str, request: pytest.FixtureRequest) -> None:
-    wanted, page = PAGES[name], DOCS / name
+    wanted, page = PAGES[name](), DOCS / name
     if request.config.getoption("--rewrite"):
         page.parent.mkdir(exist_ok=True)
         page.write_text(wanted)

@@ -26,7 +26,12 @@ def given(block: list[str]) -> list[str]:
 
 def decided(block: list[str]) -> tuple[View, Decision]:
     """The view that a scenario gives, its memory up to date, and what is decided on it."""
-    view = reader.read([line for line in given(block) if not line.startswith("#")])
+    return _decided(tuple(line for line in given(block) if not line.startswith("#")))
+
+
+@cache
+def _decided(lines: tuple[str, ...]) -> tuple[View, Decision]:
+    view = reader.read(list(lines))
     view = outdated_dcs.with_lost_promotion(view)
     view = foreign_timeline.ineligible_if_foreign(replace(view, memory=update_memory.update(view, RULES.observers)))
     return view, decide.decide(view, RULES)

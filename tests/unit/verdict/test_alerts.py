@@ -3,6 +3,8 @@
 import json
 from functools import cache
 
+import pytest
+
 from pgctl.model.event_history.events import Event, Reported, WriteDowntime
 from pgctl.model.members.member import Tags
 from pgctl.primitives.errors import StoreUnreachable
@@ -16,6 +18,20 @@ LEADERLESS = site.cluster("a", "b", "c", leader=None, event_history=healthy().ev
 LEADERLESS = LEADERLESS._replace(members=tuple(member._replace(replication_state=None) for member in LEADERLESS.members))
 
 
+@pytest.fixture(autouse=True)
+def one_verdict_for_each_reading(monkeypatch):
+    """An hour of polls has only a few different readings, and the verdict depends on nothing else."""
+    judge = alerts._verdict_to_report
+    known = {}
+
+    def recall_or_judge(reading):
+        if id(reading) not in known:
+            known[id(reading)] = (judge(reading), reading)  # which keeps its id from being used again
+        return known[id(reading)][0]
+
+    monkeypatch.setattr(alerts, "_verdict_to_report", recall_or_judge)
+
+
 class Members:
     def __init__(self):
         self.states = {name: Alerting() for name in "abc"}
@@ -25,7 +41,7 @@ class Members:
     def live(self, seconds, cluster, *, lost="", refused="", without_dcs="", at_once=False):
         """Returns (member, kind) of the alerts that were delivered. With `at_once` all ask before any has judged."""
 
-        @cache  # the same answers come again and again, and making them takes longer than judging them
+        @cache  # the same answers come again and again
         def reading_of(published, has_dcs):
             own = json.loads(published)
             if has_dcs:
