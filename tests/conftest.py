@@ -109,6 +109,7 @@ def pytest_collection():
     finally:
         gc.collect()
         gc.freeze()
+        gc.set_threshold(20_000)  # with Python's 700, syntax trees and the like are visited over and over
         gc.enable()
 
 
@@ -163,7 +164,7 @@ def _is_in_tier(item, config):
 def _group(item):
     """Tests of a group share a worker, so that what they have in common is set up once.
 
-    That is the server of a store, the fixtures of a file, or the constants that hypothesis gathers from the source.
+    That is the server of a store, the fixtures of a file, the syntax trees, or what hypothesis gathers from the source.
     One large group would end long after the others, on a single worker.
     """
     served = sorted(_named_stores(item) - {"inproc", "sqlite"}) if item.get_closest_marker("contract") else []
@@ -171,6 +172,8 @@ def _group(item):
         return served[0]
     if _folder(item) == "properties" or hypothesis.is_hypothesis_test(item.function):
         return "hypothesis"
+    if _folder(item) == "checks" and item.path.stem in ("test_source", "test_circles", "test_plain_code"):
+        return "test_source"
     return item.path.stem if _folder(item) in ("unit", "scenarios", "docs", "checks") else None
 
 

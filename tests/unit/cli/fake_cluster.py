@@ -248,12 +248,14 @@ class FakeCluster:
     def run(self, *arguments: str, input: str | None = None) -> Result:
         """The program, as from a shell without a terminal."""
         words = ["-c", str(self.config), *arguments]
-        return CliRunner().invoke(cli, words, input=input, prog_name="pgctl", obj=PatientContext(self.slow))
+        return CliRunner().invoke(cli, words, input=input, prog_name="pgctl", obj=PatientContext(self.slow, self.agents))
 
     def patronictl(self, *arguments: str, input: str | None = None) -> Result:
         """The same under the name `patronictl`."""
         words = ["-c", str(self.config), *arguments]
-        return CliRunner().invoke(cli, words, input=input, prog_name="patronictl", obj=PatientPatronictl(self.slow))
+        return CliRunner().invoke(
+            cli, words, input=input, prog_name="patronictl", obj=PatientPatronictl(self.slow, self.agents)
+        )
 
     def rows(self, *arguments: str) -> list[dict[str, Any]]:
         """The result as a list of objects; the program must have ended well."""

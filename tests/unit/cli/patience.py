@@ -7,13 +7,16 @@ for each answer of a fake agent, as if it took no time. A test that is about a l
 import os
 import sys
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
+from email.utils import formatdate
+from urllib.parse import urlsplit
 
 from pgctl.cli import invocation
 from pgctl.cli import main as entry_point
 from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.patronictl import PatronictlContext
 from pgctl.primitives.clock import Clock
+from pgctl.primitives.net import Response
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall, MemberClient, PendingCall
 
@@ -41,6 +44,23 @@ class VirtualClock:
         self.skipped += duration
 
 
+class _DirectHttp:
+    """Hands a request to its fake agent without a socket, which would cost as much as the command. Others go by `http`."""
+
+    def __init__(self, agents, http):
+        self._agents = agents
+        self._http = http
+        self.close = http.close
+
+    def request(self, method, url, **options):
+        address = urlsplit(url).netloc
+        for agent in tuple(self._agents.values()):
+            if urlsplit(agent.url).netloc == address and not agent.closed.is_set():
+                status, body = agent.reply(method, url.partition(address)[2], options["body"])
+                return Response(status, {"date": formatdate(usegmt=True)}, body)
+        return self._http.request(method, url, **options)
+
+
 class _PatientClient(MemberClient):
     slow: Collection[str]
 
@@ -55,15 +75,21 @@ class _PatientClient(MemberClient):
 
 
 class PatientContext(CommandContext):
-    """`slow` has the names of members, such as `b`, or of their routes, such as `b/restart`."""
+    """`slow` has the names of members, such as `b`, or of their routes, such as `b/restart`.
 
-    def __init__(self, slow: Collection[str], clock: Clock | None = None) -> None:
+    `agents` are the fake agents in this process, by name.
+    """
+
+    def __init__(self, slow: Collection[str], agents: Mapping[str, object], clock: Clock | None = None) -> None:
         super().__init__(clock)
         self._slow = slow
+        self._agents = agents
 
     def _open_client(self) -> MemberClient:
         client = _PatientClient(self.configuration().ctl, clock=self.clock, requester=local_user())
         client.slow = self._slow
+        client._http = _DirectHttp(self._agents, client._http)
+        client._http_for_polls = _DirectHttp(self._agents, client._http_for_polls)
         return client
 
 
@@ -74,6 +100,6 @@ class PatientPatronictl(PatientContext, PatronictlContext):
 def main() -> str:
     """Runs `pgctl` with that context, in a process of its own."""
     clock = VirtualClock() if os.environ.get(VIRTUAL_TIME_VARIABLE) else None
-    invocation.new_context = lambda _name: PatientContext(os.environ[SLOW_VARIABLE].split(), clock)
+    invocation.new_context = lambda _name: PatientContext(os.environ[SLOW_VARIABLE].split(), {}, clock)
     sys.modules["__main__"].__package__ = ""  # or click would name the fork server in its usage line
     return entry_point.main()

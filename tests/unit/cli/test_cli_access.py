@@ -76,7 +76,7 @@ def site(prod):
 
 
 def run(file, *words):
-    return CliRunner().invoke(cli, ["-c", str(file), *words], obj=PatientContext(slow=()))
+    return CliRunner().invoke(cli, ["-c", str(file), *words], obj=PatientContext(slow=(), agents={}))
 
 
 def test_a_file_shows_what_a_member_sees(site) -> None:

@@ -8,11 +8,9 @@ import threading
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
-from email.utils import formatdate
 from itertools import count
 from typing import NamedTuple
 from unittest.mock import patch
-from urllib.parse import urlsplit
 
 from click.testing import CliRunner
 
@@ -21,7 +19,6 @@ from pgctl.cli.output import messages, prompt
 from pgctl.cli.program import cli
 from pgctl.dcs import keys
 from pgctl.primitives.errors import OutcomeUnknown
-from pgctl.primitives.net import Response
 from pgctl.rest.client import CallResult
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.cli.patience import PATIENCE, PatientContext, VirtualClock
@@ -81,34 +78,14 @@ class Run:
         return unanswered() if self.trouble == "answer lost" else answer
 
 
-class _DirectHttp:
-    """Hands a request to its fake agent without a socket, which would cost as much as the command. Others go by `http`."""
-
-    def __init__(self, cluster, http):
-        self._cluster = cluster
-        self._http = http
-        self.close = http.close
-
-    def request(self, method, url, **options):
-        address = urlsplit(url).netloc
-        for agent in self._cluster.agents.values():
-            if urlsplit(agent.url).netloc == address and not agent.closed.is_set():
-                status, body = agent.reply(method, url.partition(address)[2], options["body"])
-                return Response(status, {"date": formatdate(usegmt=True)}, body)
-        return self._http.request(method, url, **options)
-
-
 class _Context(PatientContext):
     def __init__(self, cluster, run):
-        super().__init__(cluster.slow, run.clock)
-        self._cluster = cluster
+        super().__init__(cluster.slow, cluster.agents, run.clock)
         self._run = run
         self._is_signal_due = run.trouble == "signal after the answer"
 
     def _open_client(self):
         client = super()._open_client()
-        client._http = _DirectHttp(self._cluster, client._http)
-        client._http_for_polls = _DirectHttp(self._cluster, client._http_for_polls)
         make_call = client._call_with_logins
 
         def call_with_trouble(call, _deadline):

@@ -17,6 +17,7 @@ from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import PLUGINS_PARAMETER, HostReport, write_host_report
 from pgctl.upgrade.objects import Method
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster
+from tests.unit.cli.troubles import run_command
 from tests.unit.upgrade.cli.installations import ASKED, etcd_installed, installed, restarts
 
 GB = 1024**3
@@ -551,8 +552,8 @@ def test_no_restart_is_announced_for_an_etcd_of_which_nothing_is_known() -> None
 def test_a_minor_upgrade_does_not_wait_for_a_standby_that_is_not_to_stream(prod: FakeCluster, fields) -> None:
     installed(prod, "b", "c")
     prod.member("b", replication_state=None, **fields)
-    done = prod.run("upgrade", "--force")
-    assert (done.exit_code, restarts(prod)) == (0, ["b", "c"]) and "The server on b was restarted.\n" in done.stdout
+    done = run_command(prod, "upgrade --force")
+    assert (done.code, restarts(prod)) == (0, ["b", "c"]) and "The server on b was restarted.\n" in done.stdout
 
 
 @pytest.mark.parametrize(
