@@ -195,12 +195,14 @@ def await_late_members(seen: Observation, options: RestartOptions) -> Wait | Non
     """Waits one cycle for a member that runs Patroni, should restart first, and may not have read the new settings yet.
 
     Each member reads the settings in its own cycle. Until then it reports no pending restart, as if it had the change.
+    A member that does not answer may run Patroni.
     """
     cluster = current_cluster(seen)
     if cluster.leader_member is None or options.leader_only or options.scheduled_at or seen.restarted:
         return None
     first_members = _first_to_restart(cluster, cluster.leader_member)
-    late = [member.name for member in first_members if seen.answer(member.name).patroni and not member.pending_restart]
+    answers = (seen.answer(member.name) for member in first_members if not member.pending_restart)
+    late = [answer.name for answer in answers if answer.patroni or not answer.answered]
     if not late:
         return None
     reason = f"{late[0]} may not have read the settings yet"

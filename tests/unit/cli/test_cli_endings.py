@@ -5,6 +5,7 @@ import subprocess
 import sys
 from datetime import timedelta
 from email.utils import format_datetime
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -15,8 +16,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import schedules
 from pgctl.cli.operations.procedure import TimeUp
 from pgctl.model.reports import api_answers
-from pgctl.primitives.errors import NoReply, OutcomeUnknown
-from pgctl.primitives.net import Http
+from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown
 from tests.checks.source import ROOT
 from tests.unit.cli import patience
 from tests.unit.cli.agent_replies import DONE, hand_over, record_order
@@ -109,6 +109,23 @@ def test_an_expired_timeout_is_no_permission_to_skip_a_wait(prod):
     assert (run.code, run.requests) == (1, []) and "--timeout has expired, and nothing was changed" in run.stderr, run
 
 
+def test_a_missed_answer_is_no_permission_to_skip_that_wait(prod):
+    prod.member("a", "primary", pending_restart=True)
+    prod.put("config", {"loop_wait": 100, "ttl": 300, "postgresql": {"parameters": {"huge_pages": "on"}}})
+    run = Run()
+
+    def miss_the_second_reading(status, _body):
+        if run.clock.skipped == 2:
+            raise NotSent("timed out")
+        return status
+
+    for name in "bc":
+        answers = prod.agent(name).answers
+        answers["GET", "/patroni"] = partial(miss_the_second_reading, answers["GET", "/patroni"])
+    run_command(prod, "--timeout 50 restart --pending --force", run)
+    assert (run.code, run.requests) == (1, []) and "--timeout has expired, and nothing was changed" in run.stderr, run
+
+
 def test_the_timeout_ends_a_question(prod):
     with prod.terminal("--timeout", "1", "switchover", "b", **{patience.VIRTUAL_TIME_VARIABLE: "on"}) as terminal:
         code = terminal.end()
@@ -168,17 +185,15 @@ def test_the_hint_of_an_error_is_not_repeated_as_advice():
 
 
 @pytest.mark.parametrize(("path", "times_sent"), [("/reinitialize-check", 2), ("/reinitialize", 1)])
-def test_only_a_question_is_sent_again_after_its_connection_has_broken(prod, monkeypatch, path, times_sent):
+def test_only_a_question_is_sent_again_after_its_connection_has_broken(prod, path, times_sent):
     sent = []
-    request = Http.request
 
-    def break_connection(http, method, url, **options):
-        if not url.endswith(path):
-            return request(http, method, url, **options)
-        sent.append(url)
+    def break_connection(body):
+        sent.append(body)
         raise NoReply("the connection broke")
 
-    monkeypatch.setattr(Http, "request", break_connection)
+    for method in ("GET", "POST"):
+        prod.agent("b").answers[method, path] = break_connection
     prod.run("reinit", "b", "--yes")
     assert len(sent) == times_sent
 
