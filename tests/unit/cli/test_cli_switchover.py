@@ -127,10 +127,13 @@ def test_a_refusal_by_the_agent_is_a_failure(prod: FakeCluster) -> None:
     assert "was refused: switchover is not possible" in result.stderr
 
 
-def test_an_order_that_the_leader_closes_failed(prod: FakeCluster) -> None:
+def test_an_order_that_the_leader_closes_failed(prod: FakeCluster, while_waiting) -> None:
+    is_followed = threading.Event()
+    while_waiting(is_followed.set)
+
     def close(_: object) -> Reply:
         prod.put("failover", {"leader": "a"})
-        time.sleep(0.4)
+        is_followed.wait(BUDGET)
         prod.put("failover", {})
         return 503, "Switchover failed: b lags"
 
