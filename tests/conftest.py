@@ -12,6 +12,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import cache, partial
 from pathlib import Path
@@ -143,10 +144,14 @@ ORDER = ("unit", "scenarios", "properties", "docs", "mutants", "checks", "sim", 
 def pytest_collection_modifyitems(config, items):
     """The quick tests come first; without `--all` or a choice of tests, those of one store are enough."""
     left_out = {item for item in items if not _is_in_tier(item, config)}
+    if _is_short(config):
+        left_out |= _surplus_variants(items)
     config.hook.pytest_deselected(items=list(left_out))
     items[:] = [item for item in items if item not in left_out]
     # Upgrades take longest, and would leave one worker alone at the end.
     items.sort(key=lambda item: (ORDER.index(_folder(item)), "_upgrade" not in item.path.name))
+    if _is_short(config):  # its few clusters mostly wait, which the simulator's seeds can make use of
+        items.sort(key=lambda item: _folder(item) != "e2e")
     for item in items:
         group = _group(item)
         if group and not item.get_closest_marker("xdist_group"):
@@ -159,6 +164,18 @@ def _is_in_tier(item, config):
     if item.get_closest_marker("root") and os.geteuid() != 0:
         return False
     return not (_is_short(config) and _needs_all(item))
+
+
+def _surplus_variants(items):
+    """All but every fifth variant of each test with the marker `exhaustive`.
+
+    Of a table of commands and six or nine troubles, that keeps each command, and each time with other troubles.
+    """
+    variants = defaultdict(list)
+    for item in items:
+        if item.get_closest_marker("exhaustive"):
+            variants[item.function].append(item)
+    return {item for each in variants.values() for place, item in enumerate(each) if place % 5}
 
 
 def _group(item):
@@ -191,8 +208,8 @@ def pytest_sessionfinish(session, exitstatus):
 def pytest_terminal_summary(terminalreporter, config):
     if _is_short(config):
         terminalreporter.write_line(
-            f"\nLeft out: stores other than {_one_store()}, properties, mutants, and most tests in the simulator and with "
-            "real PostgreSQL servers. What CI runs: make test ALL=1"
+            f"\nLeft out: stores other than {_one_store()}, properties, mutants, most variants of exhaustive tests, "
+            "and most tests in the simulator and with real PostgreSQL servers. What CI runs: make test ALL=1"
         )
 
 

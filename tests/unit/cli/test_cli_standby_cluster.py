@@ -136,6 +136,7 @@ def a_is(role):
     ],
     ids=lambda script: script.words,
 )
+@pytest.mark.exhaustive
 def test_the_ending_is_true(tmp_path, script, trouble):
     troubles.play_at_each_request(tmp_path, script, trouble)
 

@@ -156,6 +156,7 @@ def test_every_command_of_the_core_that_changes_something_has_a_script():
 
 @pytest.mark.parametrize("trouble", troubles.TROUBLES)
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.words)
+@pytest.mark.exhaustive
 def test_the_ending_is_true(tmp_path, script, trouble):
     troubles.play_at_each_request(tmp_path, script, trouble)
 

@@ -83,6 +83,7 @@ def prod(tmp_path):
 @pytest.mark.parametrize(
     "script", [SWITCH, SWITCH_AND_GO, PROMOTE, DECLARE_LOST, WITHDRAW, UNPAIR], ids=lambda script: script.words
 )
+@pytest.mark.exhaustive
 def test_the_ending_is_true(tmp_path, script, trouble):
     troubles.play_at_each_request(tmp_path, script, trouble)
 

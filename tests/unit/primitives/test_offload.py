@@ -42,6 +42,7 @@ TROUBLES = {
 
 
 @pytest.mark.parametrize("trouble", TROUBLES)
+@pytest.mark.exhaustive
 def test_an_agent_loads_cryptography_only_if_no_child_of_its_release_can(tmp_path, trouble):
     layout = Layout(str(tmp_path))
     host.Worker(layout).run([ca.create(layout), *ca.certify(layout, "db1", "192.0.2.1")])

@@ -155,6 +155,7 @@ SCRIPTS = (
 
 @pytest.mark.parametrize("trouble", TROUBLES)
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.words)
+@pytest.mark.exhaustive
 def test_the_ending_is_true(tmp_path, monkeypatch, on_b, script, trouble):
     def prepare(prod):
         on_b(prod)

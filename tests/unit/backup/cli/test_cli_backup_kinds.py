@@ -106,6 +106,7 @@ S3_KEY = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "hush"}
         ),
     ],
 )
+@pytest.mark.exhaustive
 def test_each_documented_variable_reaches_pgbackrest(configured, words, variables, expected):
     options = configured(*words, **variables)
     assert {name: options.get(name) for name in expected} == expected

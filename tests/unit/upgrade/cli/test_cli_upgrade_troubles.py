@@ -129,6 +129,7 @@ SCRIPTS = (
 
 @pytest.mark.parametrize("trouble", troubles.TROUBLES)
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.words)
+@pytest.mark.exhaustive
 def test_the_ending_is_true(tmp_path, script, trouble):
     troubles.play_at_each_request(tmp_path, script, trouble)
 
