@@ -50,6 +50,7 @@ from pgctl.ha.types.effects import (
     ReadLeaderLease,
     ReadLeaderSyncNames,
     ReadLeaseDeadline,
+    ReadPromise,
     ReadServer,
     ReadUpstreamHistory,
     ReclaimLease,
@@ -102,6 +103,7 @@ _WITHOUT_LANE = (
     ReadServer,
     ReadClock,
     ReadLeaseDeadline,
+    ReadPromise,
     ShowView,
     AskPeers,
     AskMembers,
@@ -315,6 +317,8 @@ class Driver:
                 return services.jobs.owns
             case ReadLeaseDeadline():
                 return services.lease.read().deadline
+            case ReadPromise():
+                return services.promise.read()
             case ReadLeaderLease():
                 return services.store.leader_lease_until(budget=self._budget(_LEASE_QUESTION_WITHIN))
             case ReadClock():

@@ -26,6 +26,7 @@ from pgctl.ha.types.effects import (
     ReadCluster,
     ReadJobOwnership,
     ReadLeaseDeadline,
+    ReadPromise,
     ReadServer,
     ReclaimLease,
     Request,
@@ -108,6 +109,9 @@ def _ask_further_questions(view: View) -> _Reading:
     if (question := early_loss.lease_question(view)) is not None:
         lease_lasts_until = yield question
         view = replace(view, memory=view.memory.put(early_loss.record_lease_answer(view, lease_lasts_until)))
+    if view.cluster is None and view.promise is not None:
+        # While a read of the DCS hung, the leader may have sent newer positions for the slots.
+        view = replace(view, promise=(yield ReadPromise()))
     if failsafe.is_needed(view):
         # A read of the DCS that hung has used up seconds of the lease since the cycle began.
         deadline = yield ReadLeaseDeadline()

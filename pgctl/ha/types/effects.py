@@ -85,6 +85,10 @@ class ReadLeaseDeadline(Request[Instant]):
     """Reads when this member's lease on the leader key ends. The answer is 0 if it holds none."""
 
 
+class ReadPromise(Request[Promise | None]):
+    """Reads this member's promise to a leader in failsafe mode, with the positions of the slots that came with it."""
+
+
 class ReadLeaderLease(Request[Instant | None]):
     """Reads the earliest time at which another leader's lease can end. The answer is None if the DCS does not say."""
 

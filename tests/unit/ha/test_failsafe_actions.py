@@ -3,9 +3,19 @@
 from dataclasses import replace
 
 from pgctl.ha import decide
+from pgctl.ha.cycle import cycle
 from pgctl.ha.failover import failsafe
 from pgctl.ha.rules.tables import CORE
-from pgctl.ha.types.effects import ExtendLease, FailsafeAnswers, SetSlots
+from pgctl.ha.types.effects import (
+    APPLIED,
+    ExtendLease,
+    FailsafeAnswers,
+    ReadCluster,
+    ReadPromise,
+    ReadServer,
+    SetSlots,
+    Unreadable,
+)
 from pgctl.ha.types.view import Lease, View
 from pgctl.model.server.server_config import SlotPlan
 from pgctl.model.settings.settings_table import Settings
@@ -48,6 +58,18 @@ def test_a_standby_s_slots_for_others_follow_what_the_leader_told() -> None:
     assert decide.decide(promised, CORE).rule == "cut.60"
     assert changes(promised) == [SlotPlan(advance=(("c", Lsn(0x5000040)),))]
     assert changes(view) == []
+
+
+def test_a_standby_uses_the_positions_that_arrived_while_its_read_of_the_dcs_hung() -> None:
+    view = cut(FOLLOWER)
+    earlier = Promise(Instant(view.now + 20), Ping("a", "postgres://a", "http://a", {"c": 0x5000020}))
+    later = Promise(Instant(view.now + 23), Ping("a", "postgres://a", "http://a", {"c": 0x5000040}))
+    answers = {ReadCluster: Unreadable("timed out"), ReadServer: view.server, ReadPromise: later}
+    steps = cycle(replace(view, promise=earlier), CORE)
+    request = next(steps)
+    while not isinstance(request, SetSlots):
+        request = steps.send(answers.get(type(request), APPLIED))
+    assert request.plan == SlotPlan(advance=(("c", Lsn(0x5000040)),))
 
 
 def test_the_leader_s_slots_follow_what_the_members_answered() -> None:
