@@ -216,6 +216,7 @@ class Loop:
             host=host,
             memory=self.memory,
             lease=services.lease.read(),
+            missed_deadline=services.fence.missed_deadline,
             job=services.jobs.latest(),
             member_request=self._executor.requests.current,
             requested_stop=services.published_state.requested_stop,

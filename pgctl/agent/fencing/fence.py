@@ -17,6 +17,7 @@ pid and a checksum of its data directory's path. A fence that stops writing its 
 """
 
 import fcntl
+import logging
 import os
 import select
 import sys
@@ -29,6 +30,8 @@ from pgctl.agent.shared.disk_record import SECOND, boot_id
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import ServerError, explained
 from pgctl.primitives.units import Instant, Seconds
+
+log = logging.getLogger(__name__)
 
 _READY_WITHIN = 10.0
 
@@ -49,6 +52,8 @@ class Fence:
         self._record = FenceRecord()
         self._armed_at = 0
         """When the fence was last armed and woken."""
+        self.missed_deadline: Instant | None = None
+        """The last deadline that was postponed only after its margin had begun. The fence stops the server all the same."""
 
     def adopt(self) -> None:
         """Opens the record, keeps its contents, and writes this agent's pid into it. Raises ServerError.
@@ -112,9 +117,8 @@ class Fence:
             was_disarmed = not self._record.armed
             if was_disarmed:  # set before `armed`, because other threads may call `alive` in between
                 self._armed_at = fence_record.now_ns()
+            self._set_deadline(deadline, margin)
             self._record.armed = True
-            self._record.deadline = _nanoseconds(deadline)
-            self._record.margin = _nanoseconds(margin)
             self._tick()
         if was_disarmed:  # a disarmed fence sleeps for longer between its checks
             self.wake()
@@ -128,10 +132,21 @@ class Fence:
     def move(self, deadline: Instant, margin: Seconds) -> None:
         """Moves the deadline after the lease was extended. Does not arm a disarmed fence."""
         with self._lock:
-            if self._record.armed:
-                self._record.deadline = _nanoseconds(deadline)
-                self._record.margin = _nanoseconds(margin)
+            is_too_late = self._record.armed and self._set_deadline(deadline, margin)
             self._tick()
+        if is_too_late:
+            log.warning("the lease was renewed too late: the fence stops the server, if it still runs")
+
+    def _set_deadline(self, deadline: Instant, margin: Seconds) -> bool:
+        """Changes the record. Returns whether that postpones a deadline for which the fence already had to act."""
+        record = self._record
+        is_due = record.armed and fence_record.now_ns() >= record.deadline - record.margin
+        is_too_late = is_due and _nanoseconds(deadline) > record.deadline
+        if is_too_late:
+            self.missed_deadline = self.deadline
+        record.deadline = _nanoseconds(deadline)
+        record.margin = _nanoseconds(margin)
+        return is_too_late
 
     def disarm(self) -> None:
         """Makes the fence leave the server alone."""

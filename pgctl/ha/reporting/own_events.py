@@ -21,6 +21,7 @@ from pgctl.ha import irreversible
 from pgctl.ha.failover import failover_requests
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.reporting import downtime, leader_loss
+from pgctl.ha.reporting.downtime import Outage
 from pgctl.ha.reporting.leader_loss import LeaderLoss
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob, WriteConfig
 from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Restart, Rewind, StartPrimary, Stop
@@ -192,15 +193,26 @@ def _record_stop_without_job(view: View, events: OwnEvents) -> OwnEvents:
     if view.busy or server.running or events.last_running_phase is None:
         return events
     seen_at = downtime.server_seen_at(view)
-    # The fence stops a primary `margin` seconds before the end of its lease.
-    lease_ran_out = was_primary and not view.settings.pause and view.lease.seconds_left(seen_at) <= view.margin
+    was_fenced = was_primary and not view.settings.pause and _was_fence_due(view, seen_at)
     what = EventKind.DEMOTION if was_primary else EventKind.STOP
     event = Event(event_time(view, seen_at), what, view.me, timeline=server.timeline)
     if (stop := view.requested_stop) is not None:
         events = _with_event(events, event._replace(at=event_time(view, stop.writes_refused_at or seen_at), by=stop.by))
-    elif lease_ran_out or (server.control is not None and server.control.cleanly_stopped):
-        events = _with_event(events, event._replace(rule=AFTER_LEASE if lease_ran_out else "", noticed=True))
+    elif was_fenced or (server.control is not None and server.control.cleanly_stopped):
+        events = _with_event(events, event._replace(rule=AFTER_LEASE if was_fenced else "", noticed=True))
     return events._replace(last_running_phase=None)
+
+
+def _was_fence_due(view: View, seen_at: Instant) -> bool:
+    """Returns whether the fence had to stop the primary that was found down at `seen_at`.
+
+    It does that `margin` seconds before the end of the lease. The lease may have been extended since then. A primary that
+    has accepted writes after the missed deadline is a later one.
+    """
+    if view.lease.seconds_left(seen_at) <= view.margin:
+        return True
+    last_accepted_at = view.recall(Outage).last_accepted_at or Instant(0)
+    return view.missed_deadline is not None and last_accepted_at <= view.missed_deadline
 
 
 def event_time(view: View, at: Instant | None = None) -> str:

@@ -235,6 +235,8 @@ class View:
     job: JobState | None = None
     """The job that is running, or that has ended since the last cycle."""
     lease: Lease = Lease()
+    missed_deadline: Instant | None = None
+    """A lease that would have ended at this time was extended only after the fence had begun to stop the server."""
     member_request: MemberRequest | None = None
     """An operator's pending request to this member, such as a restart."""
     requested_stop: RequestedStop | None = None

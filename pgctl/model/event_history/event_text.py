@@ -40,7 +40,9 @@ def _wording_of_stop(server: str) -> Wording:
     return Wording(sentences, failed=f"{server} on {{member}} could not be stopped", noticed=noticed)
 
 
-_FOUND_FENCED = "{member} noticed that its server was down. Its lease had run out, so the fence had probably stopped it."
+_FOUND_FENCED = (
+    "{member} noticed that its server was down. Its lease was not renewed in time, so the fence had probably stopped it."
+)
 _FOUND_PROMOTED = "{target} noticed that it had become the primary{timeline}. It is not known when and why."
 _RULES_THAT_RECLAIM_LOCK = "lead.10 lame.15 standby_lead.10 paused.20 backup.20 upgrade.30"
 

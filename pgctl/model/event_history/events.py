@@ -91,7 +91,7 @@ BY_AGENT_EXIT = "the end of its agent"
 AT_AGENT_EXIT = "shutdown"
 """The stored value of `rule` for the stop of a server whose agent shuts down."""
 AFTER_LEASE = "fence"
-"""The stored value of `rule` for a primary that its agent found stopped when the lease had run out.
+"""The stored value of `rule` for a primary that its agent found stopped after the lease was not renewed in time.
 
 The *fence* is the guard that stops a primary whose agent does not renew its lease.
 """

@@ -162,6 +162,7 @@ class FakeFence(Fence):
         self.told: list[tuple[Any, ...]] = []
         self.lives = True
         self._armed = False
+        self.missed_deadline = None
 
     def start(self) -> None:
         self.told.append(("start",))

@@ -197,6 +197,23 @@ def test_an_agent_counts_as_frozen_when_it_did_not_tick_since_the_fence_began_to
     assert not guard.is_agent_frozen(FenceRecord(deadline=100, margin=10, ticked_at=90))
 
 
+@pytest.mark.parametrize("verb", ["move", "arm"])
+def test_a_deadline_is_missed_if_it_is_postponed_within_its_margin(tmp_path: Path, verb: str) -> None:
+    fence = Fence(str(tmp_path), str(tmp_path / "data"))
+    fence.adopt()
+    postpone = getattr(fence, verb)
+    fence.arm(soon(LONG), Seconds(1.0))
+    postpone(soon(2 * LONG), Seconds(3 * LONG))  # in time, and the new margin has begun
+    overdue = fence.deadline
+    assert fence.missed_deadline is None
+    postpone(soon(4 * LONG), Seconds(1.0))
+    postpone(soon(5 * LONG), Seconds(6 * LONG))
+    assert fence.missed_deadline == overdue
+    fence.disarm()
+    postpone(soon(7 * LONG), Seconds(1.0))
+    assert fence.missed_deadline == overdue
+
+
 def test_an_obedient_server_is_stopped_fast_before_the_deadline_and_the_ticking_agent_lives(fenced: FencedServer) -> None:
     server, agent = fenced.server("obedient"), Agent(fenced)
     agent.tell("arm")

@@ -15,7 +15,7 @@ from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteConfig, WriteEventHistory
 from pgctl.ha.types.jobs import Bootstrap, Promote, Rebuild, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import JobState, RestartRequest
+from pgctl.ha.types.view import JobState, Lease, RestartRequest
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history import events
 from pgctl.model.event_history.events import Event, EventHistory, LostWal, Reported, WriteDowntime
@@ -410,6 +410,17 @@ def test_a_job_that_finds_the_primary_down_is_not_said_to_have_stopped_it(state,
     for job in JobState(Stop(), 100.0), JobState(Stop(), 100.0, ended=True, ok=True):
         memory = memory.put(own_events.observe(replace(view(now=105, memory=memory, pause=True), server=down, job=job)))
     assert [(event.what, event.rule, event.noticed) for event in memory.of(OwnEvents).recent_events] == recorded
+
+
+@pytest.mark.parametrize("state", ["shut down", "in production"])
+@pytest.mark.parametrize(("missed_deadline", "is_fenced"), [(104.0, True), (99.0, False), (None, False)])
+def test_the_fence_is_named_although_the_lease_was_renewed_during_its_stop(state, missed_deadline, is_fenced):
+    """A deadline that was missed before the primary last accepted writes explains nothing."""
+    down = ServerState(Phase.DOWN, control=ControlData(state, "1", Lsn(0), 2))
+    seen = view(now=105, memory=update_memory.update(view(now=100)))
+    seen = replace(seen, server=down, lease=Lease(True, Instant(135)), missed_deadline=missed_deadline)
+    rules = [event.rule for event in update_memory.update(seen).of(OwnEvents).recent_events]
+    assert (events.AFTER_LEASE in rules) is is_fenced
 
 
 @pytest.mark.parametrize(
