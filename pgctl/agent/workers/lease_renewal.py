@@ -72,14 +72,15 @@ class LeaseRenewer(threading.Thread):
 
         A changed TTL is requested at once, because a lower one cannot wait for the old interval.
 
-        When a stuck loop runs again the fence is notified at once, because it may be about to kill the agent.
+        The fence is notified from the loop's thread too, because it kills an agent that is silent for a margin. On a busy
+        host a renewal can take that long.
         """
         previous = self._progress
         self._progress = progress
-        was_loop_stuck = progress.last_turn - previous.last_turn > progress.settings.ttl
+        self._tell_fence_agent_is_alive()
         has_ttl_changed = progress.settings.ttl != previous.settings.ttl
         has_cycle_ended = progress.last_cycle != previous.last_cycle
-        if was_loop_stuck or has_ttl_changed or (has_cycle_ended and self._is_renewal_due_after_cycle()):
+        if has_ttl_changed or (has_cycle_ended and self._is_renewal_due_after_cycle()):
             self._wake.set()
 
     def _is_renewal_due_after_cycle(self) -> bool:

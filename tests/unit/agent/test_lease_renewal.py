@@ -260,8 +260,15 @@ def test_a_loop_that_turns_again_is_shown_to_the_fence_at_once(agent: RenewingAg
     agent.fence.told.clear()
     now = agent.clock.now()
     agent.renewer.note_progress(LoopProgress(agent.settings, now, Instant(now - 40)))
-    assert agent.pauses_again() and ("tick",) in agent.fence.told
+    assert ("tick",) in agent.fence.told
     agent.stop()
+
+
+def test_a_loop_that_turns_ticks_even_if_the_renewal_does_not_return(agent: RenewingAgent) -> None:
+    agent.lead()
+    now = agent.clock.now()
+    agent.renewer.note_progress(LoopProgress(agent.settings, now, now))
+    assert ("tick",) in agent.fence.told
 
 
 def test_an_agent_whose_loop_no_longer_turns_does_not_tick(agent: RenewingAgent) -> None:
