@@ -26,6 +26,12 @@ _SHARED_PORT_PROBLEM = (
 )
 _ANSWER_TIMEOUT_S = 1.0
 """A pooler has so long for a login or a command, because one that is down must not delay a switchover."""
+_RESUME_TIMEOUT_S = 5.0
+"""Before a resume, a pooler whose host has answered has so long instead.
+
+A login costs both sides a TLS handshake and a password's hash. If a busy host gave it up and began again, clients would stay
+paused, and the attempts would take the processor from the agent's renewal of its lease.
+"""
 
 
 def pause_and_report(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> str:
@@ -76,7 +82,7 @@ def _open_consoles(
     problems: dict[Pooler, str] = {}
     for pooler in poolers:
         try:
-            console = stack.enter_context(_connect(instance, pooler))
+            console = stack.enter_context(_connect(instance, pooler, _ANSWER_TIMEOUT_S))
             if _shares_port(instance, console):
                 problems[pooler] = _SHARED_PORT_PROBLEM
             else:
@@ -95,7 +101,9 @@ class Consoles:
     def log_in(self, instance: Instance, poolers: Iterable[Pooler]) -> None:
         """Begins the logins, and does not wait for them."""
         with suppress(RuntimeError):  # no more threads can be started
-            self._logins = {pooler: Call(partial(_connect, instance, pooler), "pooler") for pooler in poolers}
+            self._logins = {
+                pooler: Call(partial(_connect, instance, pooler, _RESUME_TIMEOUT_S), "pooler") for pooler in poolers
+            }
 
     def resume(self, instance: Instance, pooler: Pooler) -> str | None:
         """Resumes the pooler, and returns why that failed, or None. Any thread may call it.
@@ -103,7 +111,7 @@ class Consoles:
         It uses the connection from `log_in` if that works, and otherwise a new one.
         """
         login = self._logins.pop(pooler, None)
-        if login is not None and login.ended.wait(_ANSWER_TIMEOUT_S):
+        if login is not None and login.ended.wait(_RESUME_TIMEOUT_S):
             with suppress(ServerError):
                 problem = resume(instance, pooler, login.result())
                 if problem is None:
@@ -114,8 +122,10 @@ class Consoles:
 def resume(instance: Instance, pooler: Pooler, prepared: Connection | None = None) -> str | None:
     """Resumes the pooler. Returns why that failed; None if it succeeded, or if the pooler was not paused."""
     try:
-        with prepared or _connect(instance, pooler) as console:
-            console.rows(_command("RESUME", pooler), None, _answer_deadline(instance))
+        with prepared or _connect(instance, pooler, _RESUME_TIMEOUT_S) as console:
+            # A prepared connection may lead to a host that has been lost since.
+            timeout_s = _ANSWER_TIMEOUT_S if prepared else _RESUME_TIMEOUT_S
+            console.rows(_command("RESUME", pooler), None, instance.after(timeout_s))
         log.info("clients of pooler %s continue", pooler)
     except QueryFailed as error:
         return None if "not paused" in error.message else _reason(error)
@@ -124,8 +134,8 @@ def resume(instance: Instance, pooler: Pooler, prepared: Connection | None = Non
     return None
 
 
-def _connect(instance: Instance, pooler: Pooler) -> Connection:
-    return connection.pooler(instance, pooler, _answer_deadline(instance))
+def _connect(instance: Instance, pooler: Pooler, timeout_s: float) -> Connection:
+    return connection.pooler(instance, pooler, instance.after(timeout_s), reach_by=_answer_deadline(instance))
 
 
 def _shares_port(instance: Instance, console: Connection) -> bool:

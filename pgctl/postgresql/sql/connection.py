@@ -212,8 +212,11 @@ def with_accepted_password(instance: Instance, upstream: Upstream, role: Credent
     return with_current_password
 
 
-def pooler(instance: Instance, pgbouncer: Pooler, deadline: Instant) -> "Connection":
-    """Connects to PgBouncer's admin console, as the pooler's role or else as the superuser. Raises ServerError."""
+def pooler(instance: Instance, pgbouncer: Pooler, deadline: Instant, *, reach_by: Instant) -> "Connection":
+    """Connects to PgBouncer's admin console, as the pooler's role or else as the superuser. Raises ServerError.
+
+    Its host must answer by `reach_by`, and the login must be complete by `deadline`.
+    """
     role = instance.section.pooler if instance.section.pooler.username else instance.section.superuser
     keywords = {
         **role.options,
@@ -222,7 +225,7 @@ def pooler(instance: Instance, pgbouncer: Pooler, deadline: Instant) -> "Connect
         "dbname": "pgbouncer",
         "application_name": "pgctl",
     }
-    return _log_in(instance, role, keywords, deadline)
+    return _log_in(instance, role, keywords, deadline, reach_by)
 
 
 def _open(
@@ -281,11 +284,13 @@ def _log_in_to_first_host(
     raise next((error for error in failures if isinstance(error, SessionRefused)), failures[-1])
 
 
-def _log_in(instance: Instance, role: Credentials, keywords: Mapping[str, str], deadline: Instant) -> "Connection":
+def _log_in(
+    instance: Instance, role: Credentials, keywords: Mapping[str, str], deadline: Instant, reach_by: Instant | None = None
+) -> "Connection":
     """Logs in with the role's password. If that is refused, tries the previous one, which the server may still have."""
 
     def connect(password: str) -> Connection:
-        return Connection({**keywords, "user": role.username, "password": password}, instance.clock, deadline)
+        return Connection({**keywords, "user": role.username, "password": password}, instance.clock, deadline, reach_by)
 
     try:
         return connect(role.password)
@@ -299,8 +304,13 @@ def _log_in(instance: Instance, role: Credentials, keywords: Mapping[str, str], 
 class Connection:
     """This is one connection, in autocommit mode. As a context manager it closes itself."""
 
-    def __init__(self, keywords: Mapping[str, str], clock: Clock, deadline: Instant) -> None:
-        """Connects before `deadline`, by libpq's keywords for one host. Raises ServerError."""
+    def __init__(
+        self, keywords: Mapping[str, str], clock: Clock, deadline: Instant, reach_by: Instant | None = None
+    ) -> None:
+        """Connects before `deadline`, by libpq's keywords for one host. Raises ServerError.
+
+        With `reach_by`, a host that has not answered at all is given up at that earlier time.
+        """
         self._clock = clock
         self._statement_lock = threading.Lock()
         self._cursor: Any = None
@@ -310,9 +320,13 @@ class Connection:
         self._prepared: set[str] = set()
         self.cancelled: run.Cancelled | None = None
         """If set, a statement that waits ends with NoAnswer once this holds."""
-        resolved = resolver.addresses_for_libpq(keywords.get("host", ""), min(_MAX_CONNECT_S, deadline - clock.now()))
+        host_deadline = deadline if reach_by is None else reach_by
+        resolved = resolver.addresses_for_libpq(keywords.get("host", ""), min(_MAX_CONNECT_S, host_deadline - clock.now()))
         try:
-            self._reach_server(keywords, resolved, deadline)
+            self._reach_server(keywords, resolved, host_deadline)
+            if reach_by is not None and not self._wait_for_socket(select.POLLOUT, reach_by - clock.now()):
+                self.close()
+                raise NoAnswer(f"could not {_CONNECTING}", detail="no answer before the deadline")
             self._log_in_without_interpreter_lock(deadline)
             # psycopg2 now learns the outcome of the login, or logs in by itself if its libpq could not be called.
             self._wait_for_answer(deadline, _CONNECTING)

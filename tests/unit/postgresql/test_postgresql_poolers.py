@@ -18,7 +18,7 @@ from pgctl.postgresql.server import poolers
 from pgctl.primitives.units import Seconds
 from tests.balancer import PGBOUNCER, needs_pgbouncer
 from tests.contract.services import free_ports
-from tests.unit.agent.fakes import eventually
+from tests.unit.agent.fakes import PATIENCE, eventually
 
 pytestmark = [needs_pgbouncer, pytest.mark.skipif(os.geteuid() == 0, reason="PgBouncer refuses to run as root")]
 
@@ -83,6 +83,27 @@ def test_one_that_is_down_keeps_no_other_from_being_paused(instance: Instance, p
         down, up = Pooler("127.0.0.1", taken.getsockname()[1]), Pooler("127.0.0.1", port)
         assert poolers.pause(asking, [down, up], Seconds(5.0)) == ({down: "Connection refused", up: ""}, False)
     assert poolers.resume(asking, up) is None
+
+
+def test_a_slow_login_is_not_given_up_while_clients_wait(
+    instance: Instance, port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The time that a pause would allow is over before the login begins. The host has answered, and that is enough."""
+    asking = replace(instance, section=replace(instance.section, pooler=ADMIN))
+    monkeypatch.setattr(poolers, "_ANSWER_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(poolers, "_RESUME_TIMEOUT_S", PATIENCE)
+    assert poolers.resume(asking, Pooler("127.0.0.1", port)) is None
+
+
+def test_a_host_that_does_not_answer_gets_no_longer_before_a_resume(
+    instance: Instance, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The next pause waits for a resume that is under way."""
+    monkeypatch.setattr(poolers, "_ANSWER_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(poolers, "_RESUME_TIMEOUT_S", 3600.0)
+    # The kernel drops further attempts to connect while the one place in the queue is taken.
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):
+        assert poolers.resume(instance, Pooler(*full.getsockname())) == "no answer before the deadline"
 
 
 def test_one_of_several_processes_on_a_port_is_not_paused(instance: Instance, tmp_path: Path) -> None:
