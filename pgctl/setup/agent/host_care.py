@@ -125,6 +125,7 @@ class HostCare:
         self._read_config = services.own.read
         self._state = services.published_state
         self._options_and_client: tuple[Mapping[str, object], EtcdMembers] | None = None
+        self._heartbeat = proxies.HeartbeatWriter()
 
     def read_etcd_members(self) -> float:
         """Polls the members of etcd, updates `etcd3.hosts` in pgctl.yaml, and returns the seconds until the next poll."""
@@ -181,7 +182,7 @@ class HostCare:
         heartbeat then, and a change of the settings runs this task at once.
         """
         view = self._state.last_view
-        proxies.write_heartbeat(view)
+        self._heartbeat.write(view)
         proxies.wake_follower(view.cluster, admission.layout_of(self._read_config()))
         is_without_proxies = view.cluster is not None and view.cluster.settings.proxy is None
         return _CHECK_INTERVAL if is_without_proxies and not standing.has_follower() else None

@@ -24,6 +24,7 @@ class Host:
     def __init__(self, directory):
         self.certificate = directory / "host.crt"
         self.heartbeat = directory / "heartbeat"
+        self.writer = proxies.HeartbeatWriter(str(self.heartbeat))
         self.start = Mock(return_value=7)
         self.is_follower_busy = False
         self.follower = FollowerStarter([str(self.certificate)], str(self.heartbeat))
@@ -32,7 +33,7 @@ class Host:
     def agent_reads(self, revision=1, drains=0, **config):
         revisions = {keys.CONFIG: revision, keys.DRAINS: drains}
         cluster = SimpleNamespace(config=config, revision=revisions.get) if revision else None
-        proxies.write_heartbeat(SimpleNamespace(cluster=cluster, now=self.now, settings=Settings()), str(self.heartbeat))
+        self.writer.write(SimpleNamespace(cluster=cluster, now=self.now, settings=Settings()))
 
     def count_starts(self):
         self.start.reset_mock()
@@ -60,6 +61,20 @@ def test_the_follower_runs_once_for_each_change(host):
     host.agent_reads(revision=3, ttl=5)  # from a restored DCS
     assert host.count_starts() == 1
     host.certificate.write_text("new")
+    assert host.count_starts() == 1
+
+
+def test_the_steps_of_a_switch_between_sites_start_no_follower(host):
+    pair = {"id": "x", "proxy": {"hosts": {"dr1": "198.51.100.4"}}}
+    host.agent_reads(revision=2, pair=pair)
+    assert host.count_starts() == 1
+    host.agent_reads(revision=3, pair=pair | {"step": "stopping"})
+    for _ in range(2):
+        host.agent_reads(revision=4, pair=pair | {"term": {"number": 2}}, standby_cluster={"host": "dr1"})
+    assert host.count_starts() == 0
+    host.agent_reads(revision=5, drains=5, pair=pair)
+    assert host.count_starts() == 1
+    host.agent_reads(revision=6, drains=5, pair=pair | {"proxy": {"hosts": {"dr2": "198.51.100.5"}}})
     assert host.count_starts() == 1
 
 
