@@ -19,7 +19,7 @@ _SENTENCES = {
     Cause.DISK: "its disk does not complete writes",
     Cause.POSTMASTER: "its postmaster accepts no connections",
     Cause.SESSIONS: "every new session fails",
-    Cause.QUERIES: "it answers no query",
+    Cause.QUERIES: "it does not answer its agent's queries",
 }
 
 
