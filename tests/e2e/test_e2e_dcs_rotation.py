@@ -13,10 +13,16 @@ import yaml
 from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl, make_digest_acl_credential
 
+from pgctl.config.sections import StoreSection
+from pgctl.dcs import factory
+from pgctl.dcs.store import Applied
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import StoreUnreachable
+from pgctl.primitives.units import Seconds
 from tests.contract import services_consul
 from tests.contract.certificates import Authority
 from tests.e2e import secured_dcs
-from tests.e2e.cluster import STEADY
+from tests.e2e.cluster import PATIENCE, STEADY
 from tests.e2e.editing import edit, section
 from tests.e2e.served import ServedCluster, outside
 from tests.e2e.writer import Writer
@@ -96,6 +102,33 @@ def test_another_login(kind, tmp_path):
                     "the catalog names the new primary alone",
                     lambda: [each["Service"]["Port"] for each in dcs.server.ask("GET", primaries)] == [port],
                 )
+
+
+@pytest.mark.store("etcd")
+def test_another_login_to_etcd_v2(tmp_path):
+    """These are the requests of an agent's reload, without a cluster.
+
+    The v2 API hashes the password for every request, and ignores --bcrypt-cost. A busy machine lacks the time for agents.
+    """
+    budget = Seconds(PATIENCE)
+    ttl = Seconds(3600)
+    with secured_dcs.secured(tmp_path / "dcs", "etcd", Authority(tmp_path / "ca")) as dcs:
+
+        def with_login(login):
+            return StoreSection("etcd", {**dcs.options, **login}, scope="e2e")
+
+        old = secured_dcs.add_login(dcs, "old", may_write=True)
+        reader = with_login(secured_dcs.add_login(dcs, "reader", may_write=False))
+        new = with_login(secured_dcs.add_login(dcs, "new", may_write=True))
+        with closing(factory.open_store(reader, SystemClock())) as trial, pytest.raises(StoreUnreachable, match="refused"):
+            trial.check_members_rights("pg1", budget=budget)
+        with closing(factory.open_store(with_login(old), SystemClock())) as store:
+            assert isinstance(store.hold("pg1", ttl=ttl, budget=budget), Applied)
+            assert store.log_in_with(new)
+            store.check_members_rights("pg1", budget=budget)
+            secured_dcs.revoke(dcs, old)
+            assert isinstance(store.renew(ttl=ttl, budget=budget), Applied)
+            assert store.snapshot(budget=budget).items["leader"].mine
 
 
 @pytest.mark.slow
