@@ -101,6 +101,9 @@ def _member_finding(cluster: Cluster, reading: Reading, name: str, problem: str)
         finding = finding._replace(severity=Severity.WARNING)  # an operator has requested this point-in-time recovery
     answer = reading.answer_by_name.get(name)
     job = answer.report.job if answer is not None else None
+    is_being_cloned = member is not None and member.state == State.CREATING_REPLICA
+    if job is not None and is_being_cloned and not job.progress and not job.ended:
+        job = job._replace(progress="preparing")  # it first logs in to its source, which takes seconds on a busy host
     if job is None or not job.progress:
         return finding._replace(cause=_cause(cluster, reading, name))
     # A job's progress replaces the cause only if the job is likely to fix the problem. That is not so for a young job after

@@ -65,6 +65,13 @@ def test_long_work_shows_its_progress_and_is_an_error_when_it_stalls(idle, sever
     assert finding.severity == severity and "40%" in finding.cause and ("no progress" in finding.cause) is bool(idle)
 
 
+@pytest.mark.parametrize(("idle", "severity"), [(2, "warning"), (60, "error")])
+def test_a_clone_that_has_not_reported_a_step_yet_is_no_error(idle, severity):
+    job = {"name": "clone", "for_s": idle, "progress": "", "idle_s": idle}
+    (finding,) = findings(site.changed(healthy(), "c", state="creating replica"), c={"job": job})
+    assert finding.severity == severity and "preparing" in finding.cause
+
+
 def test_files_with_which_a_server_would_not_start_are_one_problem_and_keep_its_host_up():
     reading = read(
         site.changed(healthy(), "b", problems=("it says no",)), own={"b": {"quotes": [failed("files", "server")]}}
