@@ -61,8 +61,8 @@ class _DirectHttp:
         return self._http.request(method, url, **options)
 
 
-class _PatientClient(MemberClient):
-    slow: Collection[str]
+class PatientClient(MemberClient):
+    slow: Collection[str] = ()
 
     def begin(self, call: ApiCall, *, budget: Seconds) -> PendingCall:
         if budget < _SHORTEST_WHOLE_BUDGET or call.name in self.slow:
@@ -86,7 +86,7 @@ class PatientContext(CommandContext):
         self._agents = agents
 
     def _open_client(self) -> MemberClient:
-        client = _PatientClient(self.configuration().ctl, clock=self.clock, requester=local_user())
+        client = PatientClient(self.configuration().ctl, clock=self.clock, requester=local_user())
         client.slow = self._slow
         client._http = _DirectHttp(self._agents, client._http)
         client._http_for_polls = _DirectHttp(self._agents, client._http_for_polls)

@@ -27,7 +27,7 @@ from tests.unit.agent import snapshots
 from tests.unit.agent.all_handlers import HANDLERS
 from tests.unit.agent.fakes import rest_services
 from tests.unit.agent.site import LOCAL
-from tests.unit.cli.patience import PatientContext
+from tests.unit.cli.patience import PatientClient, PatientContext
 
 pytestmark = pytest.mark.needs("openssl")
 
@@ -70,7 +70,8 @@ class Site:
 
 
 @pytest.fixture
-def site(prod):
+def site(prod, monkeypatch):
+    monkeypatch.setattr("pgctl.setup.cli.commands.access.MemberClient", PatientClient)  # which tries a new file
     with ExitStack() as stack:
         yield Site(prod, stack)
 
