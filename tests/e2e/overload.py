@@ -23,7 +23,7 @@ from pgctl.model.settings.settings_table import NEW_CLUSTER
 from pgctl.setup.configuration import ETCD_SETTINGS, ETCD_TIMERS
 from tests import isolation, process
 from tests.contract import services
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import START, Cluster
 
 STRICT = {"synchronous_mode": True, "synchronous_mode_strict": True}
 SPIN = "DO $$ BEGIN LOOP END LOOP; END $$"
@@ -31,6 +31,7 @@ REWRITE = """DO $$ BEGIN LOOP
     TRUNCATE bulk; INSERT INTO bulk SELECT repeat('x', 1000) FROM generate_series(1, 20000); COMMIT; PERFORM pg_sleep(1);
 END LOOP; END $$"""
 FLOOD = 'while :; do dd if=/dev/zero of="$1" bs=1M count=512 conv=fsync status=none; done'
+CHECKPOINTER_SLEEPS = ("CheckpointerMain", "CheckpointWriteDelay")
 
 
 class OnSetupsEtcd(Cluster):
@@ -72,6 +73,11 @@ class Clients:
     def pid(self, backend_type: str) -> int:
         with self.keeper.cursor() as cursor:
             cursor.execute("SELECT pid FROM pg_stat_activity WHERE backend_type = %s", (backend_type,))
+            return cursor.fetchone()[0]
+
+    def wait_event(self, pid: int) -> str | None:
+        with self.keeper.cursor() as cursor:
+            cursor.execute("SELECT wait_event FROM pg_stat_activity WHERE pid = %s", (pid,))
             return cursor.fetchone()[0]
 
     @contextmanager
@@ -125,8 +131,25 @@ def max_connections(clients: Clients) -> Iterator[None]:
 
 @contextmanager
 def long_checkpoint(clients: Clients) -> Iterator[None]:
-    with clients.running("CHECKPOINT"), frozen(clients.pid("checkpointer")):
-        yield
+    """The checkpointer is frozen only while it sleeps.
+
+    At other times it may hold ControlFileLock or a lock on the WAL. Then no commit could end, and the primary is broken.
+    """
+    checkpointer = clients.pid("checkpointer")
+    with ExitStack() as stack:
+
+        def is_frozen_asleep() -> bool:
+            if clients.wait_event(checkpointer) not in CHECKPOINTER_SLEEPS:
+                return False
+            stack.enter_context(frozen(checkpointer))
+            if clients.wait_event(checkpointer) in CHECKPOINTER_SLEEPS:
+                return True
+            stack.close()  # it had just woken up
+            return False
+
+        clients.cluster.wait("the checkpointer sleeps", is_frozen_asleep, START)
+        with clients.running("CHECKPOINT"):
+            yield
 
 
 @contextmanager
