@@ -140,9 +140,16 @@ def read_config_text(purpose: str) -> str | None:
     )
 
 
-def require_unchanged(config_text: str | None) -> None:
-    """Raises RequestRefused unless this host still has the configuration that the command has read at its start."""
-    if (host.text_of(LAYOUT.configuration) or "") != (config_text or ""):
+def require_unchanged(config_text: str | None, *, ignore_etcd_hosts: bool = False) -> None:
+    """Raises RequestRefused unless this host still has the configuration that the command has read at its start.
+
+    The agent rewrites `etcd3.hosts` by itself, some seconds after another host has joined or left.
+    """
+    texts = [host.text_of(LAYOUT.configuration) or "", config_text or ""]
+    if ignore_etcd_hosts and all(text and configuration.store_hosts(text) for text in texts):
+        texts = [configuration.with_store_hosts(text, ("any",)) for text in texts]
+    present_text, earlier_text = texts
+    if present_text != earlier_text:
         raise RequestRefused(
             f"nothing was changed, because {LAYOUT.configuration} has changed meanwhile", hint="Run the command again."
         )

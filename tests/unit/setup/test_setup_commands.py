@@ -13,7 +13,7 @@ import pytest
 
 from pgctl.config import privileges
 from pgctl.config.layout import Layout
-from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
+from pgctl.primitives.errors import OutcomeUnknown, RequestRefused, StoreUnreachable
 from pgctl.setup import ca, configuration, etcd_members, host, servers
 from pgctl.setup.cli import hosts, rotation
 from pgctl.setup.cli.commands import leave, rotate
@@ -194,6 +194,18 @@ def test_a_yes_does_not_cover_what_has_changed_since(prod, monkeypatch, words, b
     before(prod, monkeypatch)
     run = run_command(prod, words, at_question=lambda: change(prod))
     assert (run.code, run.requests) == (1, []) and reason in run.stderr, run
+
+
+def test_a_host_may_leave_although_its_agent_has_updated_the_hosts_of_etcd(prod):
+    """That happens when the hosts of a cluster leave one after the other."""
+    file = Path(prod.layout.configuration)
+    earlier = "name: b\netcd3:\n  hosts: [192.0.2.1:2379, 192.0.2.2:2379]\n"
+    file.write_text(configuration.with_store_hosts(earlier, ("192.0.2.2:2379",)))
+    hosts.require_unchanged(earlier, ignore_etcd_hosts=True)
+    with pytest.raises(RequestRefused):
+        hosts.require_unchanged(earlier)
+    with pytest.raises(RequestRefused):
+        hosts.require_unchanged(earlier.replace("name: b", "name: c"), ignore_etcd_hosts=True)
 
 
 def test_another_leader_does_not_matter_to_a_standby_that_leaves(prod):

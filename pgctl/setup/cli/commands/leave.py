@@ -187,7 +187,7 @@ def _plan_cleanup(config_text: str) -> Sequence[Step]:
 
 def _propose(context: CommandContext, config_text: str, suffix: str, *, local: bool) -> Proposal[_Departure]:
     """Plans the departure, and announces it. Raises PgctlError if this host cannot leave."""
-    hosts.require_unchanged(config_text)
+    hosts.require_unchanged(config_text, ignore_etcd_hosts=True)
     departure = _plan_departure(context, config_text, suffix, local=local)
     cluster = departure.cluster
     switches_over = "switches over, and then " if departure.needs_switchover else ""
