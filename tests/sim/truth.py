@@ -56,7 +56,7 @@ class TruthLog:
     def _state_of(self, node: Any) -> MemberTruth:
         world = self._world
         server = node.server
-        missing = max(other.flushed for other in world.servers.values()) - server.flushed
+        missing = _end_of_wal(world) - server.flushed
         marks = world.shared_store.rows.get(keys.DRAINS)
         return MemberTruth(
             phase=server.phase,
@@ -93,6 +93,14 @@ def commits(world: Any, server: Server) -> bool:
     followers = world.replication.followers(server)
     confirms = {each.name: int(not each.stalled and not world.replication.is_silent(each, server)) for each in followers}
     return not server.names.names or bool(server.names.confirmed(confirms))
+
+
+def _end_of_wal(world: Any) -> int:
+    """Returns the position that a standby should reach. A former primary may have more WAL, which the leader never had."""
+    leader = world.servers.get(stored.holder(world.shared_store))
+    if leader is not None and leader.writable:
+        return leader.flushed
+    return max(server.flushed for server in world.servers.values())
 
 
 def _lags(world: Any) -> dict[str, int]:
