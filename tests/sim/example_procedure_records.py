@@ -49,6 +49,7 @@ RESTARTS_LEADER = ran("restart --pending", before=B_PENDING, code=None, requests
 LEADER_TRIES = ChangeTried(13, "a", SIZE, is_leader=True)
 TO_B = Request(12, "b", "POST /restart")
 SAID_YES = {"consented_at": 11, "announcement": NO_PAUSE, "requests": (TO_B,)}
+FOR_FLEET = SAID_YES | {"announcement": "sim: b, a (the leader)\nIn each cluster, writes pause for a switchover."}
 STOPS_B = StoppedOnRequest(13, "run1", "b", primary="a")
 B_UNAWARE = changed(SOUND, "b", is_unaware=True)
 STANDBY_CLUSTER = SOUND._replace(is_standby_cluster=True, remote_accepts_writes=True)
@@ -78,6 +79,8 @@ _VIOLATING_EVENTS = (
     (consent.COVERED, replace(STOPS_B, primary="b"), ran("restart b", **SAID_YES)),
     (consent.COVERED, replace(STOPS_B, member="c"), ran("restart b", **SAID_YES)),
     (consent.COVERED, STOPS_B, STOPS_B, ran("restart b", **SAID_YES)),
+    (consent.COVERED, STOPS_B, STOPS_B, ran("restart --pending --all", **FOR_FLEET)),
+    (consent.COVERED, replace(STOPS_B, member="c"), ran("restart --pending --all", **FOR_FLEET)),
     (consent.COVERED, STOPS_B, ran("stop", **SAID_YES)),
     (
         consent.COVERED,

@@ -133,6 +133,8 @@ class FleetRestart:
                 f"{member.name} (the leader)" if member == cluster.leader_member else member.name for member in turns
             )
             steps.append(f"{cluster.scope}: {names or 'a restart or switchover is under way'}")
+            restart = RollingRestart(cluster, turns, self._options, not_streaming=())
+            steps += [f"  {sentence}" for sentence in restart_forecast.second_restarts(restart)]
             titles += [self._options.title(cluster.scope, member.name) for member in turns]
         cost = "for a switchover" if self._options.switchover else "while its leader restarts"
         question = f"Restart these servers of {show_count(len(self._due_clusters), 'cluster')}, one at a time?"

@@ -236,12 +236,17 @@ def _build_forecast(
     expected = of_restart(  # the steps and the write downtime
         cluster, restart.members, skipped, _describe_time(options), _describe_conditions(options), moves=options.switchover
     )
-    second_restart = "will be restarted once more if a limit such as max_connections is lowered"
     expected = expected._replace(
-        steps=(*expected.steps, *(f"{name} {second_restart}." for name in restart.may_restart_twice)),
+        steps=(*expected.steps, *second_restarts(restart)),
         premises={"the list of skipped members": ", ".join(sorted(skipped))},
     )
     return _with_commits_warning(expected, restart, down)
+
+
+def second_restarts(restart: RollingRestart) -> list[str]:
+    """Returns a sentence for each standby that may have to restart again after the leader."""
+    condition = "if a limit such as max_connections is lowered"
+    return [f"{name} will be restarted once more {condition}." for name in restart.may_restart_twice]
 
 
 def _with_commits_warning(expected: Announcement, restart: RollingRestart, down: Mapping[str, str]) -> Announcement:

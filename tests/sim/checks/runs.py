@@ -11,6 +11,8 @@ from tests.sim.record_procedures import Ran, Sight, SwitchedOff
 E = TypeVar("E")
 LINGERS = 40.0
 """For so many seconds after its end a fault or a request may still be felt."""
+_SERVERS_OF_CLUSTER = r"(?m)^sim\d*: ((?:\w+(?: \(the leader\))?(?:, |$))+)$"
+"""The question for a fleet has such a line for each cluster."""
 
 
 def events(record: Record, kind: type[E]) -> list[E]:
@@ -78,7 +80,9 @@ def last_words(ran: Ran) -> str:
 
 
 def announces_pause(announced: str) -> bool:
-    return bool(re.search(r"Writes (will )?pause|Commits will wait|by a switchover|accepts no writes|Stop all", announced))
+    return bool(
+        re.search(r"[Ww]rites (will )?pause|Commits will wait|by a switchover|accepts no writes|Stop all", announced)
+    )
 
 
 def announces_loss(announced: str) -> bool:
@@ -92,4 +96,5 @@ def announces_new_leader(announced: str) -> bool:
 def announced_stops(announced: str, name: str) -> int:
     """Returns how often the announcement says that this member's server stops."""
     stops = r"will be restarted|will be stopped|will hand over|of \w+ .* by a switchover|gets the data|stops and"
-    return len(re.findall(rf"\b{name} ({stops})", announced))
+    listed = (each for line in re.findall(_SERVERS_OF_CLUSTER, announced) for each in re.findall(r"(?:^|, )(\w+)", line))
+    return len(re.findall(rf"\b{name} ({stops})", announced)) + sum(each == name for each in listed)

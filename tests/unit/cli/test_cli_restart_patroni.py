@@ -139,6 +139,7 @@ def test_a_leader_that_notices_a_lowered_limit_later_than_its_standby_still_goes
 def test_a_second_turn_is_announced(prod):
     Patroni(prod, {})
     assert "b will be restarted once more if a limit" in prod.run("restart", "--dry-run").stdout
+    assert "b will be restarted once more if a limit" in prod.run("restart", "--pending", "--all", input="n\n").stdout
 
 
 def test_a_failed_restart_is_recognized_in_the_words_of_patroni_3_0(all_pending):
