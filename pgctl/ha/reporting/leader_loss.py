@@ -20,6 +20,7 @@ clients may have been idle. So the downtime counts from one of these times (`Lea
 
 from typing import NamedTuple
 
+from pgctl.ha.early_loss import LeaderLease
 from pgctl.ha.failover import failover_requests, failsafe
 from pgctl.ha.reporting import downtime
 from pgctl.ha.sync import host_loss
@@ -179,6 +180,8 @@ def _no_writes_since(view: View, loss: LeaderLoss, commits: downtime.Commits) ->
         return loss.silent_since  # the lock may be free before any renewal was missed, so only the probes count
     if last_commit_at is not None and _committed_until_lost(view, loss, commits, last_commit_at, loss.lock_free_at):
         return Instant(last_commit_at + downtime.QUIET_AFTER)
+    if view.recall(LeaderLease).vanished_at is not None and loss.stream_ended_at is None:
+        return None  # the lock has vanished early, so the leader may have missed no renewal, and may still run
     renewal_missed_at = loss.lock_free_at - _TTLS_SINCE_MISSED_RENEWAL * ttl
     possible_beginnings = (renewal_missed_at, loss.stream_ended_at, loss.commit_arrived_at)
     return Instant(max(at for at in possible_beginnings if at is not None))  # only the latest is certain

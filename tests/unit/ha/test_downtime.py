@@ -4,8 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha.reporting import downtime
+from pgctl.ha.reporting import downtime, leader_loss
 from pgctl.ha.reporting.downtime import Outage
+from pgctl.ha.reporting.leader_loss import LeaderLoss
 from pgctl.ha.types.jobs import Restart, StartPrimary
 from pgctl.ha.types.view import JobState
 from pgctl.ha.vacancy import Vacancy
@@ -43,3 +44,19 @@ def test_the_restart_of_a_standby_begins_no_outage_while_the_former_leader_may_s
     vacancy = Vacancy(since=view.now, former_lease_until=view.now + lease_left)
     view = replace(view, job=JobState(Restart(), view.now - 1), memory=view.memory.put(vacancy))
     assert (downtime.observe(view).refused_since is not None) is is_outage
+
+
+@pytest.mark.parametrize(
+    ("vanished", "state", "is_outage"), [(2, "running", False), (31, "running", True), (2, "stopped", True)]
+)
+def test_a_lock_that_vanishes_early_begins_no_outage_until_its_primary_has_stopped(vanished, state, is_outage):
+    memory = f"memory former a leaderless {vanished} vanished {vanished}"
+    view = reader.read(["host b", "server standby", f"member a state {state}", memory])
+    assert (downtime.observe(view).refused_since is not None) is is_outage
+
+
+@pytest.mark.parametrize(("vanished", "is_known"), [("", True), ("vanished 2", False)])
+def test_a_lock_that_vanishes_early_shows_a_synchronous_standby_no_missed_renewal(vanished, is_known):
+    view = reader.read(["host b", "server standby lsn 0/5000000", f"memory former a leaderless 2 {vanished}"])
+    loss = LeaderLoss("a", synchronous=True, lock_free_at=view.now - 2)
+    assert (leader_loss._no_writes_since(view, loss, downtime.Commits()) is not None) is is_known
