@@ -16,19 +16,21 @@ import math
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import partial
 from typing import NamedTuple
 
 from pgctl.cli.changes.record import Change, Outcome
-from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
+from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext, local_user
 from pgctl.cli.operations import jobs, member_operations, outcome, runner
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Step, Wait
-from pgctl.model.event_history.events import Event, EventKind
+from pgctl.model.event_history.events import Event, EventKind, stamp
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.reports.explanation import Explanation
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.premises import Premises
@@ -317,7 +319,17 @@ class RestartServer(Step[Turn]):
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
         timeout = self.options.longest_restart(seen.keys)
-        return (runner.call_with_progress(context, self.member, operations.RESTART, self.options.request, timeout),)
+        name = self.member.name
+        reports_end = partial(
+            _reports_own_restart, local_user(), stamp(context.clock.wall()), _restart_events(seen.keys, name)
+        )
+        result = runner.call_with_progress(
+            context, self.member, operations.RESTART, self.options.request, timeout, reports_end
+        )
+        # If the answer is lost, the event has the result, as for a restart that has outlasted its request.
+        return (
+            result or MemberResult(name, RequestOutcome.UNKNOWN, "its answer was lost", answer=ApiAnswer.RESTART_UNFINISHED),
+        )
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         is_unfinished = request.answers[0].answer is ApiAnswer.RESTART_UNFINISHED
@@ -451,13 +463,25 @@ def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
     return MemberResult(name, RequestOutcome.DONE, "restarted successfully")
 
 
+def _reports_own_restart(user: str, sent_at: str, earlier: set[Event], explanation: Explanation) -> bool:
+    """Returns whether the agent is idle, and has recorded a restart for this user since the request.
+
+    The member's key may have lacked an `earlier` event, and its clock may be ahead, so an event must be new by both.
+    """
+    new_events = (event for event in explanation.recent_events if event not in earlier and event.at >= sent_at)
+    has_restarted = any(_is_restart(event) and event.by.startswith(f"{user} (") for event in new_events)
+    return has_restarted and explanation.running_job is None
+
+
 def _restart_events(cluster: Cluster, name: str) -> set[Event]:
     member = cluster.member(name)
     recent_events = member.recent_events if member else ()
+    return set(filter(_is_restart, recent_events))
+
+
+def _is_restart(event: Event) -> bool:
     # The restart of a server that was down is recorded as a start.
-    return {
-        event for event in recent_events if event.what == EventKind.RESTART or (event.what == EventKind.START and event.by)
-    }
+    return event.what == EventKind.RESTART or (event.what == EventKind.START and bool(event.by))
 
 
 def _with_sentence(result: MemberResult) -> MemberResult:

@@ -1,12 +1,15 @@
 """`restart --pending` with settings that a server does not start with, and with limits that change."""
 
 import json
+import threading
+from functools import partial
 
 import pytest
 
 from pgctl.cli import own_hosts
-from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import outcome
+from pgctl.cli.context import CommandContext, local_user
+from pgctl.cli.operations import outcome, restart_turn, runner
+from pgctl.model.documents import explanation_document
 from pgctl.model.reports.etcd_status import EtcdStatus
 from tests.unit.cli.agent_replies import DONE, hand_over, record_order
 from tests.unit.cli.fake_cluster import BUDGET
@@ -270,6 +273,43 @@ def test_a_restart_that_outlasts_its_request_is_followed_to_its_event(prod, whil
     while_waiting(lambda: prod.member("b", pgctl={"deeds": [event]}))
     result = prod.run("restart", "--force")
     assert (result.exit_code, order) == (code, rest) and "b: checkpoint" in result.stdout
+
+
+@pytest.mark.parametrize(("failed", "code", "rest"), [("", 0, ["c", "a"]), ("no memory", 1, [])])
+def test_a_restart_whose_answer_vanishes_ends_by_its_event(all_pending, monkeypatch, failed, code, rest):
+    monkeypatch.setattr(runner, "_ANSWER_WITHIN", 0.0)
+    monkeypatch.setattr(runner, "_SLOW_POLL_INTERVAL", 0.01)
+    order = record_order(all_pending)
+    has_exited = threading.Event()
+
+    def restart_and_never_answer(_):
+        event = {"at": "2099-01-01T00:00:00+00:00", "what": "restart", "by": f"{local_user()} (from ::1)", "failed": failed}
+        all_pending.member("b", pgctl={"deeds": [event]})
+        all_pending.agent("b").answers["GET", "/explain"] = (200, {"deeds": [event]})
+        has_exited.wait()
+        return DONE
+
+    all_pending.agent("b").answers["POST", "/restart"] = restart_and_never_answer
+    result = all_pending.run(*CRON)
+    has_exited.set()
+    assert (result.exit_code, order) == (code, rest)
+
+
+@pytest.mark.parametrize(
+    ("fields", "job", "is_own"),
+    [
+        ({}, None, True),
+        ({}, {"name": "restart"}, False),
+        ({"by": "bob@db1 (from ::1)"}, None, False),
+        ({"at": "2030-01-01T00:00:01+00:00"}, None, False),
+        ({"what": "stop"}, None, False),
+    ],
+)
+def test_only_its_own_restart_ends_the_wait_for_an_answer(fields, job, is_own):
+    event = {"at": "2030-01-01T00:00:09+00:00", "what": "restart", "by": "ann@db1 (from ::1)"} | fields
+    explanation = explanation_document.read({"deeds": [event], "job": job})
+    reports_end = partial(restart_turn._reports_own_restart, "ann@db1", "2030-01-01T00:00:05+00:00")
+    assert reports_end(set(), explanation) is is_own and not reports_end(set(explanation.recent_events), explanation)
 
 
 @pytest.mark.parametrize("more", [{}, {"shared_buffers": {"old_value": "1GB", "new_value": "2GB"}}])
