@@ -11,6 +11,7 @@ from tests.sim.record_procedures import Ran, Sight, SwitchedOff
 E = TypeVar("E")
 LINGERS = 40.0
 """For so many seconds after its end a fault or a request may still be felt."""
+_PAUSE = r"Writes (will )?pause|Commits will wait|by a switchover|accepts no writes|Stop all"
 _SERVERS_OF_CLUSTER = r"(?m)^sim\d*: ((?:\w+(?: \(the leader\))?(?:, |$))+)$"
 """The question for a fleet has such a line for each cluster."""
 
@@ -80,9 +81,8 @@ def last_words(ran: Ran) -> str:
 
 
 def announces_pause(announced: str) -> bool:
-    return bool(
-        re.search(r"[Ww]rites (will )?pause|Commits will wait|by a switchover|accepts no writes|Stop all", announced)
-    )
+    of_fleet = "In each cluster, writes pause" in announced
+    return of_fleet or bool(re.search(_PAUSE, announced))
 
 
 def announces_loss(announced: str) -> bool:
