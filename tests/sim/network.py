@@ -33,6 +33,8 @@ ONE_WAY = (0.001, 0.02)
 """Seconds that a message takes."""
 BREAKS_AFTER = 30.0
 """Seconds until a connection breaks whose `Fate` is to lose something. To wait out a restart's timeout would be slow."""
+_CLOSES_WITHIN = 0.5
+"""Seconds from the end of an agent until a command notices that its connection is closed."""
 OPERATOR = "operator"
 """The name of the operator's host, which no fault cuts off."""
 
@@ -124,13 +126,25 @@ class Http:
                 responses.append(response)
                 world.in_thread(world.random.uniform(*ONE_WAY), answered.set)
 
+        def close_if_agent_ends() -> None:
+            """The kernel closes the connections of a process that ends, but a host that is lost sends nothing."""
+            if agent.process.alive and not responses and world.now < sent_at + timeout:
+                world.in_thread(_CLOSES_WITHIN, close_if_agent_ends)
+            elif not agent.process.alive and not responses and other.answers_probes(self._sender):
+                answered.set()
+
+        sent_at = world.now
         way = world.random.uniform(*ONE_WAY) + (own.lateness() if own is not None and method != "GET" else 0.0)
         way += self._fate.late_by
         if way < math.inf:
             agent.process.spawn("rest", serve)
+        if own is None and method != "GET":  # only a command waits for minutes
+            world.in_thread(_CLOSES_WITHIN, close_if_agent_ends)
         is_lost = self._fate.loses_answer or way == math.inf
         if not answered.wait(min(timeout, BREAKS_AFTER) if is_lost else timeout):
             raise NoReply("no answer in time")
+        if not responses:
+            raise NoReply("the connection was closed")
         return responses[0]
 
 
