@@ -94,6 +94,8 @@ class MemberTruth(NamedTuple):
     has_logical_slot: bool = False
     has_job: bool = False
     is_drained: bool = False
+    is_restored: bool = False
+    """Its data are those of a recovery target."""
     has_fault: bool = False
     """A fault is at work on its host, its server, its agent or its links."""
 

@@ -151,6 +151,7 @@ def questioned(*said: Said, **others: MemberTruth) -> Record:
 OF_STATEMENTS = (
     (statements.TRUE, questioned(Said(STATUS, level="down"))),
     (statements.TRUE, questioned(Said(STATUS, rows=(Row("b", "Last Leader", "streaming"),)))),
+    (statements.TRUE, questioned(Said(STATUS, rows=(Row("b", "Replica", "restored"),)))),
     (statements.CONSISTENT, questioned(Said(STATUS, level="unknown"), Said(CHECK))),
     (statements.DEFINITE, questioned(Said(STATUS, level="unknown"))),
     (statements.DEFINITE, questioned(Said(STATUS, level="unknown"), c=MemberTruth(is_drained=True))),

@@ -6,7 +6,7 @@ from typing import Any
 from pgctl.dcs import keys
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored import drains
-from tests.sim import stored
+from tests.sim import recovery_model, stored
 from tests.sim.agent import LOOP
 from tests.sim.postgres_model import RECORD, Server
 from tests.sim.record import LeaseEndedEarly
@@ -75,6 +75,7 @@ class TruthLog:
             has_logical_slot=bool(server.logical),
             has_job=node.alive and node.agent.services.jobs.running is not None,
             is_drained=marks is not None and node.name in drains.read(marks.value),
+            is_restored=bool(recovery_model.target_of(node)),
             has_fault=node.has_fault
             or server.changes.has_failed
             or bool(node.slow_store or world.cut_links or world.cut_ways),

@@ -77,6 +77,7 @@ STATES: dict[str, Condition] = {
     "in archive recovery": lambda member: member.follows_archive,
     "running": _is_up,
     "read-only": lambda member: member.phase is Phase.STANDBY,
+    "restored": lambda member: member.is_restored,
 }
 """Any other state says that the server is out of service."""
 START_AGENT = r"start (?:pgctl-agent|patroni|patroni or pgctl-agent, whichever is enabled,)`? on the host of (\w+)"
