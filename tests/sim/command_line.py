@@ -79,11 +79,12 @@ class Run(Process):
         self.consented_at: float | None = None
         self.announcement = ""
         """What it had printed since the question before, when it got its last yes."""
+        self.was_asked = False
+        """It has come to a question, even if --yes has answered that. With --force it may never do so."""
         self.troubled_at: float | None = None
         self._is_trouble_due = False
         self._on_consent = on_consent
         self._answered_length = 0
-        self._assumes_yes = "--yes" in arguments
         self._stdin = _Input(self, answers_at)
         self._click_contexts: list[click.Context] = []
         self._ignores_signals = False
@@ -163,7 +164,7 @@ class Run(Process):
     def send(self, world: World, recipient: str, what: str | None) -> Fate:
         """Notes a request that leaves now, and returns its fate. `what` is None if it can change nothing."""
         if what is not None:
-            if self._assumes_yes and self.consented_at is None:
+            if self.was_asked and self.consented_at is None:  # the answer was that of --yes
                 self.consent()
             self.requests.append(Request(world.now, recipient, what))
             self._begin_step()
@@ -250,7 +251,13 @@ def _select(readers: list[int], _writers: list[int], _errors: list[int], timeout
     return (readers if sys.stdin.wait(timeout) else [], [], [])
 
 
+def _confirm(question: str, hint: str = "", confirm: Callable[[str, str], None] = prompt.confirm) -> None:
+    getcurrent().process.was_asked = True
+    confirm(question, hint)
+
+
 SUBSTITUTES = (
+    (prompt, "confirm", _confirm),
     (prompt, "select", SimpleNamespace(select=_select)),
     (context, "pwd", SimpleNamespace(getpwuid=lambda _: SimpleNamespace(pw_name=OPERATOR))),
     (context, "socket", SimpleNamespace(gethostname=lambda: getcurrent().process.label)),
