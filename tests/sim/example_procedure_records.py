@@ -133,5 +133,11 @@ _VIOLATING_EVENTS = (
     (procedures.SUCCEEDS, ran("restart b", idle=60.0)),
     (procedures.SUCCEEDS, ran("reinit a", code=1, dry_run_code=0)),
     (procedures.ADVICE, AdviceFollowed(20, 10, "b is still drained", "run `pgctl undrain b`", is_gone=False)),
+    (
+        procedures.ADVICE,
+        STOPS_B,
+        ChangeTried(14, "c", SIZE, is_requested=False, works=False),
+        AdviceFollowed(20, 10, "b is the leader", "Use `pgctl switchover` first.", is_gone=False),
+    ),
 )
 VIOLATIONS = tuple((invariant, record(*A_LEADS, *events)) for invariant, *events in _VIOLATING_EVENTS)

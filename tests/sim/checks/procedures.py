@@ -22,6 +22,7 @@ from tests.sim.record_procedures import (
     Ran,
     RequestAccepted,
     Sight,
+    StoppedOnRequest,
     SwitchedOff,
 )
 
@@ -366,9 +367,15 @@ def advice_works(record: Record) -> Seen:
 
 
 def _meets_unusable_value(record: Record, followed: AdviceFollowed) -> bool:
-    """Returns whether an advised restart has shown that a value keeps the server from starting. That is another problem."""
-    failures = (each for each in runs.events(record, ChangeTried) if each.is_requested and not each.works)
-    return any(followed.began <= each.at <= followed.at for each in failures)
+    """Returns whether an advised restart has shown that a value keeps the server from starting. That is another problem.
+
+    A switchover restarts the former leader too.
+    """
+    stopped = {each.member for each in runs.events(record, StoppedOnRequest) if followed.began <= each.at <= followed.at}
+    failures = (
+        each for each in runs.events(record, ChangeTried) if followed.began <= each.at <= followed.at and not each.works
+    )
+    return any(each.is_requested or each.member in stopped for each in failures)
 
 
 COSTS = "a procedure costs what it announced"
