@@ -81,4 +81,5 @@ def fix_obstacles(cluster: Cluster, leader: str, to: int) -> None:
     script = Path(os.environ["TMPDIR"], "fix.sql")
     printed = cluster.pgctl("upgrade", "--check", "--to", str(to), "--sql", timeout=400).stdout
     script.write_text(re.sub(r"(?m)^(-- Not run.*\n)--", r"\1", printed), "utf-8")
-    run(cluster, leader, "psql", "-Xqf", str(script), PGDATABASE="postgres")
+    errors = run(cluster, leader, "psql", "-Xqf", str(script), PGDATABASE="postgres")
+    assert "lock timeout" not in errors, errors

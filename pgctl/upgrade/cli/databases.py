@@ -19,8 +19,11 @@ from pgctl.verdict.finding import Finding
 _CHECKS_GENERATED_SINCE = 18
 """The first version that refuses UPDATE and DELETE where generated columns are part of the identity."""
 _NEW_KEY = "ADD pgctl_key bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY"
-_BRIEF_LOCKS = "SET lock_timeout = '1s';"
-"""The script waits only briefly for a lock, because clients queue behind an ALTER TABLE that waits for one."""
+_BRIEF_LOCKS = "SET lock_timeout = '2s';"
+"""The script waits only briefly for a lock, because clients queue behind an ALTER TABLE that waits for one.
+
+Autovacuum gives up its lock only after `deadlock_timeout`, which is one second by default.
+"""
 
 
 def _has_or_have(subjects: Sized) -> str:

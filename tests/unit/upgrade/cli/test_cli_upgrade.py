@@ -271,7 +271,7 @@ def test_the_script_runs_only_what_the_application_cannot_notice() -> None:
     script = "\n".join(databases.fix_script(reading))
     assert [line for line in script.splitlines() if line and not line.startswith("--")] == [
         '\\connect "shop"',
-        "SET lock_timeout = '1s';",
+        "SET lock_timeout = '2s';",
         "ALTER TABLE plain REPLICA IDENTITY FULL;",
     ]
     for statement, undo in {
