@@ -232,7 +232,8 @@ def _check_auto_conf(instance: Instance, deadline: Instant) -> tuple[bool, tuple
     new_text = "\n".join(
         f"{_LEFT_OUT_PREFIX}{line.text}" if index in rejected_lines else line.text for index, line in enumerate(lines)
     )
-    changed = files.write_if_changed(path, new_text) if old_text else False
+    # ALTER SYSTEM may have written the file meanwhile, so the comparison is with the text that was checked.
+    changed = new_text != old_text and files.write_if_changed(path, new_text)
     return changed, tuple(rejected_lines[index]._replace(used="") for index in sorted(rejected_lines))
 
 
