@@ -144,10 +144,8 @@ class RollingRestart:
         return remaining
 
     def _has_become_leader(self, seen: Observation, member: Member) -> bool:
-        """Returns whether the member was a standby when the user agreed, and is the leader now."""
-        is_leader = member.name == seen.keys.leader_name
-        was_standby = self.before.leader is not None and member.name != self.before.leader_name
-        return is_leader and was_standby
+        """Returns whether the member is the leader now, and was not when the user agreed. There may have been none."""
+        return member.name == seen.keys.leader_name and member.name != self.before.leader_name
 
     def _may_still_restart_leader(self, turns: Sequence[Turn]) -> bool:
         """Returns whether the user has agreed to the write downtime of a leader's restart, and none was restarted yet."""

@@ -290,6 +290,7 @@ def test_a_restart_whose_answer_vanishes_ends_by_its_event(all_pending, monkeypa
         return DONE
 
     all_pending.agent("b").answers["POST", "/restart"] = restart_and_never_answer
+    all_pending.slow.add("b/restart")
     result = all_pending.run(*CRON)
     has_exited.set()
     assert (result.exit_code, order) == (code, rest)
@@ -369,6 +370,15 @@ def test_a_restart_of_standbys_spares_one_that_has_become_the_leader(all_pending
     fail_over_to_c(all_pending, order)
     result = all_pending.run(*CRON, "--role", "replica")
     assert (result.exit_code, order) == (1, ["b"]) and "has become the leader" in " ".join(result.stderr.split())
+
+
+def test_a_restart_that_began_without_a_leader_spares_the_new_one(all_pending):
+    all_pending.store.delete("leader", budget=BUDGET)
+    all_pending.member("a", pending_restart=True, pending_restart_reason=HUGE)
+    order = record_order(all_pending)
+    fail_over_to_c(all_pending, order)
+    result = all_pending.run(*CRON)
+    assert (result.exit_code, order) == (1, ["a", "b"]) and "has become the leader" in " ".join(result.stderr.split())
 
 
 def test_a_delayed_standby_gets_a_lowered_limit_from_a_later_run(prod, while_waiting):
