@@ -16,6 +16,7 @@ from pgctl.cli.operations.member_operations import MemberResult
 from pgctl.cli.operations.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.cli.operations.runner import Runner
 from pgctl.model.settings.proxy_setting import READ_CHECK
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 
 
 class Stage(Enum):
@@ -55,7 +56,10 @@ class _RemoveMark(Step[Stage]):
             return None
         name = self.undraining.name
         hint = f"{name} stays drained. Try again, or end the drain at once with --no-wait."
-        return conditions.wait_for(conditions.why_still_absent, name, seen, hint)
+        try:
+            return conditions.wait_for(conditions.why_still_absent, name, seen)
+        except OutcomeUnknown as error:  # nothing was requested yet, so the outcome is known
+            raise PgctlError(error.message, hint=hint) from None
 
     def change(self, seen: Observation) -> Change:
         return Change(f"the end of the drain of {self.undraining.name}", advice="`pgctl list` shows the drains.")

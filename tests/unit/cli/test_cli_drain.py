@@ -122,6 +122,14 @@ def test_a_leader_without_a_key_may_be_on_any_host():
     )
 
 
+def test_an_undrain_that_has_sent_nothing_has_failed(prod, monkeypatch):
+    monkeypatch.setattr(drain_conditions, "STEP_TIMEOUT", 0.0)
+    prod.put("drains", {"b": {"until": 2**33}})
+    prod.member("b", state="starting")
+    result = prod.run("undrain", "b")
+    assert result.exit_code == 1 and "b stays drained" in result.stderr and "b" in prod.get("drains")
+
+
 def test_undrain_does_not_wait_for_a_problem_that_the_member_has_anyway():
     cluster = site.changed(healthy(), "b", problems=("the server did not start with huge_pages = on",))
     assert drain_conditions.why_still_absent("b", read(cluster)) is None
