@@ -4,6 +4,7 @@ Time is virtual: a wait takes none. So the fake agents must have done their work
 """
 
 import signal
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -14,7 +15,7 @@ from unittest.mock import patch
 
 from click.testing import CliRunner
 
-from pgctl.cli import signals
+from pgctl.cli import main, signals
 from pgctl.cli.output import messages, prompt
 from pgctl.cli.program import cli
 from pgctl.dcs import keys
@@ -159,6 +160,7 @@ def run_command(cluster, words, run=None, *, at_question=None, is_terminal=False
             stack.callback(signal.signal, number, signal.signal(number, signal.SIG_DFL))
         stack.callback(signal.signal, signal.SIGURG, signal.signal(signal.SIGURG, lambda *_: None))
         signals.install_handlers()
+        stack.enter_context(patch.object(sys, "unraisablehook", main._repeat_lost_interrupt))
         stack.enter_context(patch.object(messages, "write", write_or_fail))
         stack.enter_context(patch.multiple(prompt, _read_line=answer, is_interactive=lambda: is_terminal))
         stack.callback(run.ended.set)
