@@ -29,8 +29,8 @@ _NARROWING_VARIABLES = ("PYTEST_ARGS", "IP", "PLAY")
 EVERY_PROCESSOR = float("inf")
 TIMED = 2.0
 """A part that fails if writes pause for longer than the manual says."""
-WAITING = 0.6
-"""Hosts mostly wait for boots, leases and timeouts."""
+WAITING = 1.0
+"""Hosts often wait for boots, leases and timeouts. With much less, their agents cannot renew a lease in time."""
 
 _HEAD = """\
 <!-- made by `make release-check`; do not edit -->
