@@ -225,7 +225,7 @@ class _RepositorySetup:
         checks = {}
         request = operations.Proposal(self._repository, self.ordinal)
         for result in member_operations.send(self._context, members, step, request):
-            if result.outcome is RequestOutcome.UNKNOWN and step.may_change_something(request):
+            if result.outcome is RequestOutcome.UNKNOWN:
                 raise OutcomeUnknown(f"{result.member} has not confirmed its part of the setup", detail=result.text)
             if check := result.read(step):
                 checks[result.member] = check

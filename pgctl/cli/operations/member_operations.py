@@ -145,7 +145,7 @@ def ask(context: CommandContext, member: Member, operation: Operation[Q, A], req
     It raises OutcomeUnknown instead if the request may have changed something all the same.
     """
     result = call(context, member, operation, request)
-    if result.outcome is RequestOutcome.UNKNOWN and operation.may_change_something(request):
+    if result.outcome is RequestOutcome.UNKNOWN:
         raise OutcomeUnknown(f"{member.name} has not confirmed the request", detail=result.text)
     answer = result.read(operation)
     if answer is None:
@@ -211,7 +211,11 @@ def read_answer(answer: CallResult) -> MemberResult:
     if answer.response is None:
         if answer.certificate_refused:
             return MemberResult(name, RequestOutcome.REFUSED, answer.problem)
-        return MemberResult(name, RequestOutcome.UNKNOWN if answer.unknown else RequestOutcome.UNREACHABLE, answer.problem)
+        if not answer.unknown:
+            return MemberResult(name, RequestOutcome.UNREACHABLE, answer.problem)
+        # A question without an answer has simply failed, because nothing comes of it.
+        outcome = RequestOutcome.UNKNOWN if answer.call.may_change_something else RequestOutcome.FAILED
+        return MemberResult(name, outcome, answer.problem)
     status = answer.response.status
     body = answer.response.text
     text = "" if api_answers.is_page(body) else body.strip().split("\n", 1)[0][:2000]

@@ -30,6 +30,13 @@ def test_an_agent_that_does_not_know_drains_is_refused(prod, own, program):
     assert result.exit_code == 1 and f"it runs {program}" in result.stderr
 
 
+def test_a_question_without_an_answer_leaves_no_outcome_open(prod):
+    prod.agent("b").answers["GET", "/patroni"][1].update({"pgctl": {"version": "1.0.0"}})
+    prod.withhold_answer("b", "/drain")
+    result = prod.run("--timeout", "1", "drain", "b")
+    assert result.exit_code == 1 and "b of prod cannot be drained" in result.stderr, result.output
+
+
 def test_a_host_is_found_in_all_clusters_although_it_is_down(prod):
     for number, name in enumerate("abc", 2):
         prod.member(name, conn_url=f"postgres://127.0.0.{number}:5432/postgres")
