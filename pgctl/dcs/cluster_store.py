@@ -53,6 +53,7 @@ class ClusterStore:
         self._store = store
         self.scope = scope
         self._settings = settings
+        self._has_own_settings = settings is not None
         self._last_parsed: tuple[object, Cluster] | None = None
         """The input and the result of the last parsing. The keys of an idle cluster do not change, so it is often reused."""
         self.revision = Revision(0)
@@ -93,6 +94,9 @@ class ClusterStore:
             notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
         self.notes = (*notes, *malformed_documents(snapshot))
         cluster = build_cluster(self.scope, snapshot, self._settings, config, event_history=event_history)
+        if config is None and not self._has_own_settings and any(member.pause for member in cluster.members):
+            # The DCS has lost the settings, and the agents follow their own copies.
+            cluster = cluster._replace(settings=cluster.settings._replace(pause=True))
         return cluster._replace(substitute_settings=settings_document.substitutes_in_effect(config or {}, self._settings))
 
     def with_alarms(self, cluster: Cluster, *, budget: Seconds) -> Cluster:

@@ -469,7 +469,7 @@ class Injector:
         self._world.cut_links.clear()
         self._world.cut_ways.clear()
         self._world.witness_lost = False
-        self._operator.configure(pause=False)
+        self._operator.resume()
         self._operator.finish_upgrades()
         if self._remote is not None:
             self._remote.restart()

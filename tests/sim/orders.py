@@ -38,6 +38,7 @@ ODD: dict[float, tuple[str, object]] = {
 """Settings that cannot be taken as written, by an act's number."""
 PATIENCE = Seconds(60.0)
 """Seconds that the operator waits for an answer."""
+AGENTS_START_WITHIN = 2.0
 BY_NAME = 5.0
 """The number of an act whose switchover names a member even if that has a site."""
 WRITTEN = 8.0
@@ -84,6 +85,17 @@ class Operator:
             return
         self._admin.write_config({**config, **changes}, budget=SOON)
         self._world.keep_leases()
+
+    def resume(self) -> None:
+        """Ends maintenance mode. If the DCS has lost the settings, an agent must do that, as `pgctl resume` knows."""
+
+        def ask_paused_agent() -> None:
+            paused = (node for node in self._nodes.values() if node.listens and node.agent.settings.pause)
+            self._send(next(paused, None), "PATCH", schema.CONFIG, {"pause": None})
+
+        if self._admin.read(budget=SOON).config is None:
+            self._world.at(AGENTS_START_WITHIN, ask_paused_agent)
+        self.configure(pause=False)
 
     def _send(self, node: Node | None, method: str, path: str, body: dict[str, object]) -> bool:
         """Sends a request to that member's agent, if it listens, and tells the answer in the story."""
@@ -191,7 +203,7 @@ class Operator:
 
     def _pause(self, lasts: float) -> None:
         self.configure(pause=True)
-        self._world.at(lasts, lambda: self.configure(pause=False))
+        self._world.at(lasts, self.resume)
 
     def _set_oddly(self, act: Act) -> None:
         """A value that cannot be taken, until somebody notices."""

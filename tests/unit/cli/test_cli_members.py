@@ -448,6 +448,13 @@ def test_already_so_is_done(cluster: FakeCluster) -> None:
     assert not cluster.agent("a").changes()
 
 
+def test_maintenance_mode_shows_where_the_store_has_lost_the_settings(prod: FakeCluster) -> None:
+    prod.store.delete("config", budget=BUDGET)
+    assert "maintenance mode" not in prod.run("status").stdout
+    prod.member("b", pause=True)
+    assert "the cluster is in maintenance mode" in prod.run("status").stdout
+
+
 def test_resume_asks_an_agent_where_the_store_has_lost_the_settings(prod: FakeCluster) -> None:
     """By the store alone the cluster would not be paused, and no agent would ever lead."""
     prod.store.delete("config", budget=BUDGET)
