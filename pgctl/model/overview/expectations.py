@@ -54,13 +54,23 @@ def of_member(cluster: Cluster, member: Member, answer: PeerStatus | None = None
     has_no_remote_server = is_leader and remote_primary is not None and not (remote_primary.host or remote_primary.port)
     if member.tags.nostream or has_no_remote_server:
         return Expected.FOLLOWS_ARCHIVE
-    if runs_without_stream and _runs_patroni(cluster, member, answer) and _may_have_wal_to_replay(cluster, member, answer):
+    may_hide_delay = runs_without_stream and _may_run_patroni(cluster, member, answer)
+    if may_hide_delay and _may_have_wal_to_replay(cluster, member, answer):
         return Expected.UNKNOWN
     return Expected.DRAINED if member.name in cluster.drains else Expected.STREAMS
 
 
-def _runs_patroni(cluster: Cluster, member: Member, answer: PeerStatus | None) -> bool:
-    return answer.patroni if answer else agent_advice.PATRONI in agent_advice.programs(cluster, member.name)
+def _may_run_patroni(cluster: Cluster, member: Member, answer: PeerStatus | None) -> bool:
+    """Returns whether the member may have a delay that it does not report.
+
+    A key of Patroni 4.1.0 looks like one of pgctl. So that is assumed of a member with the tag of a delayed standby, unless
+    it reports a problem.
+    """
+    if answer:
+        return answer.patroni
+    return agent_advice.PATRONI in agent_advice.programs(cluster, member.name) or (
+        member.tags.nofailover and not member.problems
+    )
 
 
 def _may_have_wal_to_replay(cluster: Cluster, member: Member, answer: PeerStatus | None) -> bool:

@@ -72,6 +72,20 @@ def test_a_standby_of_patroni_may_be_delayed_while_it_has_not_needed_its_upstrea
     assert ("b" in availability.delays(picture)) == (expected is Expected.UNKNOWN)
 
 
+@pytest.mark.parametrize(
+    ("key", "expected"),
+    [
+        ({"tags": NOFAILOVER}, Expected.UNKNOWN),
+        ({"tags": NOFAILOVER, "receive_lsn": REPLAYED}, Expected.STREAMS),
+        ({"tags": NOFAILOVER, "problems": ("its replay is paused",)}, Expected.STREAMS),
+        ({}, Expected.STREAMS),
+    ],
+)
+def test_a_key_that_may_be_from_either_program_is_judged_by_its_tag(key, expected):
+    member = standby(version="4.1.0", receive_lsn=END, replay_lsn=REPLAYED)._replace(**key)
+    assert pictures.draw(cluster(member)).members["b"].expected is expected
+
+
 def test_its_slot_shows_wal_that_it_has_not_replayed():
     with_slot = cluster(standby(), status=Status(optime=END, slots={"b": END}))
     assert pictures.draw(with_slot, [answer("b", REPLAYED)]).members["b"].expected is Expected.UNKNOWN
