@@ -16,7 +16,7 @@ from pgctl.config.reader import Problem
 from pgctl.config.sections import PostgresSection
 from pgctl.config.units import Unit
 from pgctl.model.event_history import events
-from pgctl.model.failover import election, failover_outcome
+from pgctl.model.failover import election, failover_outcome, sync_eligibility
 from pgctl.model.failover.election import Blocker, Reason
 from pgctl.model.failover.failover_outcome import Outcome
 from pgctl.model.overview import agent_advice, pictures
@@ -305,7 +305,9 @@ class Reading:
 
     def command_to_update_servers(self) -> str:
         """Returns the command after which every server runs the binaries that are installed on its host."""
-        return self.command("upgrade" if self.can_upgrade else "restart")
+        # `pgctl upgrade` refuses to let writes wait for a standby, and `pgctl restart` announces that.
+        holds_up_writes = self.known_cluster is not None and sync_eligibility.indispensable_standby(self.known_cluster)
+        return self.command("upgrade" if self.can_upgrade and not holds_up_writes else "restart")
 
     def how_to_update_agents(self) -> str:
         """Returns what to do so that every agent runs the release that is installed on its host."""

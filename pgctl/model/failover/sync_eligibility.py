@@ -42,6 +42,13 @@ def site_allows(cluster: Cluster, name: str, primary: str | None = None) -> bool
     return cross_site.allows(cluster.settings.synchronous_cross_site, primary_site, cluster.site_of(name))
 
 
+def indispensable_standby(cluster: Cluster) -> Member | None:
+    """Returns the only standby that may be synchronous, if synchronous_mode_strict makes commits wait for it."""
+    standbys = [member for member in cluster.members if member.name != cluster.leader_name and may_confirm(cluster, member)]
+    is_strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
+    return standbys[0] if is_strict and len(standbys) == 1 else None
+
+
 def why_sites_leave_no_standby(cluster: Cluster, primary: str) -> str | None:
     """Returns a text, to follow the primary's name, if `synchronous_cross_site` leaves it no standby in strict mode."""
     settings = cluster.settings

@@ -153,13 +153,11 @@ def _no_candidate_blocker(cluster: Cluster, members_to_restart: Sequence[Member]
 
 def _only_synchronous_standby_blocker(cluster: Cluster, members_to_restart: Sequence[Member]) -> tuple[str, ...]:
     """Blocks a restart of the only possible synchronous standby: with synchronous_mode_strict writes would wait."""
-    standbys = (member for member in cluster.members if member.name != cluster.leader_name)
-    sync_candidates = [member for member in standbys if sync_eligibility.may_confirm(cluster, member)]
-    is_strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
-    if not is_strict or len(sync_candidates) != 1 or sync_candidates[0] not in members_to_restart:
+    standby = sync_eligibility.indispensable_standby(cluster)
+    if standby is None or standby not in members_to_restart:
         return ()
     return (
-        f"writes would wait while {sync_candidates[0].name} restarts, because no other standby can be synchronous: "
+        f"writes would wait while {standby.name} restarts, because no other standby can be synchronous: "
         f"`pgctl edit-config -s synchronous_mode_strict=false` until it is done",
     )
 

@@ -140,3 +140,14 @@ def test_a_proxy_is_replaced_if_its_program_is_younger_than_its_process(tmp_path
     (tmp_path / "pgbouncer").touch(0o755)
     assert updates.replaced_proxies(time.time(), tmp_path, str(tmp_path)) == ("pgbouncer",)
     assert updates.replaced_proxies(time.time() + 30 * 86400, tmp_path, str(tmp_path)) == (), "installed a month before"
+
+
+def test_status_advises_a_restart_where_upgrade_would_refuse_to_hold_up_commits(prod: FakeCluster) -> None:
+    reports(prod, "b", version="1.1.0", installed="1.1.0", new_binaries=True)
+    for name in ("a", "c"):
+        reports(prod, name, version="1.1.0", installed="1.1.0")
+    prod.put("config", {"synchronous_mode": True, "synchronous_mode_strict": True})
+    assert "replaced: pgctl upgrade prod" in " ".join(prod.run("status").stdout.split())
+    prod.member("c", tags={"nosync": True})
+    reports(prod, "c", version="1.1.0", installed="1.1.0")
+    assert "replaced: pgctl restart prod" in " ".join(prod.run("status").stdout.split())
