@@ -17,6 +17,7 @@ paused cluster the server and the key are left alone.
 
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 
 from pgctl.agent import leadership
@@ -32,6 +33,7 @@ from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import JobState, as_last_read, with_reading
 from pgctl.model.event_history import events
 from pgctl.model.event_history.events import AT_AGENT_EXIT, Event, EventKind
+from pgctl.model.members.member import State
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.server.server_state import ServerState
 from pgctl.primitives.errors import PgctlError
@@ -48,15 +50,16 @@ _POLL_INTERVAL = Seconds(0.5)
 
 
 class _Waiter:
-    """Waits during the shutdown, and keeps the lease renewed meanwhile.
+    """Waits during the shutdown, and meanwhile keeps the lease renewed and the member key true.
 
-    The lease is renewed only while the agent shows progress. Cycles do that usually, but none runs any more.
+    Cycles usually write that key, and show the progress without which the lease is not renewed. But none runs any more.
     """
 
     def __init__(self, services: Services, driver: Driver, lease_renewer: LeaseRenewer) -> None:
         self._services = services
         self._driver = driver
         self._lease_renewer = lease_renewer
+        self._published_state: str | None = None
 
     def wait_for_job(self, stall_timeout: float) -> None:
         """Waits until the job has ended, or has made no progress for `stall_timeout` seconds."""
@@ -67,6 +70,19 @@ class _Waiter:
             if jobs.wait(_POLL_INTERVAL):
                 return
             self.show_progress()
+            self._publish_state()
+
+    def _publish_state(self) -> None:
+        """Writes the member key if the server's state has changed. A stop may take long, as when a standby is lost."""
+        services = self._services
+        view = as_last_read(services.published_state.read().view)
+        if view is None:
+            return
+        member = member_key.member(replace(view, server=services.server.probe(_CALL_BUDGET), job=services.jobs.latest()))
+        if member.state not in (self._published_state, State.RUNNING):
+            with suppress(PgctlError):  # the next poll tries again
+                services.store.write_member(member, ttl=Seconds(self._driver.settings.ttl), budget=_POLL_INTERVAL)
+                self._published_state = member.state
 
     def wait_for_dcs_change(self) -> None:
         """Waits briefly. The DCS watcher still runs, so a change in the DCS ends the wait."""

@@ -1,5 +1,6 @@
 """An orderly end: what is handed back after a proven stop, and what is left where it is not proven or not wanted."""
 
+import threading
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -13,7 +14,7 @@ from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import ReadCluster
 from pgctl.ha.types.jobs import StartStandby
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Decision
+from pgctl.ha.types.view import Decision, with_reading
 from pgctl.model.event_history import events
 from pgctl.model.event_history.events import EventHistory
 from pgctl.model.members.member import Member, MemberName
@@ -193,3 +194,24 @@ def test_the_stop_of_the_last_primary_outlasts_its_member_key(agent: EndingAgent
     memory = Memory().put(OwnEvents(last_running_phase=Phase.PRIMARY))
     agent.services.published_state.set_decision(view, Decision("lead.90", "", "", (), memory, Instant(0)), Instant(0))
     assert [(event.what, event.rule) for event in events.read(agent.end()["events"]).events] == [("demotion", "shutdown")]
+
+
+def test_the_member_key_says_so_while_the_server_takes_long_to_stop(agent: EndingAgent) -> None:
+    agent.lead()
+    published_state = agent.services.published_state
+    view = with_reading(published_state.read().view, agent.services.store.read(budget=BUDGET))
+    published_state.set_decision(view, Decision("lead.90", "", "", (), Memory(), Instant(0)), Instant(0))
+    stop, write_member, is_published = agent.server.stop, agent.services.store.write_member, threading.Event()
+
+    def note_state(member, **options):
+        if member.state == "stopping":
+            is_published.set()
+        return write_member(member, **options)
+
+    def stop_slowly(*arguments, **options):
+        options["on_closed"]()
+        assert is_published.wait(10)
+        stop(*arguments, **options)
+
+    agent.services.store.write_member, agent.server.stop = note_state, stop_slowly
+    assert '"state":"stopped"' in agent.end()["members/a"] and is_published.is_set()
