@@ -14,8 +14,9 @@ from tests.sim import example_procedure_records
 from tests.sim import example_records as checked
 from tests.sim.checkers import INVARIANTS, Result
 from tests.sim.checks import statements
-from tests.sim.checks.journal import EPOCH
-from tests.sim.example_records import A_LEADS, FAILOVER, ended, in_mode, record, results
+from tests.sim.checks.invariant import HELD
+from tests.sim.checks.journal import EPOCH, downtimes_are_true
+from tests.sim.example_records import A_LEADS, B_OPENS, B_TAKES, FAILOVER, ended, in_mode, record, results
 from tests.sim.modes import BATCH, STALL, STRAY, Mode
 from tests.sim.record import (
     ActBegan,
@@ -24,6 +25,7 @@ from tests.sim.record import (
     HandedOver,
     JobStarted,
     KeySet,
+    MachineFrozen,
     Reachable,
     Record,
     RequestSet,
@@ -53,6 +55,16 @@ def telling(*acts: Event, **fields: object) -> Record:
     """A failover whose event has these fields."""
     event = journal.Event(journal.stamp(EPOCH + 6), "failover", "b", "a", "b", 2)._replace(**fields)
     return replace(record(*FAILOVER, *acts), journals=[(7, EventHistory((event,)), History())])
+
+
+@pytest.mark.parametrize("resumes", [True, False])
+def test_only_the_commits_of_a_machine_that_resumes_do_not_end_an_outage(resumes):
+    taken_at, opened_at = B_TAKES.at, B_OPENS.at
+    late = (taken_at + opened_at) / 2
+    thaw = (MachineFrozen(late + 0.1, "a", False),) * resumes
+    told = telling(*thaw, refused=WriteDowntime(opened_at - 1, None))
+    told = replace(told, acknowledged=[(1.0, 1, "a"), (late, 2, "a"), (opened_at, 3, "b")])
+    assert (list(downtimes_are_true(told)) == [HELD]) is resumes
 
 
 def counterexamples() -> dict[str, list[Record]]:

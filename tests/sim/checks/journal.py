@@ -14,8 +14,9 @@ from pgctl.cli.commands.inspect import history as history_command
 from pgctl.model.event_history import event_text, leader_change
 from pgctl.model.event_history.events import LEADER_CHANGES, Event
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
+from tests.sim.faults import RESUMES
 from tests.sim.modes import SCHEDULED_RESTART, Mode
-from tests.sim.record import ActBegan, JobStarted, KeySet, Record, WritesBegan, WritesEnded
+from tests.sim.record import ActBegan, JobStarted, KeySet, MachineFrozen, Record, WritesBegan, WritesEnded
 from tests.sim.record_agents import ActWithoutEffect, HostLost, JobEnded, ServerKilled
 
 EPOCH = 1_700_000_000.0
@@ -203,6 +204,16 @@ def causes_are_true(record: Record) -> Seen:
             yield HELD if is_true or not re.search(claim, each.text) else f"{each}, but its writes ended so: {ends}"
 
 
+def _is_last_moment(record: Record, at: float, opening: WritesBegan) -> bool:
+    """Returns whether a machine resumed at that time, after its lock had passed to another, and its fence had not yet run.
+
+    Commits in that moment do not end the outage.
+    """
+    resumes = any(not each.frozen and at <= each.at <= at + 2 * RESUMES for each in _of(record, MachineFrozen))
+    holders = [each.holder for each in _of(record, KeySet) if each.at <= at]
+    return resumes and holders[-1] == opening.member
+
+
 def downtimes_are_true(record: Record) -> Seen:
     """The lower bound is no more than the gap between two acknowledged commits.
 
@@ -215,7 +226,7 @@ def downtimes_are_true(record: Record) -> Seen:
         kept = set(opening.log)
         parties = (each.event.source, opening.member)
         ours = (at for at, one, member in record.acknowledged if member in parties or one in kept)  # a pause fences nobody
-        last = max((at for at in ours if at < opening.at), default=-inf)
+        last = max((at for at in ours if at < opening.at and not _is_last_moment(record, at, opening)), default=-inf)
         first = min(
             (at for at, _, member in record.acknowledged if at >= opening.at and member == opening.member), default=inf
         )
