@@ -33,6 +33,8 @@ state=${STATE:-$(cache_directory)}
 tag=pgctl-hosts-${HOSTS:-$(pwd -P | cksum | cut -d ' ' -f 1)}
 base=$state/hosts-$suite disks=/var/tmp/$tag
 groups=$(findmnt -n -o TARGET -t cgroup2 | head -n 1)
+# Where the processors are still shared by cgroup v1, the hosts need groups there too.
+shares=$(findmnt -n -o TARGET -t cgroup -O cpu | head -n 1)
 
 make_base() { make_debian "$suite" "$base" systemd,systemd-sysv,dbus,iproute2,procps,python3,postgresql,etcd-server,openssl,hostname; }
 
@@ -98,6 +100,7 @@ power() { # N
         printf '127.0.0.1 localhost\n::1 localhost ip6-localhost\n127.0.1.1 db%s\n' "$1" >"$disk/over/etc/hosts"
     cat >"$disk/boot.sh" <<'END'
 echo $$ >"$3/cgroup.procs"
+[ -z "$5" ] || echo $$ >"$5/cgroup.procs"
 exec nsenter --net="/run/netns/$4" unshare --mount --pid --uts --ipc --cgroup --fork --kill-child --propagation private sh -euc '
     mount -t overlay -o "lowerdir=$1,upperdir=$2/over,workdir=$2/work" overlay "$2/root"
     cd "$2/root"
@@ -122,8 +125,11 @@ exec nsenter --net="/run/netns/$4" unshare --mount --pid --uts --ipc --cgroup --
     exec env -i container=pgctl PATH=/usr/sbin:/usr/bin:/sbin:/bin /lib/systemd/systemd --system --show-status=no
 ' sh "$1" "$2"
 END
+    # A host gets its share of the processors as a whole, so that priorities count within it, as on a machine of its own.
+    share=${shares:+$shares/$tag-$1}
+    [ -z "$share" ] || { mkdir -p "$share" && echo 4096 >"$share/cpu.shares"; }
     # No descriptor of the caller's, such as a lock, may live on in the host.
-    setsid sh "$disk/boot.sh" "$base/root" "$disk" "$group" "$tag-$1" </dev/null >"$disk/console" 2>&1 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&- &
+    setsid sh "$disk/boot.sh" "$base/root" "$disk" "$group" "$tag-$1" "$share" </dev/null >"$disk/console" 2>&1 3>&- 4>&- 5>&- 6>&- 7>&- 8>&- 9>&- &
     echo $! >"$disk/pid"
     for _ in $(seq 200); do
         ! init_of "$1" >/dev/null || ! on "$1" systemctl is-system-running 2>/dev/null | grep -q 'running\|degraded' || return 0
@@ -140,6 +146,7 @@ crash() { # N: without power it does not even refuse connections
         [ -d "$groups/$tag-$1" ] || break
         find "$groups/$tag-$1" -depth -type d -exec rmdir {} + 2>/dev/null || sleep 0.1
     done
+    [ -z "$shares" ] || rmdir "$shares/$tag-$1" 2>/dev/null || true
     # Its network namespace outlives it, and a virtual address must not.
     for each in $(ip -n "$tag-$1" -o address show dev eth0 2>/dev/null | awk '$4 ~ /\/(32|128)$/ { print $4 }'); do
         ip -n "$tag-$1" address delete "$each" dev eth0
