@@ -2,6 +2,9 @@
 
 Children get no terminal. A child that must end gets SIGTERM first, then is killed with its whole process group, as scripts
 have children too.
+
+The agent's unit gives it a raised priority, so that a busy server cannot keep it from renewing its lease. Children do not
+keep that priority.
 """
 
 import logging
@@ -32,6 +35,7 @@ Progress = Callable[[str], None]
 """Takes a line for people on the progress of an operation."""
 Program = subprocess.Popen[bytes]
 
+_NICE = "nice"
 _KEPT_LINES = 200
 _POLL_INTERVAL_S = 0.2
 """Seconds between two calls of `cancelled`."""
@@ -140,7 +144,20 @@ def start(command: Sequence[str], stdin: int = subprocess.DEVNULL, **options: An
     """Starts a program in the background, with the options of Popen. Raises ServerError."""
     hint = "Set postgresql.bin_dir, or the path of the script, to where the program is installed."
     with explained(f'could not execute "{command[0]}"', hint=hint):
-        return subprocess.Popen(list(command), stdin=stdin, start_new_session=True, **options)
+        program = subprocess.Popen(list(command), stdin=stdin, start_new_session=True, **options)
+    if _own_niceness() < 0 and command[0] != _NICE:
+        with suppress(OSError):  # it has ended, or runs as another user
+            os.setpriority(os.PRIO_PGRP, program.pid, 0)
+    return program
+
+
+def lower_priority(niceness: int) -> list[str]:
+    """Returns the prefix of a command that makes it run with so much more niceness than other children."""
+    return [_NICE, "-n", str(niceness - min(0, _own_niceness()))]
+
+
+def _own_niceness() -> int:
+    return os.getpriority(os.PRIO_PROCESS, 0)
 
 
 def start_tee(descriptor: int) -> Program:

@@ -21,6 +21,9 @@ def test_a_new_cluster_has_safe_defaults(hosts):
     assert db1.sql("select pg_read_file('/proc/self/oom_score_adj')::int") == "0"
     assert "PG_OOM_ADJUST_FILE" in db1.sql("create temp table e (line text); copy e from program 'env'; table e")
     assert db1.run("systemctl show -P OOMScoreAdjust pgctl-agent") == "-900"
+    niceness = "ps -o nice= -p $({}) | tr -d ' ' | sort -u".format
+    assert db1.run(niceness("systemctl show -P MainPID pgctl-agent")) == "-10"
+    assert db1.run(niceness("pgrep -d, -x postgres")) == "0"
     with pytest.raises(Failed, match="division by zero"):
         db1.sql("select 1/0")
     db1.eventually("grep 'postgres@postgres ERROR' /var/log/postgresql/postgresql-1.10-*.log")

@@ -235,3 +235,14 @@ def test_a_deadline_is_reported_if_the_program_may_not_be_signalled(monkeypatch:
         for child in children:
             child.kill()
             child.wait()
+
+
+@pytest.mark.parametrize(("own_niceness", "lowered", "adjustment"), [(-10, 1, "20"), (0, 0, "10"), (5, 0, "10")])
+def test_a_child_does_not_keep_a_raised_priority(monkeypatch, own_niceness, lowered, adjustment):
+    """Only root could raise it here. `tests/hosts/test_defaults.py` sees the real values."""
+    changes = []
+    monkeypatch.setattr(os, "getpriority", lambda *_: own_niceness)
+    monkeypatch.setattr(os, "setpriority", lambda *change: changes.append(change))
+    with run.start(["true"]) as usual, run.start([*run.lower_priority(10), "true"]):
+        assert changes == [(os.PRIO_PGRP, usual.pid, 0)] * lowered
+    assert run.lower_priority(10) == ["nice", "-n", adjustment]
