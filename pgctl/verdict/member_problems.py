@@ -221,8 +221,8 @@ def _most_detailed_errors(failure: ErrorMessage, log_errors: Sequence[ErrorMessa
 def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
     """Returns how the cluster gets a leader again, and what that costs.
 
-    The first case that applies decides: an upgrade has lost its primary, the bootstrap fails, the cluster is in maintenance
-    mode, a primary still runs without the leader lock, or a standby is about to take over. Otherwise the operator has to
+    The first case that applies decides: an upgrade has lost its primary, the bootstrap fails, a primary still runs without
+    the leader lock, the cluster is in maintenance mode, or a standby is about to take over. Otherwise the operator has to
     choose between bringing back a member that has all commits, and a manual failover.
     """
     if (upgrade_advice := upgrade_status.lost_primary_advice(cluster)) is not None:
@@ -232,11 +232,6 @@ def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
         if failure is not None and failure.work == "bootstrap":
             return f"fix what keeps {member.name} from creating the cluster"
     explain = reading.explain_command()
-    if cluster.settings.pause and reading.last_leader in membership.silent_members(cluster):
-        start_agent = agent_advice.how_to_start(cluster, reading.last_leader, reading.answers)
-        return f"{start_agent}. If that host is lost, `{reading.command('resume')}` lets a standby take over"
-    if cluster.settings.pause:
-        return _how_to_start_in_maintenance(reading)
     if primary := next((answer.name for answer in reading.answers if _is_running_primary(cluster, answer)), None):
         answer = reading.answer_by_name[primary]
         if answer.failsafe is True and answer.knows_failsafe_handover:
@@ -248,6 +243,12 @@ def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
         if reading.cannot_read_dcs(answer):
             return f"{warning}. Restore its connection to the DCS"
         return f"{warning}. `{explain}` says why it lacks the leader lock"
+    has_answered = any(answer.name == reading.last_leader for answer in reading.answers if answer.answered)
+    if cluster.settings.pause and reading.last_leader in membership.silent_members(cluster) and not has_answered:
+        start_agent = agent_advice.how_to_start(cluster, reading.last_leader, reading.answers)
+        return f"{start_agent}. If that host is lost, `{reading.command('resume')}` lets a standby take over"
+    if cluster.settings.pause:
+        return _how_to_start_in_maintenance(reading)
     if candidates := reading.outcome.candidates:
         return f"wait for {' or '.join(candidates)} to take over. If that does not happen, `{explain}` says why"
     return f"{_lossless_recovery_advice(cluster, reading)}. {_manual_failover_advice(cluster, reading)}"

@@ -108,8 +108,9 @@ def test_no_standby_may_reboot_while_the_leader_depends_on_failsafe_mode():
     assert reboot.blockers(reading, "c") == ("a continues in failsafe mode, and needs every member",)
 
 
-def test_no_member_is_to_be_started_or_promoted_beside_a_primary_without_the_lock():
-    verdict = judge.judge(read(WITHOUT_A, seen=healthy()))
+@pytest.mark.parametrize("pause", [False, True])
+def test_no_member_is_to_be_started_or_promoted_beside_a_primary_without_the_lock(pause):
+    verdict = judge.judge(read(WITHOUT_A._replace(settings=WITHOUT_A.settings._replace(pause=pause)), seen=healthy()))
     assert verdict.problems[0].remedy.startswith("promote no other member, because a is still a primary")
 
 
