@@ -46,13 +46,14 @@ def costs_as_announced(record: Record) -> Seen:
         is_first = not any(each.began < ran.began for each in runs.others(record, ran))
         if ran.procedure in ("stop", "start") or not is_first or not runs.is_undisturbed(record, ran):
             continue
+        overlaps = sum(1 for _ in runs.others(record, ran))
         for scope, effect in ran.effects.items():
             if effect.before.is_sound:
-                yield from (f"{ran} in {scope}: {excess}" for excess in _excesses(ran, effect))
+                yield from (f"{ran} in {scope}: {excess}" for excess in _excesses(ran, effect, overlaps))
                 yield HELD
 
 
-def _excesses(ran: Ran, effect: Effect) -> Iterator[str]:
+def _excesses(ran: Ran, effect: Effect, overlaps: int) -> Iterator[str]:
     before, after, cost, _ = effect
     announced = _announced(ran, effect)
     has_candidate = bool(_candidates(before))
@@ -77,6 +78,8 @@ def _excesses(ran: Ran, effect: Effect) -> Iterator[str]:
     for name, member in before.members.items():
         is_turned_back = ran.procedure == "recover" and "All others follow it" in announced
         allowed = runs.announced_stops(announced, name) + is_turned_back
+        if after.members[name].pending:  # an overlapping run is harmless only because a restart ends the need for one
+            allowed += overlaps
         if ran.procedure == "drain" and name == before.leader:  # its question names the cluster, and not the leader
             allowed = runs.announces_new_leader(announced)
         if (starts := after.members[name].starts - member.starts) > allowed and ran.procedure != "demote-cluster":
