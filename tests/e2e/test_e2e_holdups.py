@@ -392,7 +392,7 @@ def test_a_standby_that_is_stuck_in_a_restart_is_rewound_if_it_has_diverged(buil
         cluster.pgctl("failover", "--candidate", behind, "--force")
         assert cluster.wait_leader(other_than=leader) == behind
         cluster.wait("the rewind", lambda: "rewind starts" in cluster.log(stuck), 90)
-        assert restart.wait(60) == 1
+        assert restart.wait(60) == 3  # the server was still starting when the agent ended the restart
     cluster.wait_healthy(names=(stuck, behind))
     assert cluster.query(stuck, has_table) == [(False,)]
 
