@@ -401,6 +401,15 @@ def test_a_start_counts_from_an_earlier_stop_only_if_the_server_was_meant_to_sta
     assert [event.refused.min_s for event in journal.events if event.what == "start"] == [least]
 
 
+@pytest.mark.parametrize(("what", "least"), [("demotion", 7.0), ("stop", 0.5)])
+def test_a_promotion_does_not_count_from_the_stop_of_a_standby(what, least):
+    stop = Event(events.stamp(1000), what, "b", rule=events.AT_AGENT_EXIT)
+    promotion = Event(events.stamp(1007), "promotion", "b", refused=WriteDowntime(0.5, None))
+    cluster = Cluster("prod", members=(Member(MemberName("b"), recent_events=(stop, promotion)),))
+    journal = event_history.with_missing_events(replace(view(), host=replace(view().host, name="a")), cluster, "")
+    assert [event.refused.min_s for event in journal.events if event.what == "promotion"] == [least]
+
+
 @pytest.mark.parametrize(("state", "recorded"), [("in production", []), ("shut down", [("demotion", "", True)])])
 def test_a_job_that_finds_the_primary_down_is_not_said_to_have_stopped_it(state, recorded):
     """A crash is told by the next start. Somebody else's stop is told with the time at which it was noticed."""
