@@ -6,12 +6,14 @@ from itertools import pairwise
 
 from tests.sim.checks import quiet
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
-from tests.sim.modes import OPEN, Mode
+from tests.sim.modes import OPEN, STALL, Mode
 from tests.sim.record import ActBegan, Record, WritesBegan
 from tests.sim.record_agents import AgentBegan, StatusTaken
 
 NOTICED_WITHIN = 15.0
 """Seconds without a commit, after which the cluster is not healthy."""
+STALL_SHOWS_WITHIN = 5.0
+"""Seconds from the start of a standby until the leader sees that it confirms nothing."""
 PROMOTED_WITHIN = 20.0
 """Seconds from the end of a lost leader's lease, and of the promises to it, to a promotion."""
 SETTLES_WITHIN = 10.0
@@ -27,12 +29,26 @@ def healthy_means_commits(record: Record) -> Seen:
     for taken in (each for each in record.events if isinstance(each, StatusTaken)):
         before = bisect_right(commits, taken.at)
         tried = not any(act.at < taken.at < act.until + NOTICED_WITHIN for act in idle)
-        if before and tried and (waited := taken.at - commits[before - 1]) > NOTICED_WITHIN:
+        if (
+            before
+            and tried
+            and not _has_new_standby_that_stalls(record, taken.at)
+            and (waited := taken.at - commits[before - 1]) > NOTICED_WITHIN
+        ):
             yield (
                 f"at {taken.at:.3f} it is healthy, after {waited:.0f} s without a commit"
                 if taken.level == "healthy"
                 else HELD
             )
+
+
+def _has_new_standby_that_stalls(record: Record, at: float) -> bool:
+    """Returns whether a member has just come back with a disk that stalls. It seems to be what commits have waited for."""
+    stalls = (act for act in record.events if isinstance(act, ActBegan) and act.kind == STALL and act.at < at < act.until)
+    returned = {
+        each.member for each in record.events if isinstance(each, AgentBegan) and 0 < at - each.at < STALL_SHOWS_WITHIN
+    }
+    return any(act.member in returned for act in stalls)
 
 
 def _losses(record: Record) -> Iterator[tuple[StatusTaken, WritesBegan | None]]:
