@@ -15,7 +15,7 @@ from pgctl.model.event_history import event_text, leader_change
 from pgctl.model.event_history.events import LEADER_CHANGES, Event
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.faults import RESUMES
-from tests.sim.modes import SCHEDULED_RESTART, Mode
+from tests.sim.modes import EMPTIED, SCHEDULED_RESTART, Mode
 from tests.sim.record import ActBegan, JobStarted, KeySet, MachineFrozen, Record, WritesBegan, WritesEnded
 from tests.sim.record_agents import ActWithoutEffect, HostLost, JobEnded, ServerKilled
 
@@ -170,8 +170,12 @@ def events_happened(record: Record) -> Seen:
         yield HELD if off <= _margin(record, each) else f"{each} is {off:.1f} s from anything like it"
     if Mode.STANDBY not in record.modes:
         opened = {began.timeline for began in _of(record, WritesBegan)}
+        # A recovery to a target begins a timeline too. Only the events say so, and an emptied DCS has lost them.
+        has_recovered = any(job.job.startswith("Recover") for job in _of(record, JobStarted))
+        has_lost_events = has_recovered and any(act.kind == EMPTIED for act in _of(record, ActBegan))
         for row in summary(record):
-            yield HELD if row.get("timeline") in opened else f"the summary has a timeline that never served: {row}"
+            is_true = row.get("timeline") in opened or (has_lost_events and not row["at"])
+            yield HELD if is_true else f"the summary has a timeline that never served: {row}"
 
 
 def _wrote(record: Record, job: JobStarted) -> bool:

@@ -76,6 +76,8 @@ def _excesses(ran: Ran, effect: Effect, overlaps: int) -> Iterator[str]:
     if after.leader != before.leader and not runs.announces_new_leader(announced):
         yield f"the leader lock went from {before.leader} to {after.leader} after this announcement: {announced}"
     for name, member in before.members.items():
+        if _may_replay_remote_wal(ran, before, name):
+            continue
         is_turned_back = ran.procedure == "recover" and "All others follow it" in announced
         allowed = runs.announced_stops(announced, name) + is_turned_back
         if after.members[name].pending:  # an overlapping run is harmless only because a restart ends the need for one
@@ -84,6 +86,11 @@ def _excesses(ran: Ran, effect: Effect, overlaps: int) -> Iterator[str]:
             allowed = runs.announces_new_leader(announced)
         if (starts := after.members[name].starts - member.starts) > allowed and ran.procedure != "demote-cluster":
             yield f"the server of {name} was started {starts} times after this announcement: {announced}"
+
+
+def _may_replay_remote_wal(ran: Ran, before: Sight, name: str) -> bool:
+    """Returns whether a standby that reads the archive may diverge, as its cluster is promoted against the warning."""
+    return ran.procedure == "promote-cluster" and before.remote_accepts_writes and not before.members[name].should_stream
 
 
 def _announced(ran: Ran, effect: Effect) -> str:
@@ -206,7 +213,8 @@ def _not_so(ran: Ran, effect: Effect) -> Iterator[str]:
             yield "maintenance mode is as before"
         return
     if before.is_sound or (ran.procedure == "start" and not before.has_unusable_value):
-        yield from _out_of_service(after)
+        members = {name: each for name, each in after.members.items() if not _may_replay_remote_wal(ran, before, name)}
+        yield from _out_of_service(after._replace(members=members))
     is_for_all = not _CHOOSING_OPTIONS & {*ran.words} and not runs.named(ran, before)
     for name, member in after.members.items():
         if ran.procedure == "upgrade" and member.has_old_binaries:
