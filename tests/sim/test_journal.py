@@ -65,6 +65,13 @@ def test_a_switchover_whose_leader_is_lost_is_a_failover():
     assert "failover from b" in text and "The cluster lost" in text
 
 
+@pytest.mark.parametrize("order", [Act(10.0, "reboot", "b", 2.0), Act(10.0, "switchover", "a")], ids=lambda act: act.kind)
+def test_a_switchover_whose_leader_crashes_and_gives_way_is_a_failover(order):
+    acts = (Act(8.0, BATCH, "b", 30.0, number=8.0), order, Act(13.0, "kill backend", "b"))
+    text = played(Plan(30.0, "", acts, first="b", primary_start_timeout=0.0), "told losses are true")
+    assert "failover from b" in text
+
+
 def test_a_start_is_no_proof_of_a_stop(monkeypatch):
     """The leader's host boots, and is lost again while its server recovers."""
     acts = (Act(7.0, BATCH, "b", 20.0, number=10.0), Act(8.0, "lose host", "b", 0.5), Act(10.5, "lose host", "b", 20.0))

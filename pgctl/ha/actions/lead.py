@@ -160,7 +160,10 @@ def give_way(view: ReadView) -> Plan:
     memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
     substitutes = () if takeover.outcome(view).candidates else takeover.substitutes(view)
     sync_write = (name_candidates(view, substitutes),) if substitutes else ()
-    return replace(plan, effects=(*sync_write, *plan.effects), memory=memory, reason=giving_way.why_give_way(view) or "")
+    # Only the member key tells the next leader that this is not the switchover that was requested.
+    key_write = reconcile.publish_member(view) if view.cluster.failover_request is not None else ()
+    effects = (*sync_write, *key_write, *plan.effects)
+    return replace(plan, effects=effects, memory=memory, reason=giving_way.why_give_way(view) or "")
 
 
 def name_candidates(view: ReadView, names: tuple[str, ...]) -> WriteSync:

@@ -154,12 +154,12 @@ def _left_without_handover(view: View, cluster: Cluster, loss: LeaderLoss) -> bo
     A leader that hands over keeps its member key. The exception is one whose agent hands over in order to exit.
     """
     former_leader = cluster.member(loss.leader)
+    if former_leader is not None and former_leader.state in (State.CRASHED, State.START_FAILED):
+        return True
     agent_exited = loss.switchover is not None and loss.switchover.by == BY_AGENT_EXIT
     if agent_exited and loss.stream_ended_at is not None:
         return False
-    if former_leader is None:
-        return True
-    return former_leader.state in (State.CRASHED, State.START_FAILED) or former_leader.name in host_loss.suspected(view)
+    return former_leader is None or former_leader.name in host_loss.suspected(view)
 
 
 def _no_writes_since(view: View, loss: LeaderLoss, commits: downtime.Commits) -> Instant | None:
