@@ -263,7 +263,10 @@ def unusable_rewind(reading: Reading) -> Iterator[Finding]:
     else:
         evidence = "pg_rewind is not installed there, its own file turns it off, or its server runs without wal_log_hints"
         restart = reading.command("restart", "--pending")
-        remedy = f"install pg_rewind there, remove `use_pg_rewind: false` from its own file, or run `{restart}`"
+        remedy = (
+            "install pg_rewind there, or remove `use_pg_rewind: false` from its own file. "
+            f"If wal_log_hints waits for a restart, run `{restart}`"
+        )
     yield Finding(f"pg_rewind cannot be used on {', '.join(names)}", evidence, remedy)
 
 

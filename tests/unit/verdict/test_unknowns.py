@@ -12,7 +12,7 @@ from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest import schema
-from pgctl.verdict import failover_forecast, judge, reboot
+from pgctl.verdict import failover_forecast, judge, members, reboot
 from tests.unit.agent import site
 from tests.unit.agent.site import END
 from tests.unit.verdict.readings import healthy, read
@@ -172,3 +172,9 @@ def test_promises_that_end_with_the_leader_do_not_make_a_failover_impossible():
     """The keys do not show promises, so a caller that cannot ask the standbys would say otherwise."""
     reading = reporting(read(WITHOUT_A), "bc", failsafe_mode_is_active=True)
     assert failover_forecast.failover(reading).candidates == ("b", "c")
+
+
+def test_a_restart_is_advised_for_pg_rewind_only_if_one_is_pending():
+    cluster = healthy(settings=Settings(postgresql={"use_pg_rewind": True}))
+    (finding,) = members.unusable_rewind(reporting(read(cluster), "b", can_rewind=False))
+    assert finding.remedy.endswith("If wal_log_hints waits for a restart, run `pgctl restart prod --pending`")
