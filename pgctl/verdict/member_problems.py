@@ -243,7 +243,7 @@ def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
         if reading.cannot_read_dcs(answer):
             return f"{warning}. Restore its connection to the DCS"
         return f"{warning}. `{explain}` says why it lacks the leader lock"
-    has_answered = any(answer.name == reading.last_leader for answer in reading.answers if answer.answered)
+    has_answered = reading.leader_answer is not None and reading.leader_answer.answered
     if cluster.settings.pause and reading.last_leader in membership.silent_members(cluster) and not has_answered:
         start_agent = agent_advice.how_to_start(cluster, reading.last_leader, reading.answers)
         return f"{start_agent}. If that host is lost, `{reading.command('resume')}` lets a standby take over"

@@ -261,7 +261,7 @@ def _parse_progress(step: Step, result: MemberResult) -> Progress:
     if result.is_unsupported:
         hint = "Install this release on every host, and run `pgctl upgrade`."
         raise RequestRefused(f"the agent of {result.member} is too old for this", hint=hint)
-    if result.outcome is RequestOutcome.UNKNOWN and step is not Step.REPORT:
+    if result.outcome is RequestOutcome.UNKNOWN:
         raise OutcomeUnknown(f"{result.member} has not confirmed the step {step}", detail=result.text)
     if result.status is None:
         raise PgctlError(f"{result.member} is unreachable", detail=result.text, hint=_LOST_HOST_HINT.format(result.member))
