@@ -1,8 +1,8 @@
 """This module decides when to renew the lease. It is a generator that does no I/O, and a thread of the agent drives it.
 
-Invariant. A leader's lease is renewed only while its loop works. Renewals stop when no cycle has ended for one TTL, and the
-lease ends one TTL later. So a stuck leader loses the leader lock within two TTLs. A follower's lease carries only its member
-key, and is always renewed.
+Invariant. A lease is renewed only while the agent's loop works. Renewals stop when no cycle has ended for one TTL, and the
+lease ends one TTL later. So within two TTLs a stuck leader loses the leader lock, and any stuck member loses its member key,
+which no longer tells the truth.
 
 With most kinds of DCS a renewal is due every quarter of the TTL, so three may be missed. An unanswered renewal is repeated:
 at once after a timeout, else in a moment.
@@ -77,8 +77,8 @@ def renew_lease() -> RenewalLoop:
 
 
 def is_loop_stuck(status: LeaseStatus) -> bool:
-    """Returns whether this leader's loop hangs, so that its lease must not be renewed."""
-    return status.leading and status.now - status.last_cycle_at > status.ttl
+    """Returns whether the loop hangs, so that its lease must not be renewed."""
+    return status.now - status.last_cycle_at > status.ttl
 
 
 def renewal_interval(status: LeaseStatus) -> float:

@@ -86,13 +86,10 @@ def test_a_refusal_is_the_cycles_to_mend() -> None:
     assert renewals(8, 5, lambda _: Answer(EffectOutcome.REJECTED, "gone")) == [0, 2, 4]
 
 
-def test_a_leader_whose_loop_is_stuck_for_a_ttl_is_not_renewed() -> None:
-    renewed_at = renewals(10, 60, lambda _: APPLIED, stuck_at=20)
-    assert max(renewed_at) <= 30
-
-
-def test_a_follower_is_renewed_whatever_its_loop_does() -> None:
-    assert max(renewals(10, 60, lambda _: APPLIED, stuck_at=0, leading=False)) > 55
+@pytest.mark.parametrize("leading", [True, False])
+def test_a_member_whose_loop_is_stuck_for_a_ttl_is_not_renewed(leading) -> None:
+    renewed_at = renewals(10, 60, lambda _: APPLIED, stuck_at=20, leading=leading)
+    assert 20 < max(renewed_at) <= 30
 
 
 def test_the_budget_shrinks_as_the_lease_runs_out() -> None:
