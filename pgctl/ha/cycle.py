@@ -119,7 +119,7 @@ def _ask_further_questions(view: View) -> _Reading:
         if failsafe.is_time_to_ask(view, deadline - now):
             view = replace(view, failsafe_answers=(yield failsafe.members_to_ask(view)))
     if (question := readings.peers(view)) is not None:
-        view = replace(view, peers=(yield question))
+        view = replace(view, peers=(yield question), peers_read_at=(yield ReadClock()))
     if (question := readings.upstream_history(view)) is not None:
         view = replace(view, upstream_history=(yield question), upstream_history_read=True)
     if (question := readings.missing_wal(view)) is not None:

@@ -267,7 +267,7 @@ def _record_unfulfilled_request(view: ReadView, events: OwnEvents, closed: Close
 def _record_kill(view: View, events: OwnEvents, rule: str, why: str) -> OwnEvents:
     """Records that the server is being killed. That is a demotion if it is the leader's primary, and otherwise a stop."""
     what = EventKind.DEMOTION if view.leads and view.server.phase in (Phase.PRIMARY, Phase.HUNG) else EventKind.STOP
-    at = event_time(view, downtime.server_seen_at(view))
+    at = event_time(view, view.peers_read_at or downtime.server_seen_at(view))
     event = Event(at, what, view.me, timeline=view.server.timeline, rule=rule, why=why)
     return _with_event(events._replace(last_running_phase=None), event)
 

@@ -222,6 +222,8 @@ class View:
     dcs_problem: str = ""
     peers: tuple[PeerStatus, ...] | None = None
     """The answers of the other members. It is None if this cycle has not asked them."""
+    peers_read_at: Instant | None = None
+    """When the wait for those answers ended. If a member did not answer, that is long after `now`."""
     upstream_history: TimelineHistory | None = None
     """The timeline history of the server that this standby is to follow. It is None if it was not read, or could not be."""
     upstream_history_read: bool = False

@@ -1,4 +1,4 @@
-"""A rule judges the lease as it is when the readings are done."""
+"""The lease is judged, and an event is dated, by the time when the readings are done."""
 
 from contextlib import suppress
 
@@ -7,9 +7,20 @@ import pytest
 from pgctl.ha import irreversible
 from pgctl.ha.cycle import cycle
 from pgctl.ha.failover.failsafe import Topology
+from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import CORE
-from pgctl.ha.types.effects import APPLIED, AskMembers, ReadClock, ReadCluster, ReadLeaseDeadline, ReadServer, Unreadable
+from pgctl.ha.types.effects import (
+    APPLIED,
+    AskMembers,
+    AskPeers,
+    ReadClock,
+    ReadCluster,
+    ReadLeaseDeadline,
+    ReadServer,
+    Unreadable,
+)
 from pgctl.ha.types.view import Lease, View
+from pgctl.model.event_history.events import stamp
 from pgctl.model.settings.settings_table import Settings
 from tests.unit.ha.sync_views import READ, seen
 
@@ -21,17 +32,21 @@ lease 8
 """
 
 
-@pytest.mark.parametrize(("left", "rule"), [(30, "cut.30"), (8, "cut.20"), (None, "cut.20")])
-def test_a_primary_whose_lease_was_renewed_during_a_slow_read_continues(left: float | None, rule: str) -> None:
-    view = seen(READ, NEARLY_OUT)
-    deadline = view.now + left if left else 0
-    answers = {ReadCluster: Unreadable("timed out"), ReadServer: view.server, ReadLeaseDeadline: deadline}
+def decided(view, answers):
     steps = cycle(View(view.now, view.wall, view.host, memory=view.memory, lease=view.lease), CORE)
     with pytest.raises(StopIteration) as end:
         request = next(steps)
         while True:
             request = steps.send(answers.get(type(request), APPLIED))
-    assert end.value.value.decision.rule == rule
+    return end.value.value.decision
+
+
+@pytest.mark.parametrize(("left", "rule"), [(30, "cut.30"), (8, "cut.20"), (None, "cut.20")])
+def test_a_primary_whose_lease_was_renewed_during_a_slow_read_continues(left: float | None, rule: str) -> None:
+    view = seen(READ, NEARLY_OUT)
+    deadline = view.now + left if left else 0
+    answers = {ReadCluster: Unreadable("timed out"), ReadServer: view.server, ReadLeaseDeadline: deadline}
+    assert decided(view, answers).rule == rule
 
 
 @pytest.mark.parametrize(("read_took", "renewed", "asks"), [(0, False, False), (3, False, True), (3, True, False)])
@@ -51,6 +66,13 @@ def test_the_members_are_asked_by_what_a_read_that_hung_has_left_of_the_lease(re
         while not isinstance(requests[-1], AskMembers):
             requests.append(steps.send(answers.get(type(requests[-1]), APPLIED)))
     assert isinstance(requests[-1], AskMembers) is asks
+
+
+def test_a_kill_is_recorded_at_the_end_of_the_wait_for_the_other_members() -> None:
+    view = seen(READ, "host a\nmember b\nleader a leased\nserver primary\nlease 27\nfails postmaster 31")
+    answers = {ReadCluster: view.cluster, ReadServer: view.server, AskPeers: (), ReadClock: view.now + 2}
+    kill = decided(view, answers).memory.of(OwnEvents).recent_events[-1]
+    assert (kill.rule, kill.at) == ("lead.27", stamp(view.wall + 2))
 
 
 @pytest.mark.parametrize(("names", "named"), [('2 ("A","b")', True), ("b", False), ("*", False), ("", False), (None, True)])
