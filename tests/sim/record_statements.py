@@ -79,6 +79,8 @@ class MemberTruth(NamedTuple):
     timeline: int = 1
     streams: bool = True
     """PostgreSQL believes in its session, which it does for a while after a link is cut."""
+    has_silent_upstream: bool = False
+    """Nothing comes through that session, so both "streams" and "does not stream" can be said of it."""
     is_behind: bool = False
     """It lacks more than `BEHIND`, or has yet to replay what it has."""
     follows_archive: bool = False

@@ -57,11 +57,13 @@ class TruthLog:
         world = self._world
         server = node.server
         missing = _end_of_wal(world) - server.flushed
+        upstream = world.servers.get(server.upstream)
         marks = world.shared_store.rows.get(keys.DRAINS)
         return MemberTruth(
             phase=server.phase,
             timeline=server.timeline,
             streams=server.standby and server.streams,
+            has_silent_upstream=upstream is not None and world.replication.is_silent(server, upstream),
             is_behind=missing * RECORD > BEHIND or bool(server.unreplayed or server.backlog or server.held_back),
             follows_archive=server.standby and server.follows_archive,
             commits=commits(world, server),

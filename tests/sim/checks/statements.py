@@ -82,7 +82,7 @@ STATES: dict[str, Condition] = {
 """Any other state says that the server is out of service."""
 START_AGENT = r"start (?:pgctl-agent|patroni|patroni or pgctl-agent, whichever is enabled,)`? on the host of (\w+)"
 SENTENCES: dict[str, Condition] = {
-    r"(\w+) does not stream": lambda member: not member.streams,
+    r"(\w+) does not stream": lambda member: not member.streams or member.has_silent_upstream,
     r"(\w+) is [\d.]+ \w?B behind": lambda member: member.is_behind,
     r"(\w+) (?:is stopped|is stopping|is starting|has crashed|failed to start|is being cloned)": _is_out_of_service,
     r"(?<!agent of )(?<!etcd on )(?<!members, )\b(\w+) is unreachable(?! from| \()": _may_seem_lost,
