@@ -76,7 +76,8 @@ def judge_service(before: Cluster, started: Collection[str], seen: Observation) 
     if wait := _await_possible_delays(before, started, seen):
         return wait
     problems = _new_problems(before, seen.keys, seen.reading, started)
-    report_timeout = 2 * seen.keys.settings.loop_wait + _REPORT_TIMEOUT
+    # On a busy host the cycles of a member that is in order take longer than `loop_wait`. Only its lease limits them.
+    report_timeout = max(2 * seen.keys.settings.loop_wait + _REPORT_TIMEOUT, seen.keys.settings.ttl)
     if problems and (wait := seen.wait_for_details("reports", problems[0], report_timeout)):
         return wait
     return ServiceResult(missing=None, warnings=problems)

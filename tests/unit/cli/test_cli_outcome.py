@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 
 from pgctl.cli.operations import outcome, switchover_course
+from pgctl.primitives.clock import SystemClock
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME
 from tests.unit.cli.troubles import run_command
 
@@ -137,6 +138,21 @@ def test_a_standby_that_is_never_promoted_does_not_make_a_failover_possible(prod
     while_waiting(lambda: prod.put("sync", {"leader": "a", "sync_standby": "b,c", "quorum": 1}))
     assert prod.run("restart", "b", "--force").exit_code == 0
     assert prod.get("sync")["sync_standby"] == "b,c"
+
+
+@pytest.mark.parametrize(("seconds", "warning"), [(15, ""), (25, "warning: no standby is synchronous yet\n")])
+def test_a_busy_leader_has_a_ttl_to_make_a_standby_synchronous(prod, while_waiting, monkeypatch, seconds, warning):
+    prod.put("config", {"synchronous_mode": True, "loop_wait": 1, "retry_timeout": 5, "ttl": 20})
+    prod.put("sync", {"leader": "a", "sync_standby": "b"})
+    on_request(prod, "b", "/restart", lambda: prod.put("sync", {"leader": "a"}))
+    status_of(prod, "a").update(replication=[{"application_name": "b", "sync_state": "sync"}])
+    now = SystemClock.now
+    while_waiting(
+        lambda: monkeypatch.setattr(SystemClock, "now", lambda _: now() + seconds),
+        lambda: prod.put("sync", {"leader": "a", "sync_standby": "b"}),
+    )
+    result = prod.run("restart", "b", "--force")
+    assert (result.exit_code, result.stderr) == (0, warning)
 
 
 def test_a_standby_of_patroni_that_still_replays_is_awaited(prod, while_waiting):
