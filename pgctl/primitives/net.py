@@ -370,6 +370,8 @@ def _lower_case_headers(response: BaseHTTPResponse) -> Mapping[str, str]:
 
 def _connect(host: str, port: int, timeout: float) -> socket.socket:
     """Connects to the first address that accepts. DNS and each address get `timeout`. Raises OSError or UnicodeError."""
+    if timeout <= 0:
+        raise TimeoutError("timed out")  # `create_connection` would raise ValueError, and leave its socket open
     *other_addresses, last_address = resolver.addresses(host, timeout)
     for address in other_addresses:
         with suppress(OSError):

@@ -170,9 +170,12 @@ class Etcd3Client:
         """Asks an endpoint for its version, and returns the path prefix of its API. Also learns the other members."""
         response = self._http.request("GET", f"{url}/version", timeout=timeout)
         try:
-            prefix = messages.api_prefix(fields(response.json()))
+            version = fields(response.json())
         except ValueError:
-            prefix = None
+            version = {}
+        if version.get("etcdcluster") == "not_decided":
+            raise NotSent(f"the etcd at {url} is starting, and has not yet agreed on a version with the other members")
+        prefix = messages.api_prefix(version)
         if prefix is None:
             raise NotSent(f"no etcd of version 3.3 or later at {url}", detail=f"status {response.status} for /version")
         if self._options.learn_members:

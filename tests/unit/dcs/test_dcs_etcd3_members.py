@@ -78,6 +78,14 @@ def test_a_token_that_has_ended_is_replaced_and_learners_are_left_out():
     assert client._endpoints.urls == (A, B) and server.told == [A, B]
 
 
+@pytest.mark.parametrize(("version", "said"), [("not_decided", "is starting"), ("3.2.0", "no etcd of version 3.3")])
+def test_an_etcd_that_starts_is_not_called_too_old(version, said):
+    server = Server({})
+    server.request = lambda *_, timeout: Response(200, {}, json.dumps({"etcdcluster": version}).encode())
+    with pytest.raises(NotSent, match=said):
+        knowing(server, "")._inspect_endpoint(A, SOON)
+
+
 def test_a_stranger_gets_no_password():
     server = Server({A: "1", B: "2"})
     client = knowing(server, "")

@@ -13,7 +13,15 @@ import pytest
 
 from pgctl.dcs.endpoints import Endpoints
 from pgctl.primitives.errors import ConfigError, NoReply, NotSent
-from pgctl.primitives.net import Http, Tls, answers_greeting, basic_auth_header, is_own_address, json_body
+from pgctl.primitives.net import (
+    Http,
+    Tls,
+    accepts_connection,
+    answers_greeting,
+    basic_auth_header,
+    is_own_address,
+    json_body,
+)
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import PATIENCE, FakeClock, eventually
 from tests.unit.primitives.servers import OK, Handler, answering, listening, read_request
@@ -507,3 +515,8 @@ def test_a_program_that_hangs_does_not_respond() -> None:
 def test_an_address_of_this_host_is_known_as_its_own() -> None:
     """The other one is reached over loopback too, but is on no interface."""
     assert is_own_address("127.0.0.1") and not is_own_address("127.0.0.2")
+
+
+def test_a_probe_without_time_fails_and_leaves_no_socket_open() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        assert not accepts_connection(*server.getsockname(), Seconds(-0.01))
