@@ -126,6 +126,16 @@ class Handover:
         If a session overrides that setting and writes, the shutdown of the server still sends its changes. Raises
         ServerError.
         """
+        allowed_s = until - self.clock.now()
+        try:
+            self._transfer_last_changes(until)
+        except ServerError as error:
+            if self.clock.now() < until:
+                raise
+            message = f"the last changes took longer than the {allowed_s:.0f} s for which clients are kept waiting"
+            raise ServerError(message, detail=error.message, hint="Try again when the hosts are less busy.") from error
+
+    def _transfer_last_changes(self, until: Instant) -> None:
         (serving_session, *_) = self.serving.values()
         # Wait until the server has reloaded the configuration that refuses writes.
         while self._read_conf_load_time(until) == self._conf_loaded_at:

@@ -45,3 +45,15 @@ def test_the_deadline_counts_from_the_last_progress():
     with pytest.raises(ServerError, match="did not get all changes"):
         WithoutSchema(server, {"shop": server}, {}).wait_for_low_lag(24 * HOUR)
     assert server.hours == 50 + 25
+
+
+@pytest.mark.parametrize(("hours", "said"), [(0, "^no answer"), (1, "longer than the 5 s for which clients .* no answer")])
+def test_a_handover_that_keeps_clients_waiting_for_too_long_says_so(hours, said):
+    def fail_after_a_while(*_):
+        server.hours += hours
+        raise ServerError("no answer")
+
+    server = Publisher(reaches=100)
+    server.row = fail_after_a_while
+    with pytest.raises(ServerError, match=said):
+        Handover(server, {"shop": server}, {}).transfer_last_changes(5)
