@@ -137,6 +137,7 @@ WHERE slot_type = 'logical' AND wal_status = 'reserved' ORDER BY 1"""
 @pytest.mark.pg(">= 17")
 def test_consumers_of_logical_slots_get_every_change_once(old: Member, to: int, tmp_path: Path) -> None:
     """One that has not confirmed everything ends the upgrade, as the new version does not have its changes."""
+    old.sql("ALTER SYSTEM SET autovacuum = off")  # the commit of an ANALYZE would be one that `spare` has not confirmed
     old.server.restart(old.primary_conf(postgresql=LOGICAL), deadline=soon())
     old.sql("CREATE DATABASE other")
     old.sql("SELECT pg_create_logical_replication_slot('feed', 'test_decoding', false, true)")
