@@ -25,6 +25,7 @@ from pgctl.cli.output import times
 from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.features.backups import Ordinal
 from pgctl.model.members.member import Member, State
+from pgctl.model.overview import expectations
 from pgctl.model.reports.explanation import NO_EXPLANATION, Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
@@ -265,14 +266,9 @@ def hand_over(context: CommandContext, cluster: Cluster, recovery: Recovery) -> 
 
 def _standbys_not_streaming(before: Cluster, cluster: Cluster) -> list[Member]:
     """Returns the standbys of `cluster` that should stream and do not, among those that were members `before`."""
-    standbys = []
-    for former in before.members:
-        member = cluster.member(former.name)
-        if member is None or member.name == cluster.leader_name:
-            continue
-        if not membership.is_streaming(member) and not former.tags.nostream:
-            standbys.append(member)
-    return standbys
+    members = (member for member in cluster.members if before.member(member.name) is not None)
+    standbys = (member for member in members if expectations.of_member(cluster, member).is_to_stream)
+    return [member for member in standbys if not membership.is_streaming(member)]
 
 
 def _await_standbys(before: Cluster, seen: Observation) -> Wait | TimeUp | None:

@@ -112,3 +112,11 @@ def test_only_its_own_event_ends_the_recovery_of_an_only_member():
 def test_a_member_that_does_not_answer_is_the_last_choice():
     statuses = [PeerStatus("b", True, report=report_document.read({"state": "running"})), PeerStatus("c", False)]
     assert plan.select_member(THREE, statuses, None, TO, only=True).name == "b"
+
+
+def test_only_a_standby_that_is_meant_to_stream_is_awaited():
+    delayed = Member(MemberName("d"), state="running", delayed_by=3600)
+    rebuilt = Member(MemberName("e"), state="creating replica", delayed_by=3600)
+    before = cluster(member("a"), member("b"), member("c", nostream=True), delayed, rebuilt)
+    after = cluster(*before.members, member("joined"))
+    assert [each.name for each in follow._standbys_not_streaming(before, after)] == ["b", "e"]
