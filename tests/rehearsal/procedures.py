@@ -296,6 +296,10 @@ def stolen_host(stage, section):
     """The repositories whose passphrase the host knew must get nothing once the backups are disabled."""
     stage.has_fault = True
     new_host("db3")
+    major = hosts.sql("db1", "SHOW server_version").partition(".")[0]
+    if hosts.attempt("db3", f"test -d /usr/lib/postgresql/{major}")[0]:  # a major upgrade was played before
+        hosts.publish("db3", "major")
+        hosts.run("db3", f"DEBIAN_FRONTEND=noninteractive apt-get -y install postgresql-{major} pgbackrest")
     disable, *rotations, enable = section.commands
 
     def stored():
