@@ -105,6 +105,14 @@ def test_a_failover_during_a_recovery_makes_no_change_of_its_timeline(prod):
     assert [row["timeline"] for row in prod.rows("history", "--summary")] == [3, 4]
 
 
+def test_a_start_of_the_server_that_is_kept_for_a_rollback_is_no_change(prod):
+    """It has begun timeline 4. Timeline 2 is from before the event history."""
+    prod.put("history", [[1, 100, "why"], [2, 200, "why"], [3, 300, "why"], [4, 400, "why"]])
+    told = (FAILOVER._replace(what="upgrade", timeline=timeline) for timeline in (3, 5))
+    prod.put("events", {"seen": {"leader": "b"}, "events": [events.to_mapping(each) for each in told]})
+    assert [row["timeline"] for row in prod.rows("history", "--summary")] == [2, 3, 5]
+
+
 def test_edit_config_names_its_user(failed_over):
     failed_over.run("edit-config", "--set", "ttl=77", "--force")
     (change,) = (row for row in failed_over.rows("history", "--events") if row["what"] == "settings")
