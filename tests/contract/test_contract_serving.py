@@ -144,7 +144,7 @@ def test_a_probe_writes_no_wal(alpha: Member) -> None:
 @pytest.mark.slow
 def test_the_owner_of_the_oldest_id_is_named(alpha: Member, monkeypatch: pytest.MonkeyPatch) -> None:
     """And not a later transaction, whose snapshot is as old."""
-    monkeypatch.setattr(wraparound, "OLD", 0)
+    monkeypatch.setattr(wraparound, "WARNING_AGE", 0)
     assert alpha.look().wraparound.holder == ""
     with session(alpha) as old, session(alpha) as later:
         old.cursor().execute("SELECT pg_current_xact_id()")

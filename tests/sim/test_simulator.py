@@ -82,6 +82,7 @@ def test_a_seed_replays_exactly_with_or_without_shortcuts(mode: Mode) -> None:
 
 @pytest.mark.slow
 @pytest.mark.sim
+@pytest.mark.timeout(30 * ALIVE)  # as much for each history as in a group of seeds
 def test_the_world_is_alive() -> None:
     """Over some seeds leaders change, records are lost and kept, and nearly every invariant is put to the test.
 
