@@ -25,12 +25,12 @@ _SHARED_PORT_PROBLEM = (
     "so_reuseport is on, and a pause reaches one process of several: switch it off, and give each a port of its own"
 )
 _ANSWER_TIMEOUT_S = 1.0
-"""A pooler has so long for a login or a command, because one that is down must not delay a switchover."""
-_RESUME_TIMEOUT_S = 5.0
-"""Before a resume, a pooler whose host has answered has so long instead.
+"""A pooler has so long to accept a connection or answer a command, because one that is down must not delay a switchover."""
+_LOGIN_TIMEOUT_S = 5.0
+"""A pooler whose host has answered has so long for the login, and for a resume.
 
-A login costs both sides a TLS handshake and a password's hash. If a busy host gave it up and began again, clients would stay
-paused, and the attempts would take the processor from the agent's renewal of its lease.
+A login costs both sides a TLS handshake and a password's hash. If a busy host gave it up before a pause, clients would see
+errors. Before a resume they would stay paused, and new attempts would take the processor from the renewal of the lease.
 """
 
 
@@ -82,7 +82,7 @@ def _open_consoles(
     problems: dict[Pooler, str] = {}
     for pooler in poolers:
         try:
-            console = stack.enter_context(_connect(instance, pooler, _ANSWER_TIMEOUT_S))
+            console = stack.enter_context(_connect(instance, pooler))
             if _shares_port(instance, console):
                 problems[pooler] = _SHARED_PORT_PROBLEM
             else:
@@ -101,9 +101,7 @@ class Consoles:
     def log_in(self, instance: Instance, poolers: Iterable[Pooler]) -> None:
         """Begins the logins, and does not wait for them."""
         with suppress(RuntimeError):  # no more threads can be started
-            self._logins = {
-                pooler: Call(partial(_connect, instance, pooler, _RESUME_TIMEOUT_S), "pooler") for pooler in poolers
-            }
+            self._logins = {pooler: Call(partial(_connect, instance, pooler), "pooler") for pooler in poolers}
 
     def resume(self, instance: Instance, pooler: Pooler) -> str | None:
         """Resumes the pooler, and returns why that failed, or None. Any thread may call it.
@@ -111,7 +109,7 @@ class Consoles:
         It uses the connection from `log_in` if that works, and otherwise a new one.
         """
         login = self._logins.pop(pooler, None)
-        if login is not None and login.ended.wait(_RESUME_TIMEOUT_S):
+        if login is not None and login.ended.wait(_LOGIN_TIMEOUT_S):
             with suppress(ServerError):
                 problem = resume(instance, pooler, login.result())
                 if problem is None:
@@ -122,9 +120,9 @@ class Consoles:
 def resume(instance: Instance, pooler: Pooler, prepared: Connection | None = None) -> str | None:
     """Resumes the pooler. Returns why that failed; None if it succeeded, or if the pooler was not paused."""
     try:
-        with prepared or _connect(instance, pooler, _RESUME_TIMEOUT_S) as console:
+        with prepared or _connect(instance, pooler) as console:
             # A prepared connection may lead to a host that has been lost since.
-            timeout_s = _ANSWER_TIMEOUT_S if prepared else _RESUME_TIMEOUT_S
+            timeout_s = _ANSWER_TIMEOUT_S if prepared else _LOGIN_TIMEOUT_S
             console.rows(_command("RESUME", pooler), None, instance.after(timeout_s))
         log.info("clients of pooler %s continue", pooler)
     except QueryFailed as error:
@@ -134,8 +132,8 @@ def resume(instance: Instance, pooler: Pooler, prepared: Connection | None = Non
     return None
 
 
-def _connect(instance: Instance, pooler: Pooler, timeout_s: float) -> Connection:
-    return connection.pooler(instance, pooler, instance.after(timeout_s), reach_by=_answer_deadline(instance))
+def _connect(instance: Instance, pooler: Pooler) -> Connection:
+    return connection.pooler(instance, pooler, instance.after(_LOGIN_TIMEOUT_S), reach_by=_answer_deadline(instance))
 
 
 def _shares_port(instance: Instance, console: Connection) -> bool:

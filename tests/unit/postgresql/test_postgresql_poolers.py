@@ -85,14 +85,13 @@ def test_one_that_is_down_keeps_no_other_from_being_paused(instance: Instance, p
     assert poolers.resume(asking, up) is None
 
 
-def test_a_slow_login_is_not_given_up_while_clients_wait(
-    instance: Instance, port: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The time that a pause would allow is over before the login begins. The host has answered, and that is enough."""
+def test_a_slow_login_is_not_given_up(instance: Instance, port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The time for a first answer is over before the login begins. The host has answered, and that is enough."""
     asking = replace(instance, section=replace(instance.section, pooler=ADMIN))
     monkeypatch.setattr(poolers, "_ANSWER_TIMEOUT_S", 0.0)
-    monkeypatch.setattr(poolers, "_RESUME_TIMEOUT_S", PATIENCE)
-    assert poolers.resume(asking, Pooler("127.0.0.1", port)) is None
+    monkeypatch.setattr(poolers, "_LOGIN_TIMEOUT_S", PATIENCE)
+    monkeypatch.setattr(poolers, "_shares_port", lambda *_: False)  # its query would have no time
+    assert pause_and_resume(asking, ADMIN, Pooler("127.0.0.1", port)) == ("", None)
 
 
 def test_a_host_that_does_not_answer_gets_no_longer_before_a_resume(
@@ -100,7 +99,7 @@ def test_a_host_that_does_not_answer_gets_no_longer_before_a_resume(
 ) -> None:
     """The next pause waits for a resume that is under way."""
     monkeypatch.setattr(poolers, "_ANSWER_TIMEOUT_S", 0.0)
-    monkeypatch.setattr(poolers, "_RESUME_TIMEOUT_S", 3600.0)
+    monkeypatch.setattr(poolers, "_LOGIN_TIMEOUT_S", 3600.0)
     # The kernel drops further attempts to connect while the one place in the queue is taken.
     with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):
         assert poolers.resume(instance, Pooler(*full.getsockname())) == "no answer before the deadline"
