@@ -21,6 +21,8 @@ from tests.sim.record_agents import ActWithoutEffect, HostLost, JobEnded, Server
 
 EPOCH = 1_700_000_000.0
 """The calendar time at the world's instant 0."""
+BETWEEN_PROBES = 2.5
+"""Seconds between two probes of a leader that has to wait for the DCS and for a member in each cycle."""
 CLOSE = 0.5
 """Seconds by which a time or a downtime may be off."""
 SLOWEST_START = 15.0
@@ -218,6 +220,12 @@ def _is_last_moment(record: Record, at: float, opening: WritesBegan) -> bool:
     return resumes and holders[-1] == opening.member
 
 
+def _commits_worked_briefly(record: Record, opening: WritesBegan, until: float) -> bool:
+    """Returns whether commits worked so briefly before that time that a standby can have come and gone between two probes."""
+    times = [at for at, _, member in record.acknowledged if member == opening.member and opening.at <= at <= until]
+    return bool(times) and max(times) < min(min(times) + BETWEEN_PROBES, until - CLOSE)
+
+
 def downtimes_are_true(record: Record) -> Seen:
     """The lower bound is no more than the gap between two acknowledged commits.
 
@@ -239,7 +247,8 @@ def downtimes_are_true(record: Record) -> Seen:
         shortest = first - last if alone else min(closed, first - last)
         least, most = each.event.refused
         margin = _margin(record, each)
-        is_true = least <= first - last + margin and (most is None or most >= shortest - margin)
+        was_unseen = each.event.waited is not None and _commits_worked_briefly(record, opening, until=last + least)
+        is_true = (least <= first - last + margin or was_unseen) and (most is None or most >= shortest - margin)
         yield (
             HELD
             if is_true

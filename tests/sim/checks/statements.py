@@ -252,7 +252,10 @@ def _verdict(said: Said) -> str:
 
 
 def _are_opposed(good: Said, bad: Said) -> bool:
-    of_writes = good.level in SERVING and bad.level == "down"
+    """Only the leader's agent knows that commits wait. A caller without its answer sees just that the server answers."""
+    leaders = {name for name, role in _roles(bad).items() if role == "Leader"}
+    lacks_its_answer = any(name in bad.answered and name not in good.answered for name in leaders)
+    of_writes = good.level in SERVING and bad.level == "down" and not (lacks_its_answer and "commits wait" in bad.text)
     return of_writes or (good.failover.startswith("ready") and bad.failover.startswith("not possible"))
 
 
