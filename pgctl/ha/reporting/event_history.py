@@ -324,26 +324,33 @@ def _with_former_primary_reports(all_events: tuple[Event, ...], skipped_timeline
     for index, event in enumerate(all_events):
         may_end_downtime = event.what in LEADER_CHANGES or event.refused is not None
         if may_end_downtime and not event.failed:
-            refused = _narrowed_downtime(event, all_events[:index])
-            lost = event.lost if event.timeline in skipped_timelines else _counted_lost_wal(event, all_events[index + 1 :])
+            earlier, later = all_events[:index], all_events[index + 1 :]
+            refused = _narrowed_downtime(event, earlier)
+            lost = event.lost if event.timeline in skipped_timelines else _counted_lost_wal(event, earlier, later)
             completed.append(event._replace(refused=refused, lost=lost))
         else:
             completed.append(event)
     return tuple(completed)
 
 
-def _counted_lost_wal(event: Event, later: tuple[Event, ...]) -> LostWal | None:
+def _counted_lost_wal(event: Event, earlier: tuple[Event, ...], later: tuple[Event, ...]) -> LostWal | None:
     """Returns the WAL that a change of primary has lost, with its commits if one of the `later` events has counted them.
 
     The former primary counts them when it replaces its data. The search ends at its first successful replacement, or
-    once it is on the new timeline: after that it no longer has the data that it had as the primary.
+    once it is on the new timeline: after that it no longer has the data that it had as the primary. One that has
+    lost nothing gets there without an event. So once it has been started, the search also ends at the next change of leader.
     """
     may_have_lost = event.what == EventKind.FAILOVER or event.lost is not None
     if not may_have_lost or _has_counted_commits(event):
         return event.lost
+    last_of_source = next((each.what for each in reversed(earlier) if each.member == event.source), None)
+    was_started = last_of_source == EventKind.START
     for later_event in later:
+        if was_started and later_event.what in LEADER_CHANGES and not later_event.failed:
+            break
         if later_event.member != event.source:
             continue
+        was_started = was_started or later_event.what == EventKind.START
         replaces_data = later_event.what in _DATA_REPLACING_KINDS
         if replaces_data and _has_counted_commits(later_event):
             return later_event.lost
