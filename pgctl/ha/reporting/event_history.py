@@ -324,7 +324,8 @@ def _with_former_primary_reports(all_events: tuple[Event, ...], skipped_timeline
     for index, event in enumerate(all_events):
         may_end_downtime = event.what in LEADER_CHANGES or event.refused is not None
         if may_end_downtime and not event.failed:
-            earlier, later = all_events[:index], all_events[index + 1 :]
+            earlier = all_events[:index]
+            later = all_events[index + 1 :]
             refused = _narrowed_downtime(event, earlier)
             lost = event.lost if event.timeline in skipped_timelines else _counted_lost_wal(event, earlier, later)
             completed.append(event._replace(refused=refused, lost=lost))
