@@ -221,7 +221,7 @@ def _is_last_moment(record: Record, at: float, opening: WritesBegan) -> bool:
 
 
 def _commits_worked_briefly(record: Record, opening: WritesBegan, until: float) -> bool:
-    """Returns whether commits worked so briefly before that time that a standby can have come and gone between two probes."""
+    """Returns whether commits worked so briefly that a standby can have come and gone between two probes."""
     times = [at for at, _, member in record.acknowledged if member == opening.member and opening.at <= at <= until]
     return bool(times) and max(times) < min(min(times) + BETWEEN_PROBES, until - CLOSE)
 
