@@ -21,6 +21,7 @@ from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import Instant
+from tests.contract.services import free_ports
 from tests.unit.agent.fakes import PATIENCE, eventually
 
 
@@ -44,9 +45,7 @@ def document(root: Path, port: int) -> dict[str, object]:
 
 @pytest.fixture
 def file(tmp_path: Path) -> Path:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
+    (port,) = free_ports(1)
     (tmp_path / "dcs").mkdir()
     path = tmp_path / "agent.yaml"
     path.write_text(yaml.safe_dump(document(tmp_path, port)))
