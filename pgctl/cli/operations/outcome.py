@@ -28,6 +28,8 @@ NO_PROGRESS_TIMEOUT = 60.0
 """The command gives up when no standby has come closer to the leader for so many seconds."""
 _REPORT_TIMEOUT = 5.0
 """Seconds, in addition to twice `loop_wait`, for the members' keys in the DCS to catch up with their answers."""
+_MIN_REPORT_WAIT = 20.0
+"""The keys get at least so many seconds, because on a busy host a cycle takes much longer than a short `loop_wait`."""
 _TRANSIENT_CHECKS = frozenset({"leader", "standby", "unfit", "replay", "standby-cluster", "remote-primary"})
 """These checks have findings for a moment after a server has started."""
 
@@ -76,8 +78,7 @@ def judge_service(before: Cluster, started: Collection[str], seen: Observation) 
     if wait := _await_possible_delays(before, started, seen):
         return wait
     problems = _new_problems(before, seen.keys, seen.reading, started)
-    # On a busy host the cycles of a member that is in order take longer than `loop_wait`. Only its lease limits them.
-    report_timeout = max(2 * seen.keys.settings.loop_wait + _REPORT_TIMEOUT, seen.keys.settings.ttl)
+    report_timeout = max(2 * seen.keys.settings.loop_wait + _REPORT_TIMEOUT, _MIN_REPORT_WAIT)
     if problems and (wait := seen.wait_for_details("reports", problems[0], report_timeout)):
         return wait
     return ServiceResult(missing=None, warnings=problems)

@@ -141,8 +141,8 @@ def test_a_standby_that_is_never_promoted_does_not_make_a_failover_possible(prod
 
 
 @pytest.mark.parametrize(("seconds", "warning"), [(15, ""), (25, "warning: no standby is synchronous yet\n")])
-def test_a_busy_leader_has_a_ttl_to_make_a_standby_synchronous(prod, while_waiting, monkeypatch, seconds, warning):
-    prod.put("config", {"synchronous_mode": True, "loop_wait": 1, "retry_timeout": 5, "ttl": 20})
+def test_a_busy_leader_has_time_to_make_a_standby_synchronous(prod, while_waiting, monkeypatch, seconds, warning):
+    prod.put("config", {"synchronous_mode": True, "loop_wait": 1, "retry_timeout": 5, "ttl": 120})
     prod.put("sync", {"leader": "a", "sync_standby": "b"})
     on_request(prod, "b", "/restart", lambda: prod.put("sync", {"leader": "a"}))
     status_of(prod, "a").update(replication=[{"application_name": "b", "sync_state": "sync"}])
