@@ -215,11 +215,16 @@ def _sign_of_unseen_primary(reading: Reading) -> str | None:
             return f"the server of {leader_answer.name} has not answered the last query of its agent"
     leader = reading.picture.members.get(reading.last_leader)
     is_leader_state_known = leader is not None and leader.source is not Source.NONE
-    is_lock_held = cluster is not None and cluster.leader is not None
-    # What remains is a last leader of which nothing is known, and which has lost the leader lock or whose lock is unread.
-    if is_leader_state_known or _is_standby_cluster(reading) or is_lock_held:
+    if is_leader_state_known or _is_standby_cluster(reading):
         return None
-    return _sign_of_primary_without_lock(reading, leader)
+    if cluster is None or cluster.leader is None:
+        return _sign_of_primary_without_lock(reading, leader)
+    # A primary that returns to the DCS acquires the lock before it writes its key. Until then its server's port is unknown.
+    streams = {standby.streams for standby in reading.picture.standbys}
+    has_lost_its_standbys = False in streams and True not in streams
+    if cluster.leader_member is None and not has_lost_its_standbys:
+        return f"{cluster.leader_name} holds the leader lock, and has not published its state"
+    return None
 
 
 def _sign_of_primary_without_lock(reading: Reading, last_leader: MemberPicture | None) -> str | None:

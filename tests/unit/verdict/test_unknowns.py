@@ -20,6 +20,7 @@ from tests.unit.verdict.readings import healthy, read
 PAIR = site.cluster("a", "b", leader="a")
 WITHOUT_A = site.cluster("b", "c", leader=None, sync=SyncState("a"), status=Status(END, retain_slots=("a",)))
 FAILSAFE_WITH_B = WITHOUT_A._replace(settings=Settings(failsafe_mode=True), failsafe={"a": "", "b": ""})
+LOCK_WITHOUT_KEY = WITHOUT_A._replace(leader=PAIR.leader)
 HANGS = {"looked_age_s": 45.0, "rule": "follow.90", "current_lsn": False}
 
 
@@ -49,6 +50,9 @@ def at(cluster, name, position):
         (read(WITHOUT_A._replace(settings=Settings(pause=True), members=())), "unknown"),
         (read(FAILSAFE_WITH_B, lost="b"), "unknown"),
         (read(FAILSAFE_WITH_B, lost="c"), "down"),
+        (read(LOCK_WITHOUT_KEY), "unknown"),
+        (read(LOCK_WITHOUT_KEY._replace(members=())), "unknown"),
+        (reporting(read(LOCK_WITHOUT_KEY), "bc", replication_state=""), "down"),
         (without_dcs(healthy(), lost="a"), "down"),
         (without_dcs(healthy(), lost="a", listening=frozenset("a")), "unknown"),
         (without_dcs(site.cluster("b", "c", leader=None)), "unknown"),
