@@ -161,7 +161,10 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
             events = _record_ended_job(view, ended, events)
     if last_stop is None or last_stop.writes_refused_at is None:
         return events
-    what = EventKind.DEMOTION if events.last_running_phase is Phase.PRIMARY else EventKind.STOP
+    # A demotion marks the end of writes. If a restart was cut short, they had ended before this stop.
+    had_ended_writes = ended is not None and not ended.ok and ended.writes_refused_at is not None
+    was_primary = events.last_running_phase is Phase.PRIMARY and not had_ended_writes
+    what = EventKind.DEMOTION if was_primary else EventKind.STOP
     stopped_at = event_time(view, last_stop.writes_refused_at)
     return _with_event(events, Event(stopped_at, what, view.me, timeline=view.server.timeline, rule=AT_AGENT_EXIT))
 

@@ -404,6 +404,17 @@ def test_a_job_that_the_agents_exit_interrupts_has_not_failed(job, writes_refuse
     assert [(event.rule, event.failed) for event in own.recent_events] == [(rule, "")]
 
 
+@pytest.mark.parametrize(
+    ("ok", "writes_refused_at", "what"), [(False, None, "demotion"), (False, 100.5, "stop"), (True, 100.5, "demotion")]
+)
+def test_the_agents_exit_is_no_demotion_while_a_restart_has_the_primary_down(ok, writes_refused_at, what):
+    memory = Memory().put(own_events.OwnEvents(last_running_phase=Phase.PRIMARY))
+    restart = JobState(Restart(), 100.0, True, ok, writes_refused_at=writes_refused_at)
+    last = replace(view(now=102, memory=memory), server=ServerState(Phase.DOWN), job=restart)
+    own = own_events.at_exit(last, JobState(Stop(), 101.0, True, True, writes_refused_at=101.0), interrupted=not ok)
+    assert own.recent_events[-1].what == what
+
+
 @pytest.mark.parametrize(("rule", "by", "least"), [("", "", 0.5), ("", "alice", 7.0), (events.AT_AGENT_EXIT, "", 7.0)])
 def test_a_start_counts_from_an_earlier_stop_only_if_the_server_was_meant_to_stay_down(rule, by, least):
     stop = Event(events.stamp(1000), "demotion", "b", rule=rule, noticed=not rule)
