@@ -18,6 +18,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.observations import Trial
 from pgctl.model.stored.cluster import Cluster
+from pgctl.primitives.units import show_list
 from pgctl.rest import certificates
 from pgctl.verdict import (
     accepted,
@@ -104,6 +105,8 @@ def _unreachable_dcs(reading: Reading) -> Iterator[Finding]:
         remedy = error.hint or "check the servers of the DCS"
     elif certificates.NOT_YET_VALID in (error.detail or ""):
         remedy = f"set the clock of this host if it is behind. {certificates.SET_UP_AGAIN_HINT}"
+    elif readers := reading.members_that_read_dcs:
+        remedy = f"check the network between this host and etcd, which {show_list(readers)} could read just now"
     else:
         remedy = _START_ETCD
     yield Finding(error.message, error.detail or "no answer in time", remedy)

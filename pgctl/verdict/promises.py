@@ -78,11 +78,11 @@ class Result(NamedTuple):
 def _observe_dcs(reading: Reading) -> Observation:
     if reading.cluster is not None:
         return HOLDS
-    # The DCS may be unreachable only from this host. An agent that can still read the DCS would know of a leader. So there
-    # is an outage only if no agent that answers knows of a leader, and no agent is left unasked although its server runs.
+    # The DCS may be unreachable only from this host. So there is an outage only if no agent that answers knows of a leader
+    # or has just read the DCS, and no agent is left unasked although its server runs.
     knows_no_leader = [answer.report.cluster_unlocked for answer in reading.answers if answer.answered]
     has_unasked_agent = bool(reading.listening)
-    is_outage = bool(knows_no_leader) and all(knows_no_leader) and not has_unasked_agent
+    is_outage = bool(knows_no_leader) and all(knows_no_leader) and not (reading.members_that_read_dcs or has_unasked_agent)
     return fails(f"the DCS {reading.dcs_trouble}") if is_outage else unknown("this host cannot read the DCS")
 
 

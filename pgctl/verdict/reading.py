@@ -218,6 +218,21 @@ class Reading:
         return answer.dcs_unseen_for > settings.loop_wait
 
     @property
+    def members_that_read_dcs(self) -> list[str]:
+        """The members whose answers show that the DCS works for them, although this process may not reach it."""
+        # The time of a member's last read is in whole seconds.
+        recently = self.picture.cluster.settings.loop_wait + 1
+        names = []
+        for answer in self.answers:
+            # An answer without a date, such as this agent's own, has no `dcs_unseen_for`.
+            unseen_for = answer.dcs_unseen_for or self.now.timestamp() - (answer.report.dcs_last_seen or 0)
+            # A member whose last read has failed reports no leader. So does a standby of a leader in failsafe mode.
+            has_leader = not answer.report.cluster_unlocked or (answer.failsafe is True and not answer.primary)
+            if has_leader and unseen_for <= recently:
+                names.append(answer.name)
+        return sorted(names)
+
+    @property
     def polled_dcs_servers(self) -> DcsServers:
         """The servers of the DCS, whoever runs it, as the last poll saw them."""
         return DcsServers("etcd", tuple(map(_as_server, self.etcd_members))) if self.etcd_members else self.dcs

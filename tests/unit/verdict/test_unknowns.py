@@ -107,6 +107,18 @@ def test_a_leader_whose_loop_hangs_is_not_said_to_be_partitioned():
     assert [each.problem for each in verdict.needs_person] == ["the agent of the leader a hangs"]
 
 
+@pytest.mark.parametrize(
+    ("unseen_for", "failover", "remedy"),
+    [(2, "unknown", "check the network between this host and etcd, which b and c"), (40, "not possible", "run `systemctl")],
+)
+def test_a_leader_in_failsafe_mode_blames_etcd_only_if_its_standbys_cannot_read_it(unseen_for, failover, remedy):
+    in_failsafe_mode = {"cluster_unlocked": True, "failsafe_mode_is_active": True}
+    reading = reporting(without_dcs(healthy(), own_etcd=True), "a", **in_failsafe_mode)
+    verdict = judge.judge(reporting(reading, "bc", unseen_for=unseen_for, **in_failsafe_mode))
+    assert verdict.failover.text.startswith(failover)
+    assert verdict.problems[0].remedy.startswith(remedy)
+
+
 def test_no_standby_may_reboot_while_the_leader_depends_on_failsafe_mode():
     reading = reporting(read(healthy()), "a", cluster_unlocked=True, unseen_for=15, failsafe_mode_is_active=True)
     assert reboot.blockers(reading, "c") == ("a continues in failsafe mode, and needs every member",)
