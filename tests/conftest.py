@@ -150,8 +150,8 @@ def pytest_collection_modifyitems(config, items):
     items[:] = [item for item in items if item not in left_out]
     # Upgrades take longest, and would leave one worker alone at the end.
     items.sort(key=lambda item: (ORDER.index(_folder(item)), "_upgrade" not in item.path.name))
-    if _is_short(config):  # its few clusters mostly wait, which the simulator's seeds can make use of
-        items.sort(key=lambda item: _folder(item) != "e2e")
+    if _is_short(config):  # its few clusters and stores mostly wait, which the simulator's seeds can make use of
+        items.sort(key=lambda item: _folder(item) == "sim")
     for item in items:
         group = _group(item)
         if group and not item.get_closest_marker("xdist_group"):
@@ -182,14 +182,15 @@ def _group(item):
     """Tests of a group share a worker, so that what they have in common is set up once.
 
     That is the server of a store, the fixtures of a file, the syntax trees, or what hypothesis gathers from the source.
-    One large group would end long after the others, on a single worker.
+    One large group would end long after the others, on a single worker. xdist begins with the groups that have most tests,
+    so a group also keeps mypy, and the waits for a lease, from being the last thing that runs.
     """
-    served = sorted(_named_stores(item) - {"inproc", "sqlite"}) if item.get_closest_marker("contract") else []
-    if served:
-        return served[0]
+    stores = _named_stores(item) if item.get_closest_marker("contract") else set()
+    if stores:
+        return min(stores - {"inproc", "sqlite"}, default="serverless")
     if _folder(item) == "properties" or hypothesis.is_hypothesis_test(item.function):
         return "hypothesis"
-    if _folder(item) == "checks" and item.path.stem in ("test_source", "test_circles", "test_plain_code"):
+    if _folder(item) == "checks" and item.path.stem in ("test_source", "test_circles", "test_plain_code", "test_tools"):
         return "test_source"
     return item.path.stem if _folder(item) in ("unit", "scenarios", "docs", "checks") else None
 
