@@ -45,6 +45,10 @@ def test_a_switchover_works_while_only_the_leader_lacks_the_dcs(linked):
         links[leader].cut()
         cluster.wait("the leader lock has expired", lambda: cluster.read().leader is None)
         status = cluster.pgctl("status")
+        cluster.wait(
+            "the leader's host does not take it for an outage of the DCS",
+            lambda: "this host cannot read the DCS" in cluster.pgctl("status", on=leader).stdout,
+        )
         switchover = cluster.pgctl("switchover", "--candidate", candidate, "--force")
         assert switchover.returncode == 0, switchover.stderr
         writer.wait_more(10)
