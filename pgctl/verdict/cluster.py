@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from pgctl.model.event_history.events import EventKind
 from pgctl.model.failover.election import Reason
-from pgctl.model.members.member import State, slot_name
+from pgctl.model.members.member import Member, State, slot_name
 from pgctl.model.overview import agent_advice, restarts
 from pgctl.model.settings import pair_setting, settings_document
 from pgctl.model.stored.cluster import Cluster
@@ -95,17 +95,25 @@ def _slot_owner_and_remedy(cluster: Cluster, reading: Reading, name: str) -> tup
 
 def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports all pending restarts as one finding, because one command restarts the members in the right order."""
+    due = [member for member in cluster.members if restarts.is_due(cluster, member)]
     members_by_changes: dict[str, list[str]] = {}
-    for member in cluster.members:
-        if restarts.is_due(cluster, member):
-            changes = ", ".join(f"{change.name}: {change.old} -> {change.new}" for change in member.pending_restart_reason)
-            members_by_changes.setdefault(changes or "the parameters are not reported", []).append(member.name)
-    if members_by_changes:
+    for member in due:
+        changes = ", ".join(f"{change.name}: {change.old} -> {change.new}" for change in member.pending_restart_reason)
+        members_by_changes.setdefault(changes or "the parameters are not reported", []).append(member.name)
+    if due:
         evidence = "; ".join(f"{changes} (on {', '.join(names)})" for changes, names in members_by_changes.items())
         remedy = reading.command("restart", "--pending")
         if _lacks_standby_to_try_changes(cluster):
             remedy = f"if a standby runs again, `{remedy}` lets that one try them before the primary"
+        elif all(_may_await_delayed_limit(reading, member) for member in due):
+            remedy = f"if a standby is delayed, wait until it has replayed the primary's restart, and then run `{remedy}`"
         yield Finding("changed parameters wait for a restart", evidence, restarts.blocker(cluster) or remedy)
+
+
+def _may_await_delayed_limit(reading: Reading, member: Member) -> bool:
+    """Returns whether a standby of Patroni may be delayed, so that a restart would not lower its limits yet."""
+    answer = reading.answer_by_name.get(member.name)
+    return answer is not None and restarts.may_lower_limits(member) and reading.picture.may_be_delayed(answer)
 
 
 def _lacks_standby_to_try_changes(cluster: Cluster) -> bool:

@@ -28,7 +28,6 @@ from pgctl.model.event_history.events import Event, EventKind, stamp
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts
-from pgctl.model.overview.expectations import Expected
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import Explanation
 from pgctl.model.stored import membership
@@ -296,7 +295,7 @@ class RestartServer(Step[Turn]):
             return Turn.deferred(member.name) if self.options.pending else None
         if self._has_yet_to_replay_limits(seen, cluster, member):
             notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
-            if may_be_delayed(seen, member.name):
+            if seen.picture.may_be_delayed(seen.answer(member.name)):
                 longest = _DELAYED_STANDBY_TIMEOUT
             else:
                 longest = restarts.REPLAY_WITHIN + cluster.settings.loop_wait
@@ -409,15 +408,6 @@ class RestartServer(Step[Turn]):
 def _why_limits_are_blocked(cluster: Cluster, standby: Member) -> str:
     condition = "is restarted" if restarts.limits_to_lower(cluster.leader_member) else "has less, and that is replayed here"
     return f"{', '.join(restarts.blocked_limits(standby))} cannot be lowered until the leader {condition}"
-
-
-def may_be_delayed(seen: Observation, name: str) -> bool:
-    """Returns whether a standby of Patroni looks like a delayed one: it is never promoted, and has WAL left to replay."""
-    member_picture = seen.picture.members[name]
-    answer = seen.answer(name)
-    # `Expected.UNKNOWN` is a standby of Patroni that does not stream, perhaps because it is delayed.
-    has_unreplayed_wal = member_picture.expected is Expected.UNKNOWN or (answer.received or 0) > (answer.replayed or 0)
-    return answer.patroni and member_picture.member.tags.nofailover and has_unreplayed_wal
 
 
 def _is_patroni_standby_behind(seen: Observation, standby: Member) -> bool:

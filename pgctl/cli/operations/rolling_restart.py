@@ -13,7 +13,7 @@ from pgctl.cli.operations import member_operations, outcome
 from pgctl.cli.operations.leader_restart import RestartBySwitchover
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current_cluster, may_be_delayed
+from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current_cluster
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.operations.scheduled_restart import ScheduleRestart
 from pgctl.model.members.member import Member, Role, State
@@ -169,7 +169,9 @@ class RollingRestart:
         had_second_turn = {turn.result.member for turn in turns[planned_count:]}
         standbys = (member for member in pending if member.name != seen.keys.leader_name)
         return [
-            member for member in standbys if member.name not in had_second_turn and not may_be_delayed(seen, member.name)
+            member
+            for member in standbys
+            if member.name not in had_second_turn and not seen.picture.may_be_delayed(seen.answer(member.name))
         ]
 
     def run(self, context: CommandContext, runner: Runner) -> list[MemberResult]:
@@ -238,7 +240,7 @@ def _fail_if_still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Mem
     for member in _pending_after_restart(seen, turns):
         index = last_index_by_member[member.name]
         sentence = f"The server on {member.name} was restarted, but {_STILL_PENDING_TEXT}."
-        if may_be_delayed(seen, member.name):  # a later run restarts it, once it has replayed the change
+        if seen.picture.may_be_delayed(seen.answer(member.name)):  # a later run restarts it, once it has replayed the change
             results[index] = results[index]._replace(sentence=sentence)
         else:
             results[index] = MemberResult(member.name, RequestOutcome.FAILED, _STILL_PENDING_TEXT, sentence=sentence)

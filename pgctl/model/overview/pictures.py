@@ -95,6 +95,13 @@ class Picture(NamedTuple):
             chain += [follower for follower in followers if follower not in chain]
         return sorted(chain[1:])
 
+    def may_be_delayed(self, answer: PeerStatus) -> bool:
+        """Returns whether a standby of Patroni looks like a delayed one: it is never promoted, and has WAL to replay."""
+        standby = self.members[answer.name]
+        # `Expected.UNKNOWN` is a standby of Patroni that does not stream, perhaps because it is delayed.
+        has_unreplayed_wal = standby.expected is Expected.UNKNOWN or (answer.received or 0) > (answer.replayed or 0)
+        return answer.patroni and standby.member.tags.nofailover and has_unreplayed_wal
+
     def state(self, name: str) -> str:
         """Returns a member's state as the tables show it."""
         picture = self.members[name]

@@ -6,6 +6,7 @@ import pytest
 
 from pgctl.cli.doctor import checks as doctor_checks
 from pgctl.model.failover.election import Blocker, Reason
+from pgctl.model.members.member import PendingParameter, Tags
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.sync import SyncState
@@ -63,6 +64,16 @@ def test_a_stopped_cluster_cannot_be_started_without_the_host_of_its_primary():
 def test_a_pending_restart_of_the_primary_needs_a_standby(state, opening):
     cluster = site.changed(site.cluster("a", "b", leader="a"), "b", state=state, pending_restart=True)
     (finding,) = cluster_checks.pending_restarts(site.changed(cluster, "a", pending_restart=True), read(cluster))
+    assert finding.remedy.startswith(opening)
+
+
+@pytest.mark.parametrize(("new", "opening"), [("200", "pgctl restart"), ("50", "if a standby is delayed, wait")])
+def test_a_delayed_standby_of_patroni_lowers_a_limit_only_after_its_delay(new, opening):
+    pending = {"pending_restart": True, "pending_restart_reason": (PendingParameter("max_connections", "100", new),)}
+    cluster = site.changed(healthy(), "c", tags=Tags(nofailover=True), **pending)
+    reading = read(cluster)
+    answers = tuple(replace(answer, patroni=True, received=2000, replayed=1000) for answer in reading.answers)
+    (finding,) = cluster_checks.pending_restarts(cluster, replace(reading, answers=answers))
     assert finding.remedy.startswith(opening)
 
 
