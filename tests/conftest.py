@@ -148,14 +148,18 @@ def pytest_collection_modifyitems(config, items):
         left_out |= _surplus_variants(items)
     config.hook.pytest_deselected(items=list(left_out))
     items[:] = [item for item in items if item not in left_out]
-    # Upgrades take longest, and would leave one worker alone at the end.
-    items.sort(key=lambda item: (ORDER.index(_folder(item)), "_upgrade" not in item.path.name))
+    items.sort(key=lambda item: (ORDER.index(_folder(item)), not _is_long(item)))
     if _is_short(config):  # its few clusters and stores mostly wait, which the simulator's seeds can make use of
         items.sort(key=lambda item: _folder(item) == "sim")
     for item in items:
         group = _group(item)
         if group and not item.get_closest_marker("xdist_group"):
             item.add_marker(pytest.mark.xdist_group(group))
+
+
+def _is_long(item):
+    """Upgrades, and clusters with a time limit of their own, would leave one worker alone if they began last."""
+    return "_upgrade" in item.path.name or (_folder(item) == "e2e" and item.get_closest_marker("timeout") is not None)
 
 
 def _is_in_tier(item, config):
