@@ -16,7 +16,6 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.operations import (
     fleet_restart_checks,
-    leader_restart,
     member_operations,
     outcome,
     permission,
@@ -100,14 +99,13 @@ class FleetRestart:
         skipped = list(self._skipped_results)
         lines = []
         rows = []
+        problems: list[str] = []
         for scope in (cluster.scope for cluster in self._due_clusters):
             self._context.print_status(f"asking the members of {scope}")
             try:
-                seen = Runner(self._context, Cluster(scope)).wait(_require_dcs)
-                restart = self._plan_restart(seen, is_dry_run=True)
-                if restart.members:
-                    forecast = restart_forecast.predict(self._context, restart, seen, {})
-                    sentences = (*forecast.steps, forecast.writes.text)
+                if forecast := self._predict_cluster(scope):
+                    problems += forecast.problems
+                    sentences = (*forecast.steps, forecast.writes.text, *forecast.problems)
                     lines += [f"{scope}:", *(f"  {sentence}" for sentence in sentences)]
                     rows.append((scope, "possible", " ".join(sentences)))
             except PgctlError as error:
@@ -120,8 +118,19 @@ class FleetRestart:
             (*lines, *(result.line for result in skipped), total if rows else _NOTHING_PENDING),
             Table(("Cluster", "Result", "Detail"), tuple(rows)),
             [dict(zip(("cluster", "result", "detail"), row, strict=True)) for row in rows],
-            code=ExitCode.FAILED if skipped else ExitCode.DONE,
+            code=ExitCode.FAILED if skipped or problems else ExitCode.DONE,
         )
+
+    def _predict_cluster(self, scope: str) -> Announcement | None:
+        """Returns a cluster's forecast, or None if nothing is pending. Raises PgctlError if no member would be restarted."""
+        seen = Runner(self._context, Cluster(scope)).wait(_require_dcs)
+        restart = self._plan_restart(seen)
+        if not restart.members:
+            return None
+        forecast = restart_forecast.predict(self._context, restart, seen, {})
+        if restart_forecast.announced_as_skipped(restart, seen) >= {member.name for member in restart.members}:
+            raise RequestRefused("; ".join(forecast.problems))
+        return forecast
 
     def propose(self) -> "Proposal[FleetRestart]":
         """Returns the pending restarts, with one question for all."""
@@ -175,7 +184,7 @@ class FleetRestart:
             return _skipped(scope, fleet.TIME_IS_UP)._replace(why_stop=fleet.TIME_IS_UP)
         try:
             runner = Runner(context, Cluster(scope))
-            restart = self._plan_restart(runner.wait(self._await_stable_cluster), is_dry_run=False)
+            restart = self._plan_restart(runner.wait(self._await_stable_cluster))
             if not restart.members:
                 return ClusterResult(scope, RequestOutcome.ALREADY)
             return self._restart_members(restart, runner)
@@ -236,7 +245,7 @@ class FleetRestart:
 
     # --- whether a cluster may be restarted ---
 
-    def _plan_restart(self, seen: Observation, *, is_dry_run: bool) -> RollingRestart:
+    def _plan_restart(self, seen: Observation) -> RollingRestart:
         """Returns the rolling restart of the cluster's pending members. Raises RequestRefused if it must be skipped."""
         cluster = current_cluster(seen)
         self._update_failed_clusters(cluster)
@@ -252,10 +261,6 @@ class FleetRestart:
         if unannounced := self._unannounced(restart):
             raise RequestRefused(f"a restart of {unannounced} has become pending since the question")
         permission.check(self._context, members, schema.RESTART)
-        # In a real run the switchover is checked at its turn, once the restarted standbys have caught up.
-        predicts_switchover = is_dry_run and self._options.switchover and cluster.leader_member in members
-        if predicts_switchover and (why := leader_restart.blocker(seen)):
-            raise RequestRefused(why)
         return restart
 
     def _unannounced(self, restart: RollingRestart) -> str:

@@ -287,6 +287,19 @@ def test_the_server_of_an_agent_that_hangs_is_tried_meanwhile(fleet, monkeypatch
     assert worst["writes"] == {"work": True, "why": "the agent of a is unreachable, and its server answers"}
 
 
+def test_the_dry_run_names_the_standbys_that_restart_although_no_switchover_is_possible(fleet):
+    cluster = fleet[0]
+    cluster.pend(BUFFERS)
+    cluster.member = partial(cluster.member, tags={"nofailover": True})
+    for name in "bc":
+        cluster.member(name, pending_restart=True, pending_restart_reason=BUFFERS)
+    dry_run = cluster.run(*CRON, "--switchover", "--dry-run")
+    assert "b will be restarted" in dry_run.stdout and "a will be skipped: the switchover is not possible" in dry_run.stdout
+    assert dry_run.exit_code == cluster.run(*CRON, "--switchover").exit_code == 1
+    assert cluster.restarted == ["app-1/b", "app-1/c"]
+    assert [row["result"] for row in document(cluster, *CRON, "--switchover", "--dry-run")] == ["not tried"]
+
+
 def test_list_shows_pending_restarts(fleet):
     shop = fleet[2]
     shop.member("c", pending_restart=True)
