@@ -24,7 +24,9 @@ def fail_each_host(hosts):
         log.info("%s loses its disk, and joins again", host)
         host.crash()
         application.await_writes()
-        other.eventually(f"pgctl list | grep -q '{host.name} .*unreachable'")  # until its lease has ended, the name is taken
+        other.eventually(f"pgctl list | grep -q '{host.name} .*unreachable'")
+        # That may be said of its etcd. The name is taken until its lease ends, which each new leader of etcd extends.
+        other.eventually(f"pgctl list -f tsv >list && ! grep -E '{host.name}.*(running|streaming)' list")
         host.wipe()
         host.install()
         host.refuses(host.join_command(f"pgctl join {other.address} {used_line.split()[-1]}"), "valid only once")
