@@ -214,6 +214,8 @@ def announced_as_skipped(restart: RollingRestart, seen: Observation) -> frozense
 
 def _why_skipped(restart: RollingRestart, seen: Observation, unready: Mapping[str, str]) -> dict[str, str]:
     """Returns why members would not be restarted, by name. Those in `unready` would refuse."""
+    without_address: dict[str, str] = {member.name: "is unreachable" for member in restart.members if not member.api_url}
+    unready = without_address | dict(unready)
 
     def assumed_turn(step: Step[Turn]) -> Turn:
         assert isinstance(step, RestartServer)
@@ -223,7 +225,7 @@ def _why_skipped(restart: RollingRestart, seen: Observation, unready: Mapping[st
     # Only the planned turns are previewed. Whether a standby needs a further one is known only after the leader's restart.
     turns = procedure.preview(restart.next_step, seen, assumed_turn)[: len(restart.members)]
     unsuccessful_results = (turn.result for turn in turns if turn.result.outcome not in SUCCESSFUL)
-    return {result.member: f"will be skipped: {result.text}" for result in unsuccessful_results} | dict(unready)
+    return {result.member: f"will be skipped: {result.text}" for result in unsuccessful_results} | unready
 
 
 def _build_forecast(

@@ -182,6 +182,11 @@ def test_cron_is_silent_about_a_member_that_is_down_while_nothing_is_restarted(p
     assert prod.run(*CRON).output == ""
 
 
+def test_the_question_promises_no_restart_of_a_member_without_an_address(prod):
+    silent(prod, "c")
+    assert "c will be skipped." in prod.run("restart", input="n\n").output
+
+
 def test_cron_gives_a_standby_time_to_stream_again(all_pending, while_waiting):
     record_order(all_pending)
     all_pending.member("b", replication_state=None)
