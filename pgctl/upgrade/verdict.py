@@ -22,10 +22,12 @@ def _outdated_agents(reading: Reading) -> Iterator[Finding]:
     for release, names in names_by_release.items():
         manual_restart = reading.how_to_update_agents()
         remedy = reading.command("upgrade") if reading.can_upgrade else manual_restart
+        if not release.installed:
+            remedy = f"install this release on every host, and then {manual_restart}"
         yield Finding(
             f"{_still_running('agent', sorted(names))} {release}",
             "updating the package does not restart the agent",
-            remedy if release.installed else f"install this release on every host, and then {manual_restart}",
+            reading.once_all_run(remedy),
         )
 
 
@@ -34,7 +36,7 @@ def _outdated_servers(reading: Reading) -> Iterator[Finding]:
         yield Finding(
             f"{_still_running('server', names)} binaries that an update has replaced",
             "its program is no longer on the disk",
-            reading.command_to_update_servers(),
+            reading.once_all_run(reading.command_to_update_servers()),
         )
 
 

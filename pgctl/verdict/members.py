@@ -304,4 +304,4 @@ def _differing_versions(
             members_by_version.setdefault(version, []).append(answer.name)
     if len(members_by_version) > 1:
         evidence = "; ".join(f"{version} on {', '.join(names)}" for version, names in sorted(members_by_version.items()))
-        yield Finding(f"the {programs} have different versions", evidence, remedy)
+        yield Finding(f"the {programs} have different versions", evidence, reading.once_all_run(remedy))

@@ -19,6 +19,7 @@ from pgctl.model.event_history import events
 from pgctl.model.failover import election, failover_outcome, sync_eligibility
 from pgctl.model.failover.election import Blocker, Reason
 from pgctl.model.failover.failover_outcome import Outcome
+from pgctl.model.members.member import State
 from pgctl.model.overview import agent_advice, pictures
 from pgctl.model.overview.pictures import Picture, Source
 from pgctl.model.reports.dcs_servers import LAGS, NOT_REPLICATED, DcsServer, DcsServers, FailoverDelay, Health
@@ -29,7 +30,7 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import Failure, PgctlError, StoreUnreachable
-from pgctl.primitives.units import show_duration
+from pgctl.primitives.units import show_duration, show_list
 from pgctl.verdict.finding import Finding
 
 MUCH_WAL = 1024**3
@@ -317,6 +318,15 @@ class Reading:
             return False
         standbys = (member for member in membership.with_silent(cluster) if member.name != self.last_leader)
         return any(member.drained or not member.tags.nofailover for member in standbys)
+
+    def once_all_run(self, remedy: str) -> str:
+        """Returns the advice to update the members. It must wait for one that is down, because each of them is restarted."""
+        members = self.picture.members.values()
+        down = sorted(each.name for each in members if each.source is Source.NONE or each.member.state != State.RUNNING)
+        if not down:
+            return remedy
+        action = f"run `{remedy}`" if remedy.startswith("pgctl ") else remedy
+        return f"wait until {show_list(down)} {'is' if len(down) == 1 else 'are'} back, and {action}"
 
     def command_to_update_servers(self) -> str:
         """Returns the command after which every server runs the binaries that are installed on its host."""

@@ -111,7 +111,7 @@ def _cluster_blockers(picture: Picture, installed: InstalledSoftware) -> tuple[s
         )
     if cluster.settings.pause:
         blockers.append("the cluster is in maintenance mode: `pgctl resume` ends it")
-    if len(cluster.members) < 2:
+    if len(picture.members) < 2:  # a standby that is only unreachable is a blocker of its own
         restart_command = (
             f"systemctl restart {agent_advice.unit(cluster, cluster.leader_name or '')}"
             if installed.agents

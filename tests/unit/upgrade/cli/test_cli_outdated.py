@@ -16,6 +16,7 @@ from pgctl.upgrade.cli import minor
 from pgctl.upgrade.outdated import AgentRelease
 from tests.unit.agent import site
 from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.recorded import silent
 from tests.unit.upgrade.cli.installations import installed, reports, restarts, updated
 
 
@@ -33,6 +34,15 @@ def test_status_names_outdated_agents_and_servers_and_stays_healthy(prod: FakeCl
     assert "the server of a still runs binaries that an update has replaced" in said
     reports(prod, "c", version="1.0.0", installed="1.1.0")
     assert "the agents of b and c still run pgctl 1.0.0" in prod.run("status").stdout
+
+
+def test_an_update_waits_for_members_that_are_down(prod: FakeCluster) -> None:
+    reports(prod, "a", version="1.1.0", installed="1.1.0", new_binaries=True)
+    for name in "bc":
+        silent(prod, name)
+    assert "wait until b and c are back, and run `pgctl upgrade prod`" in " ".join(prod.run("status").stdout.split())
+    refused = prod.run("upgrade", "--force")
+    assert "b is unreachable" in refused.stderr and "pgctl restart" not in refused.stderr
 
 
 @pytest.mark.parametrize("obstacle", ["Patroni", "no candidate"])
