@@ -307,7 +307,11 @@ def stolen_host(stage, section):
 
     stage.play([disable])
     before = stored()
+    had_only_the_root = stage.noted("ca.crt") not in hosts.run("db1", "cat /etc/pgctl/ca.crt")
+    stage.give_clients_the_ca()
     stage.play(rotations)
+    if had_only_the_root != any("clients that trust only" in command.printed for command in rotations):
+        raise Failed("the rotation must warn exactly if clients depend on the organisation's root")
     stage.give_clients_the_ca()
     stage.play([enable])
     if written := [path for path, _ in stored().items() - before.items() if "prod-3" not in path.parts]:

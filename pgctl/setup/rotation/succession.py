@@ -57,6 +57,18 @@ def check(key: str, chain_text: str, now: Wall) -> None:
             raise ConfigError(f'"{name}" is valid from {start:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M} UTC', hint=hint)
 
 
+def abandoned_root(old_ca_key: str, chain_text: str) -> str | None:
+    """Returns the name of the organisation's root if the old CA is below it, and the new one will not be.
+
+    Cross-signing does not help clients that trust only that root. `chain_text` is empty for a CA that pgctl makes.
+    """
+    old_chain = certificates.split(old_ca_key)
+    intermediates = old_chain[:-2]
+    if not intermediates or any(x509.is_issued_by(intermediates[-1], new) for new in certificates.split(chain_text)):
+        return None
+    return x509.subject_of(old_chain[-2])
+
+
 def new_key_file(key: str, chain_text: str, old_ca_certificate: str, old_ca_key: str, now: Wall) -> str:
     """Returns the text of the new `ca.key`. Raises PgctlError.
 

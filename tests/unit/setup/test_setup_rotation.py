@@ -111,6 +111,19 @@ def test_with_an_intermediate_clients_trust_the_root_and_members_do_not(hosts, t
     assert accepts(tmp_path / "root.crt", stranger) and not accepts(hosts[0].ca_certificate, stranger)
 
 
+def test_a_change_that_leaves_the_root_of_an_organisation_is_recognized(hosts, tmp_path):
+    def abandoned(chain=""):
+        return succession.abandoned_root(read(hosts[0].ca_key), chain)
+
+    assert abandoned() is None
+    organisation(tmp_path, "root")
+    change(hosts, organisation(tmp_path, "first", "root"))
+    assert abandoned(organisation(tmp_path, "second", "root")[1]) is None
+    assert abandoned() == abandoned(organisation(tmp_path, "other")[1]) == "CN=root"
+    change(hosts)
+    assert not accepts(tmp_path / "root.crt", hosts[0]) and abandoned() is None
+
+
 def test_a_ca_whose_certificate_is_extended_keeps_its_key(hosts, tmp_path):
     key, _ = organisation(tmp_path, "root", days=90)
     change(hosts, (key, read(tmp_path / "root.crt")))

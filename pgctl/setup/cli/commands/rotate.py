@@ -27,6 +27,10 @@ from pgctl.setup.steps import File, Step, systemctl
 
 _MAX_FILE_BYTES = 64 * 1024
 _MANUAL_STEPS_HINT = "docs/how-to/secrets.md has the steps for other clusters."
+_ROOT_WARNING = (
+    'clients that trust only "{}" will not connect any more. '
+    "First give them {}, or name another CA below that root with --cert and --key."
+)
 _BACKUP_WARNING = (
     "the new secrets go into the backup repository, whose keys and passphrase every member has had. If a host was stolen, "
     "shut it out of the repository first: docs/how-to/secrets.md#after-a-stolen-host"
@@ -101,13 +105,13 @@ def _check_host(config_text: str, what: str, *, has_witness_option: bool) -> Non
         raise UsageError(problem, hint=f"On a member run `pgctl rotate {what}`.")
 
 
-def _proposal(change: Rotation, plan: str) -> Proposal[Rotation | None]:
+def _proposal(change: Rotation, plan: str, *warnings: str) -> Proposal[Rotation | None]:
     has_backups = change.cluster.settings.postgresql.get("backup_repository")
     announcement = Announcement(
         "rotation",
         (f"A change is half done, and this finishes it. {plan}" if change.unfinished_on else plan,),
         question="Continue?",
-        warnings=(_BACKUP_WARNING,) if has_backups else (),
+        warnings=(*warnings, _BACKUP_WARNING) if has_backups else warnings,
         premises=change.premises,
         if_unfinished=_IF_UNFINISHED,
     )
@@ -147,7 +151,10 @@ def _propose_ca(context: CommandContext, supplied_ca: _SuppliedCa | None) -> Pro
     if supplied_ca and change.unfinished_on and not is_supplied_ca_in_use:
         hint = "Finish it first: pgctl rotate ca, without --cert and --key."
         raise RequestRefused(f"a change of the CA is half done on {change.unfinished_on}", hint=hint)
-    return _proposal(change, _describe_ca_change(context, change, supplied_ca))
+    root = succession.abandoned_root(host.required_text(LAYOUT.ca_key), supplied_ca.certificate if supplied_ca else "")
+    # A rotation that is half done makes no further CA.
+    warnings = [_ROOT_WARNING.format(root, LAYOUT.ca_certificate)] if root and not change.unfinished_on else []
+    return _proposal(change, _describe_ca_change(context, change, supplied_ca), *warnings)
 
 
 def _rotate_ca(context: CommandContext, supplied_ca: _SuppliedCa | None, *, yes: bool) -> None:
