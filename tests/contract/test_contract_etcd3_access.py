@@ -126,12 +126,12 @@ def test_a_certificate_with_a_name_is_refused_in_etcds_own_words(tmp_path: Path,
     authority = Authority(tmp_path / "ca")
     cert, key = authority.issue("server", "/CN=etcd")
     files = ("--cert-file", cert, "--key-file", key, "--trusted-ca-file", authority.cacert, "--client-cert-auth")
-    with services.etcd(tmp_path, 1, *files, scheme="https") as (node,):
+    with services.etcd(tmp_path, 1, *files, "--bcrypt-cost", "4", scheme="https") as (node,):
         options = authority.client()
         unnamed = opened(url=node.url, **options, **ROOT)
         wait_for(lambda: answers(unnamed), what="etcd")
         ask_for_passwords(node, Tls(**options))
-        assert answers(unnamed)
+        unnamed.snapshot(budget=SOON)
         assert [server.health for server in unnamed.servers(budget=SOON).servers] == [Health.UP]
         client_cert, client_key = authority.issue("named", "/CN=somebody")
         named = opened(url=node.url, cacert=authority.cacert, cert=client_cert, key=client_key, **ROOT)
