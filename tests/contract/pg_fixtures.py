@@ -161,11 +161,13 @@ class Member:
         """A copy of `source`, streaming from it through a slot of its own."""
         self.server.clone(source.upstream(self), self.standby_conf(source))
         self.server.start(self.standby_conf(source), deadline=soon())
-        wait_for(
-            lambda: any(one.application_name == self.name and one.state == "streaming" for one in source.look().senders),
-            what=f"{self.name} to stream from {source.name}",
-        )
+        wait_for(lambda: self._reports_to(source), what=f"{self.name} to stream from {source.name}")
         return self
+
+    def _reports_to(self, source: "Member") -> bool:
+        """A WAL sender calls itself streaming before the standby's first reply, and has no positions until then."""
+        senders = source.look().senders
+        return any(one.application_name == self.name and one.state == "streaming" and one.write_lsn for one in senders)
 
     def caught_up(self, with_: "Member", seconds: float = PATIENCE) -> bool:
         """Whether this standby replays, in time, what `with_` has flushed by now."""
