@@ -64,6 +64,7 @@ def test_a_bucket_gets_wal_asynchronously_and_also_the_segment_of_a_shutdown(bui
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)  # it waits for the archive for more than two minutes, besides three backups
 def test_a_backup_has_low_priority_and_waits_for_an_archive_that_lags(build, tmp_path, monkeypatch):
     (tmp_path / "pgbackrest").write_text(f"""#!/bin/sh
 case "$*" in
