@@ -98,21 +98,19 @@ def upgrade(cluster: Cluster, *words: str) -> None:
 
 
 @pytest.mark.parametrize("to", (17, 18))
-def test_live_and_back(loaded: Cluster, to: int) -> None:
+def test_live_and_back_and_then_in_place(loaded: Cluster, to: int) -> None:
+    """One cluster serves for all three, because it takes minutes to load."""
     old = loaded.wait_leader()
     upgrade(loaded, "--to", str(to))
     new = loaded.wait_leader()
     rows = [[line for line in dump(loaded, name, "regression", to) if "setval" not in line] for name in (new, old)]
     assert new != old and rows[0] == rows[1] and len(rows[0]) > 100_000  # sequences go back with the leader lock
+
     upgrade(loaded, "--back")
     assert loaded.wait_leader() == old
 
-
-@pytest.mark.parametrize("to", (17, 18))
-def test_in_place(loaded: Cluster, to: int) -> None:
-    leader = loaded.wait_leader()
-    before = dump(loaded, leader, "regression", to)
+    before = dump(loaded, old, "regression", to)
     upgrade(loaded, "--to", str(to), "--in-place")
-    after = dump(loaded, leader, "regression", to)
+    after = dump(loaded, old, "regression", to)
     missing = [line for line in set(before) - set(after) if "setval" not in line]
-    assert loaded.wait_leader() == leader and missing == []
+    assert loaded.wait_leader() == old and missing == []
