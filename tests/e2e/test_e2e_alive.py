@@ -56,16 +56,18 @@ def accepts(cluster, name, password):
     return False
 
 
-def test_commits_do_not_wait_for_ever_where_the_agent_cannot_log_in(build):
+@pytest.mark.parametrize("count", [1, 2])
+def test_commits_do_not_wait_for_ever_where_the_agent_cannot_log_in(build, count):
     """The agent cannot ask which names are in force. It still releases each synchronous standby whose host is lost."""
-    settings = {**SETTINGS, "ttl": 10, "retry_timeout": 3, "synchronous_mode": True, "synchronous_node_count": 2}
+    settings = {**SETTINGS, "ttl": 10, "retry_timeout": 3, "synchronous_mode": True, "synchronous_node_count": count}
     with (
         ThreadPoolExecutor() as pool,  # ends last, so that a commit that still waits ends with its server
         build(settings=settings).running() as cluster,
     ):
-        first, standbys = cluster.wait_leader(), cluster.replicas()
-        waits_for = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'"
-        cluster.wait("both are synchronous", lambda: cluster.query(first, waits_for) == [(2,)])
+        first = cluster.wait_leader()
+        cluster.wait_settled()
+        cluster.wait("the synchronous standbys are published", lambda: len(cluster.read().sync.standbys) == count)
+        standbys = sorted(cluster.replicas(), key=cluster.read().sync.is_standby, reverse=True)
         client = cluster.connect(first)
         cursor = client.cursor()
         cursor.execute("SET statement_timeout = 0")

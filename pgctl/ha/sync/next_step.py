@@ -173,10 +173,21 @@ def current_sync(view: ReadView) -> CurrentSync:
         published=PublishedVoters(sync_evidence.member_spellings(view, sync.standbys), sync.quorum),
         required=RequiredStandbys(sync_evidence.member_spellings(view, running.names), running.needed),
         proven=view.recall(SyncEvidence).proven,
-        streaming=frozenset(sync_evidence.streaming(view)) - host_loss.lost(view),
+        streaming=_streaming_standbys(view),
         provable=sync_evidence.provable(view),
         ambiguous=sync_evidence.lists_ambiguous_name(view),
     )
+
+
+def _streaming_standbys(view: ReadView) -> planner.Names:
+    """Returns the standbys that commits may wait for while another one is being proven.
+
+    If the server cannot be asked, its walsenders are an old answer, and no proof ends that wait. So only standbys count that
+    could remain synchronous.
+    """
+    if view.server.problem:
+        return frozenset(standby.member.name for standby in sync_candidates.eligible(view))
+    return frozenset(sync_evidence.streaming(view)) - host_loss.lost(view)
 
 
 def sync_names_text(view: View, wanted: RequiredStandbys) -> str:
