@@ -87,6 +87,11 @@ class Program(click.Group):
             return super().invoke(ctx)
         except KeyboardInterrupt as interruption:  # click's own handler would print an empty line, even into a pipe
             raise click.Abort from interruption
+        except RuntimeError as error:
+            # A signal can end a wait of `threading` while its lock is not held. The failed release then hides the signal.
+            if isinstance(error.__context__, KeyboardInterrupt):
+                raise click.Abort from error.__context__
+            raise
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(all_commands())

@@ -5,6 +5,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 import click
@@ -85,6 +86,16 @@ def test_ctrl_c_while_the_program_loads_is_one_line(monkeypatch: pytest.MonkeyPa
         patch.setattr("builtins.__import__", interrupted)
         message = main.main()
     assert message == "error: interrupted, and nothing was changed"
+
+
+def test_ctrl_c_inside_a_wait_of_threading_is_not_called_a_bug(prod, monkeypatch):
+    def interrupt(_):
+        raise KeyboardInterrupt
+
+    event = threading.Event()
+    event._cond._acquire_restore = interrupt  # the moment at which the wait does not hold its lock
+    monkeypatch.setattr("click.Group.invoke", lambda *_: event.wait(0))
+    assert prod.run("list").stderr.startswith("error: interrupted")
 
 
 def test_a_fault_of_ours_is_one_line_and_debug_tells_all(prod: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
