@@ -112,7 +112,7 @@ def join_etcd(
             etcd_text = configuration.etcd_file(name, address, _peer_urls_by_name(members, name, peer_url), layout)
             worker.run([File(layout.etcd, etcd_text), start])
             _promote_if_learner(etcd, etcd_members.find_member(members, peer_url))
-        except (PgctlError, KeyboardInterrupt):
+        except BaseException:
             _withdraw_learner(options, clock, peer_url, layout, stop)
             raise
         members = etcd.list()

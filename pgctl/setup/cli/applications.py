@@ -10,7 +10,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values, pg_syntax
-from pgctl.primitives.errors import OutcomeUnknown, PgctlError, UsageError
+from pgctl.primitives.errors import OutcomeUnknown, UsageError
 from pgctl.setup import ca, defaults
 from pgctl.setup.cli import hosts
 
@@ -88,7 +88,7 @@ def make_database(context: CommandContext, name: str, leader: tuple[str, int]) -
         try:
             for statement in statements:
                 connection.run_change(context.outbox, statement, context.budget(_CREATED_WITHIN))
-        except (PgctlError, KeyboardInterrupt):
+        except BaseException:
             if password:  # the next run keeps the password of a role that exists
                 context.warn(f"if the role {name} exists now, nobody knows its password: set one by \\password in psql")
             raise

@@ -164,6 +164,16 @@ def test_the_ending_is_true(tmp_path, monkeypatch, on_b, script, trouble):
     troubles.play_at_each_request(tmp_path, script._replace(prepare=prepare), trouble)
 
 
+def test_the_file_of_etcd_is_restored_after_any_exception(prod, monkeypatch):
+    """Ctrl-C during a wait for a thread can arrive as a RuntimeError."""
+    has_lost_quorum(prod, monkeypatch)
+    failing_wait = Call("wait for etcd", Mock(side_effect=RuntimeError("release unlocked lock")))
+    monkeypatch.setattr(hosts, "etcd_wait_step", lambda *_: failing_wait)
+    run = run_command(prod, "reset-votes")
+    assert "release unlocked lock" in run.stderr, run
+    assert "force-new-cluster" not in Path(prod.layout.etcd).read_text()
+
+
 def leads(name):
     def change(prod):
         prod.put("leader", name)

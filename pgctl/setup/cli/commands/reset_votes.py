@@ -84,7 +84,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     try:
         with context.outbox.carrying_out(_RESET):
             hosts.run_steps(context, plan.reset_votes(config_text, etcd_text, own_endpoint, layout, wait_step))
-    except (PgctlError, KeyboardInterrupt):
+    except BaseException:
         # Otherwise etcd would drop the other members at each later start. So this is undone even after --timeout.
         host.Worker(layout).run([plan.ordinary_etcd_file(etcd_text, layout)])
         raise
