@@ -255,6 +255,18 @@ def test_one_dead_node_of_three_costs_nobody_anything(three: Sequence[Etcd], ope
     watching.join()
 
 
+def test_a_new_cluster_is_used_although_one_node_has_never_started(three, opened):
+    for node in three:
+        node.kill()
+        shutil.rmtree(node.data_dir)
+    for node in three[:2]:
+        node.start()
+    wait_for(three[0].healthy, what="a quorum")
+    store = opened(three)
+    assert isinstance(settled(lambda: store.hold("a", ttl=TTL, budget=SOON)), Applied)
+    assert store.snapshot(budget=SOON).items["leader"].mine
+
+
 def test_from_one_endpoint_the_others_are_learnt(three: Sequence[Etcd], opened: Open) -> None:
     store = opened(three[:1])
     assert isinstance(settled(lambda: store.hold("a", ttl=TTL, budget=SOON)), Applied)

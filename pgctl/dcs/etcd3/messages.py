@@ -219,7 +219,9 @@ def read_members(reply: Document) -> tuple[str, tuple[str, ...]]:
 
 def api_prefix(version: Document) -> str | None:
     """Returns the API's path prefix for an answer to `/version`. None means before 3.3, or that etcd reports no version."""
-    major, _, minor_and_patch = str(version.get("etcdcluster", "")).partition(".")
+    # A new or restored cluster reports 3.0.0 until all its members have answered, but it serves as soon as it has a quorum.
+    field = "etcdserver" if version.get("etcdcluster") == "3.0.0" else "etcdcluster"
+    major, _, minor_and_patch = str(version.get(field, "")).partition(".")
     if not major.isdigit():
         return None
     release = (int(major), number(minor_and_patch.split(".")[0]))

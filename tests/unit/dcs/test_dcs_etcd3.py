@@ -95,6 +95,7 @@ def test_news_of_a_watch() -> None:
         ("4.0.0", "/v3"),
         ("3.3.0", "/v3beta"),
         ("3.2.1", None),
+        ("3.0.0", "/v3"),
         ("2.3.0", None),
         ("not_decided", None),
         ("", None),
