@@ -122,14 +122,14 @@ def test_requests_in_line_are_answered_in_their_order(site: Site) -> None:
 
 
 @pytest.mark.parametrize("path", ["/primary", "/liveness", "/metrics"])
-def test_head_has_the_length_and_no_body_options_has_neither(site: Site, path: str) -> None:
-    with site.connect() as wire:
+def test_head_has_the_length_and_no_body_options_has_neither(timed: Site, path: str) -> None:
+    with timed.connect() as wire:
         wire.sendall(f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
         length = reply(wire)[1]["content-length"]
-    head = site.send(f"HEAD {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
+    head = timed.send(f"HEAD {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
     assert status(head) == 200 and head.endswith(b"\r\n\r\n")
-    assert abs(int(length) - int(head.split(b"Content-Length: ")[1].split(b"\r\n")[0])) < 8  # ages have digits
-    options = site.send(f"OPTIONS {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
+    assert f"Content-Length: {length}\r\n".encode() in head
+    options = timed.send(f"OPTIONS {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n".encode())
     assert status(options) == 200 and b"Content-Length: 0\r\n" in options
 
 
