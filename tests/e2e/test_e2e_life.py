@@ -59,6 +59,7 @@ def test_switchover_under_load(cluster: Cluster) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(20 * 60)  # each step has its own deadline, and on a busy machine a round takes 25 s
 def test_twenty_switchovers_in_a_row(cluster: Cluster) -> None:
     for _ in range(20):
         _switches(cluster)
