@@ -48,15 +48,6 @@ class _Socket(ssl.SSLSocket):
     do_handshake = _clearing_error_queue(ssl.SSLSocket.do_handshake)
     unwrap = _clearing_error_queue(ssl.SSLSocket.unwrap)
 
-    def recv(self, buflen: int = 1024, flags: int = 0) -> bytes:
-        """Closes a connection that was reset before its handshake, which `wrap_socket` of Python 3.11 leaves open."""
-        try:
-            return super().recv(buflen, flags)
-        except ConnectionError:
-            if self.session_reused is None:  # TLS has not begun, so the caller is `wrap_socket`
-                self.close()
-            raise
-
 
 def adjust(context: Any) -> None:
     """Makes a context use `_Socket`, and turns off the strict verification of Python 3.13.

@@ -2,11 +2,9 @@
 
 import logging
 import os
-import select
 import shutil
 import socket
 import ssl
-import struct
 import threading
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -210,17 +208,3 @@ def test_a_broken_connection_does_not_break_the_others_of_its_thread(authority: 
         idle.setblocking(False)
         with pytest.raises(ssl.SSLWantReadError):
             idle.recv(1)
-
-
-def test_a_connection_that_is_reset_before_the_handshake_is_closed():
-    context = Tls(verify=False).context()
-    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as plain:
-        with server.accept()[0] as accepted:
-            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        arrival = select.poll()
-        arrival.register(plain, select.POLLIN)
-        assert arrival.poll(60_000)
-        with pytest.raises(ConnectionResetError) as caught:
-            context.wrap_socket(plain)
-    values = [value for entry in caught.traceback for value in entry.locals.values()]
-    assert {value.fileno() for value in values if isinstance(value, ssl.SSLSocket)} == {-1}
