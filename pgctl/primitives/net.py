@@ -437,7 +437,7 @@ def speaks_tls(url: str, timeout: Seconds) -> bool:
     server, _ = _split_url(url)
     try:
         with _connect(server.host, server.port, timeout / 2) as connection:
-            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(connection, server_hostname=server.host).close()
+            tls_files.probe_context(verify=True).wrap_socket(connection, server_hostname=server.host).close()
     except (OSError, ValueError) as error:
         return isinstance(error, ssl.SSLCertVerificationError)
     return True

@@ -13,6 +13,7 @@ from contextlib import AbstractContextManager, closing, suppress
 from pgctl.config.layout import Layout
 from pgctl.model.reports import api_answers
 from pgctl.model.values import addresses
+from pgctl.primitives import tls_files
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import (
     NoReply,
@@ -102,9 +103,7 @@ def find_ca(member: str, fingerprint: str) -> str:
 
 def _presented_chain(name: str, port: int) -> list[str]:
     """Returns the certificates that a server presents, unverified, in PEM; none if it has no TLS. Raises OSError."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE  # the CA is not known yet; the caller compares it with the token
+    context = tls_files.probe_context()  # the CA is not known yet; the caller compares it with the token
     with socket.create_connection((name, port), _CONNECT_TIMEOUT * 2) as connection:
         try:
             with context.wrap_socket(connection, server_hostname=name) as tls_connection:

@@ -22,7 +22,6 @@ import logging
 import random
 import socket
 import threading
-import traceback
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
@@ -30,7 +29,7 @@ from kazoo.client import KazooClient, KazooState
 from kazoo.protocol.states import KeeperState
 from kazoo.retry import KazooRetry
 
-from pgctl.primitives import resolver
+from pgctl.primitives import resolver, tls_files
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
@@ -274,7 +273,7 @@ class ZookeeperConnection:
             try:
                 return create(*arguments, timeout=min(timeout, limit_s), **keywords)
             except OSError as error:
-                _close_sockets_left_by(error)
+                tls_files.close_sockets_left_by(error)  # kazoo does not close a TLS connection that has failed
                 raise
 
         connection._invoke = invoke_limited
@@ -291,14 +290,6 @@ def _resolve_servers(client: Any) -> list[tuple[str, str, int]]:
     if client.randomize_hosts:
         random.shuffle(servers)
     return servers
-
-
-def _close_sockets_left_by(error: OSError) -> None:
-    """Closes the socket of a TLS connection that has failed. kazoo keeps it only in a variable of the call that raised."""
-    for frame, _line in traceback.walk_tb(error.__traceback__):
-        for value in frame.f_locals.values():
-            if isinstance(value, socket.socket):
-                value.close()
 
 
 def _close_silently(client: Any) -> None:

@@ -5,6 +5,7 @@ import ssl
 from typing import NamedTuple
 
 from pgctl.config.layout import Layout
+from pgctl.primitives import tls_files
 
 SSL_REQUEST = bytes.fromhex("00000008 04d2162f")
 """The message by which a client of PostgreSQL asks for TLS. The answer is one byte: S for yes, N for no."""
@@ -24,9 +25,7 @@ class Listener(NamedTuple):
 
 def read_certificate(listener: Listener, layout: Layout) -> str | None:
     """Returns the certificate that the program presents, unverified; None if it has no TLS. Raises OSError."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
+    context = tls_files.probe_context()
     context.load_cert_chain(layout.certificate, layout.key)
     with socket.create_connection((listener.address, listener.port), _TIMEOUT) as connection:
         connection.sendall(listener.opening)
