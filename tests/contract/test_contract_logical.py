@@ -135,10 +135,10 @@ def test_a_slot_is_copied_with_a_restart_and_survives_a_failover(pair: tuple[Mem
     alpha, beta = pair
     conf = conf_of(beta, alpha)
     with pytest.raises(ServerError, match="no logical slot can be copied"):
-        beta.server.check_restart(conf, copying=True)
+        beta.server.check_slot_copy(conf)
     keep(alpha, LogicalPlan(create=(FEED,)))
     assert beta.caught_up(alpha)
-    beta.server.check_restart(conf, copying=True)
+    beta.server.check_slot_copy(conf)
     beta.server.restart(conf, deadline=soon())
     assert slot_of(beta).restart_lsn == slot_of(alpha).restart_lsn
     alpha.sql("INSERT INTO public.t VALUES (1)")
@@ -253,7 +253,7 @@ def test_a_slot_whose_wal_is_gone_is_beyond_use_and_is_not_copied(pair: tuple[Me
     assert found.broken == (("feed", before.confirmed_flush_lsn),) and len(failed) == 1
     beta.sql("SELECT pg_drop_replication_slot('feed')")
     with pytest.raises(ServerError, match="no logical slot can be copied"):
-        beta.server.check_restart(conf, copying=True)
+        beta.server.check_slot_copy(conf)
 
 
 @pytest.mark.pg(">= 16")

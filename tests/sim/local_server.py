@@ -93,7 +93,10 @@ class LocalServer:
 
     end_orphans = wait_for_callback = close = keep_data = staticmethod(nothing)
 
-    def check_restart(self, conf: ServerConfig, *, copying: bool = False) -> None:
+    def check_slot_copy(self, conf: ServerConfig) -> None:
+        pass
+
+    def check_restart(self, conf: ServerConfig) -> None:
         """No dry run shows that a server cannot start with `changes_model.UNUSABLE`."""
 
     def rejected_parameters(self, section: object, *, with_own: bool = False) -> tuple[()]:

@@ -523,13 +523,12 @@ class Server:
         """Resumes the pooler. Returns why that failed, or None. Any thread may call it."""
         return self._pooler_consoles.resume(self._instance, pooler)
 
-    def check_restart(self, conf: ServerConfig, *, copying: bool = False) -> None:
-        """Writes `conf` before a stop. Raises ServerError if the running server could not start again with it.
+    def check_slot_copy(self, conf: ServerConfig) -> None:
+        """Raises ServerError if a start could copy none of the missing logical slots."""
+        slot_copy.check(self.configured(conf), conf)
 
-        With `copying` it also raises if the start could copy none of the missing logical slots.
-        """
-        if copying:
-            slot_copy.check(self.configured(conf), conf)
+    def check_restart(self, conf: ServerConfig) -> None:
+        """Writes `conf` before a stop. Raises ServerError if the running server could not start again with it."""
         if self.is_running():
             self._configuration.dynamic = conf.postgresql
             self._configuration.check_restart(conf)

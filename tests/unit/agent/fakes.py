@@ -285,7 +285,10 @@ class FakeServer(Server):
     def postmaster_fd(self) -> int | None:
         return None
 
-    def check_restart(self, conf: ServerConfig, *, copying: bool = False) -> None:
+    def check_slot_copy(self, conf: ServerConfig) -> None:
+        self._do("check_slot_copy")
+
+    def check_restart(self, conf: ServerConfig) -> None:
         self._do("check_restart")
 
     def insist(self) -> None:

@@ -12,6 +12,7 @@ from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.ha.types.jobs import (
     Bootstrap,
     Clone,
+    CopySlots,
     Job,
     Owns,
     Promote,
@@ -60,6 +61,7 @@ def runner() -> Iterator[JobRunner]:
     (StartPrimary(conf=PRIMARY), ["start"]),
     (Restart(), ["check_restart", "checkpoint", "stop fast", "start"]),
     (Restart(conf=PRIMARY), ["check_restart", "checkpoint", "stop fast", "start"]),
+    (CopySlots(), ["check_slot_copy", "check_restart", "checkpoint", "stop fast", "start"]),
     (Stop(mode=StopMode.SMART), ["stop smart"]),
     (Promote(), ["pre_promote", "promote"]),
 ], ids=lambda value: type(value).__name__ if isinstance(value, Job) else "")  # fmt: skip

@@ -77,7 +77,7 @@ def _shut_down_for_restart(steps: Steps, job: Restart) -> None:
 
 def copy_slots(steps: Steps, job: CopySlots) -> None:
     """Restarts a standby to give it copies of the leader's logical slots."""
-    steps.server.check_restart(job.conf, copying=True)
+    steps.server.check_slot_copy(job.conf)
     restart(steps, Restart(conf=job.conf, timeout=job.timeout))
 
 
