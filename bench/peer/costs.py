@@ -14,7 +14,7 @@ from bench import footprint
 from bench.peer import install
 from bench.peer.cluster import Cluster
 from bench.peer.table import Figure
-from pgctl.setup.configuration import REST_PORT
+from pgctl.setup.files.configuration import REST_PORT
 
 _SETTLING = 40.0
 _WATCHED = 120.0

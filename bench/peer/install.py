@@ -19,7 +19,9 @@ from pgctl.config.layout import Layout
 from pgctl.dcs import factory
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
-from pgctl.setup import ca, configuration, defaults, facts, x509
+from pgctl.setup.certificates import ca, x509
+from pgctl.setup.files import configuration, defaults
+from pgctl.setup.system import facts
 from tests.chaos import busy, hosts
 from tests.chaos.busy import Size
 from tests.e2e.patroni_peer import PATRONI

@@ -26,7 +26,7 @@ from pgctl.primitives.net import Http, Tls, basic_auth_header
 from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
-from pgctl.setup.configuration import REST_PORT
+from pgctl.setup.files.configuration import REST_PORT
 from pgctl.setup.rotation import presented
 
 _ANSWER_WITHIN = Seconds(3.0)

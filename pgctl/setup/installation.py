@@ -17,8 +17,8 @@ import pgctl
 from pgctl.config import privileges
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import ExitCode, PgctlError
-from pgctl.setup import host
-from pgctl.setup.steps import Command, File, SaveCopy, Step, systemctl
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import Command, File, SaveCopy, Step, systemctl
 
 _SHIPPED_DIR = Path(pgctl.__file__).parent / "setup/systemd"
 _UNIT_DIR = "/usr/local/lib/systemd/system"

@@ -11,7 +11,7 @@ from pgctl.model.settings import proxy_setting
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.values.json_codec import Form
 from pgctl.rest.operation import DOCUMENT, DryRun, Level, Operation
-from pgctl.setup import admission
+from pgctl.setup.certificates import admission
 from pgctl.setup.proxy.standing import Standing
 from pgctl.setup.rotation.progress import Progress, Secret, Step
 

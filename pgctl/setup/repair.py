@@ -9,8 +9,9 @@ from pathlib import Path
 
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import PgctlError
-from pgctl.setup import configuration, debian_entry, host, yaml_edit
-from pgctl.setup.steps import File
+from pgctl.setup.files import configuration, yaml_edit
+from pgctl.setup.system import debian_entry, host
+from pgctl.setup.system.steps import File
 
 log = logging.getLogger(__name__)
 

@@ -59,7 +59,7 @@ RESTRICTED = (
             "cli/demo/*",
             "dcs/kubernetes/exec_plugin.py",
             "primitives/offload.py",
-            "setup/host.py",
+            "setup/system/host.py",
             "setup/proxy/watcher.py",
         ),
         "a process needs a deadline and somebody who ends it; the fence outlives its agent, the demo starts whole agents, "
@@ -186,7 +186,9 @@ RESTRICTED = (
     Restricted(("kazoo",), ("dcs/zookeeper/*",), "a store's client library is used by its backend alone"),
     Restricted(("sqlite3",), ("dcs/sqlite/*",), "a store's client library is used by its backend alone"),
     Restricted(
-        ("cryptography",), ("setup/x509.py", "backup/cipher.py"), "it is large, and is loaded only to sign or to encrypt"
+        ("cryptography",),
+        ("setup/certificates/x509.py", "backup/cipher.py"),
+        "it is large, and is loaded only to sign or to encrypt",
     ),
     Restricted(("click",), ("cli/*", "*/cli/*"), "the agent does not need what the command line needs"),
     Restricted(("prettytable",), ("cli/output/formats.py",), "a formatter is imported when its format is asked for"),
@@ -274,7 +276,7 @@ PURE = (
 )
 
 HIDDEN_IMPORTS = {
-    "setup/ca.py": "an idle agent would keep `cryptography` in memory, which only admits a host or renews a certificate",
+    "setup/certificates/ca.py": "an idle agent would keep `cryptography` in memory, which it needs only to sign",
     "backup/cipher.py": "only a primary with backups needs `cryptography`",
     "agent/program.py": "a parser of options stays in memory, and an agent that runs was started without any",
     "primitives/linux.py": "the fence would keep ctypes in memory, which few Pythons need",

@@ -13,7 +13,7 @@ from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model.reports.dcs_servers import Health
 from pgctl.primitives.clock import SystemClock
-from pgctl.setup import etcd_members
+from pgctl.setup.etcd import etcd_members
 from tests.contract import services, services_consul, services_zookeeper
 from tests.contract.hanging_disk import hanging_disk
 from tests.contract.proxy import proxy

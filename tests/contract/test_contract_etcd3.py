@@ -21,7 +21,7 @@ from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.net import Http, Response
 from pgctl.primitives.units import Seconds
-from pgctl.setup.etcd_members import EtcdMembers
+from pgctl.setup.etcd.etcd_members import EtcdMembers
 from tests.contract import services
 from tests.contract.certificates import Authority
 from tests.contract.services import Etcd, settled, text, wait_for

@@ -12,9 +12,14 @@ from pgctl.config.layout import Layout
 from pgctl.config.machine import ThisMachine
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, StoreUnreachable
-from pgctl.setup import ca, configuration, etcd_members, host, next_host, plan
-from pgctl.setup.etcd_members import EtcdMembers
-from pgctl.setup.steps import Command, File
+from pgctl.setup.certificates import ca
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.etcd.etcd_members import EtcdMembers
+from pgctl.setup.files import configuration
+from pgctl.setup.membership import next_host
+from pgctl.setup.planning import plan
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import Command, File
 from tests.contract import services
 from tests.unit.setup.examples import MEMBER
 

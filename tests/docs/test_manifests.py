@@ -5,7 +5,7 @@ from pathlib import Path
 import yaml
 
 from pgctl.model.settings import settings_table
-from pgctl.setup import defaults
+from pgctl.setup.files import defaults
 
 ROOT = Path(__file__).parents[2]
 

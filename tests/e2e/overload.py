@@ -20,7 +20,7 @@ import psycopg2
 from psycopg2.extensions import connection as Connection
 
 from pgctl.model.settings.settings_table import NEW_CLUSTER
-from pgctl.setup.configuration import ETCD_SETTINGS, ETCD_TIMERS
+from pgctl.setup.files.configuration import ETCD_SETTINGS, ETCD_TIMERS
 from tests import isolation, process
 from tests.contract import services
 from tests.e2e.cluster import START, Cluster

@@ -19,8 +19,9 @@ from pgctl.cli.demo.plan import SUPERUSER
 from pgctl.cli.session import Login
 from pgctl.config.layout import Layout
 from pgctl.model.settings.proxy_setting import Proxy
-from pgctl.setup import ca, host
+from pgctl.setup.certificates import ca
 from pgctl.setup.proxy import programs
+from pgctl.setup.system import host
 from pgctl.upgrade.cli import proxies
 from tests.balancer import PGBOUNCER, needs_pgbouncer
 from tests.contract.services import free_ports

@@ -13,7 +13,8 @@ import pytest
 import yaml
 
 from pgctl.config.layout import Layout
-from pgctl.setup import ca, host
+from pgctl.setup.certificates import ca
+from pgctl.setup.system import host
 from tests.e2e.cluster import PATIENCE, PGCTL, Cluster
 from tests.e2e.editing import section
 from tests.e2e.passwords import accounts, break_sessions

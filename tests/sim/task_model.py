@@ -16,7 +16,7 @@ from pgctl.agent.workers import analyzer
 from pgctl.backup.agent import scheduler as backup_tasks
 from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.primitives.errors import ServerError
-from pgctl.setup import etcd_program
+from pgctl.setup.etcd import etcd_program
 from pgctl.upgrade.agent import on_server, own_restart
 from pgctl.upgrade.host_report import HostReport
 from tests.sim.local_server import nothing

@@ -15,7 +15,8 @@ from pgctl.model.features.backups import Ordinal
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, ServerError
-from pgctl.setup import admission, host, renewal
+from pgctl.setup.certificates import admission, renewal
+from pgctl.setup.system import host
 
 log = logging.getLogger(__name__)
 

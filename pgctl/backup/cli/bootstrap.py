@@ -24,7 +24,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, RequestRefused, TimeIsUp, explained
-from pgctl.setup import host
+from pgctl.setup.system import host
 
 _RESTORED_WITHIN = 7 * 86400.0
 _HOST_SPECIFIC_PARAMETERS = (

@@ -21,11 +21,12 @@ from pgctl.model.settings.config_owners import Change
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, PgctlError
-from pgctl.setup import configuration, host, yaml_edit
 from pgctl.setup.cli import hosts, proxies, proxy_host
 from pgctl.setup.cli.proxies import ProxyOptions
+from pgctl.setup.files import configuration, yaml_edit
 from pgctl.setup.proxy import access
-from pgctl.setup.steps import File, Generate, Step
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import File, Generate, Step
 
 _INITIAL_PARAMETERS_PATH = ("bootstrap", "dcs", "postgresql", "parameters")
 PROXY_ADVICE = (

@@ -54,12 +54,13 @@ from pgctl.primitives.errors import (
 )
 from pgctl.primitives.units import Wall, show_bytes
 from pgctl.rest import operations as core_operations
-from pgctl.setup import configuration, defaults, host, yaml_edit
 from pgctl.setup.cli import hosts
 from pgctl.setup.cli.origin import Origin
 from pgctl.setup.cli.proxies import ProxyOptions
-from pgctl.setup.configuration import Member
-from pgctl.setup.steps import Command, File, Step, systemctl
+from pgctl.setup.files import configuration, defaults, yaml_edit
+from pgctl.setup.files.configuration import Member
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import Command, File, Step, systemctl
 
 F = TypeVar("F", bound=Callable[..., Any])
 

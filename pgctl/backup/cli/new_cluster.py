@@ -7,9 +7,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.config import machine
 from pgctl.model.features import backups
 from pgctl.primitives.errors import PgctlError
-from pgctl.setup import host
 from pgctl.setup.cli.origin import Origin
-from pgctl.setup.configuration import Member
+from pgctl.setup.files.configuration import Member
+from pgctl.setup.system import host
 
 _ANSWER_WITHIN = 10.0
 

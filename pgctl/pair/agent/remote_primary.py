@@ -28,7 +28,7 @@ from pgctl.postgresql.sql import connection, roles
 from pgctl.postgresql.wal import waldump
 from pgctl.primitives.errors import RequestRefused, ServerError
 from pgctl.primitives.units import Seconds
-from pgctl.setup import renewal
+from pgctl.setup.certificates import renewal
 
 _CONNECT_WITHIN = 2.0
 _WORK_WITHIN = 10.0

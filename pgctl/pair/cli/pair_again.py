@@ -21,9 +21,11 @@ from pgctl.pair.operations import Admit
 from pgctl.pair.rules import reports
 from pgctl.primitives.errors import OutcomeUnknown, PeerError, RequestRefused
 from pgctl.rest import schema
-from pgctl.setup import ca, contact, host
-from pgctl.setup.admission import Request
+from pgctl.setup.certificates import ca
+from pgctl.setup.certificates.admission import Request
 from pgctl.setup.cli import first_host, hosts
+from pgctl.setup.membership import contact
+from pgctl.setup.system import host
 
 _STREAMS_WITHIN = 60.0
 """Seconds without a stream in which the standby leader must replay some WAL, as from the backup repository."""

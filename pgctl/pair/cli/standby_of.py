@@ -31,13 +31,16 @@ from pgctl.pair.rules import following
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PeerError, PgctlError, RequestRefused, UsageError
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, MemberClient
-from pgctl.setup import ca, configuration, contact, defaults, host, next_host, yaml_edit
-from pgctl.setup.admission import Request
+from pgctl.setup.certificates import ca
+from pgctl.setup.certificates.admission import Request
 from pgctl.setup.cli import hosts
 from pgctl.setup.cli.origin import Origin
-from pgctl.setup.configuration import Member
+from pgctl.setup.files import configuration, defaults, yaml_edit
+from pgctl.setup.files.configuration import Member
+from pgctl.setup.membership import contact, next_host
 from pgctl.setup.rotation import passwords
-from pgctl.setup.steps import File
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import File
 
 F = TypeVar("F", bound=Callable[..., Any])
 

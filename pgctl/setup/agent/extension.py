@@ -9,9 +9,10 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.primitives.units import Seconds
 from pgctl.rest.operation import Document, DryRun
-from pgctl.setup import etcd_members, etcd_program, operations
-from pgctl.setup.admission import Admission, Answer, Inquiry, Request
+from pgctl.setup import operations
 from pgctl.setup.agent import host_care, proxies, rotation
+from pgctl.setup.certificates.admission import Admission, Answer, Inquiry, Request
+from pgctl.setup.etcd import etcd_members, etcd_program
 
 
 def _tell_needs(services: SharedServices, command: Command[Inquiry]) -> Document:

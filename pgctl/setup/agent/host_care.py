@@ -16,9 +16,11 @@ from pgctl.ha.types.view import View
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Backoff, Seconds
-from pgctl.setup import admission, etcd_leader, renewal, repair
+from pgctl.setup import repair
 from pgctl.setup.agent import proxies
-from pgctl.setup.etcd_members import EtcdMembers
+from pgctl.setup.certificates import admission, renewal
+from pgctl.setup.etcd import etcd_leader
+from pgctl.setup.etcd.etcd_members import EtcdMembers
 from pgctl.setup.proxy import standing
 
 log = logging.getLogger(__name__)

@@ -19,7 +19,7 @@ from pgctl.model.stored.cluster import Cluster, Revision
 from pgctl.model.values import json_values
 from pgctl.primitives import net
 from pgctl.primitives.errors import PgctlError
-from pgctl.setup import admission, ca, renewal
+from pgctl.setup.certificates import admission, ca, renewal
 from pgctl.setup.operations import CheckProxies
 from pgctl.setup.proxy import heartbeat, standing
 from pgctl.setup.proxy import services as proxy_services

@@ -25,12 +25,15 @@ from pgctl.model.settings.proxy_setting import MEMBER_PORT, POOLER_PORT
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
-from pgctl.setup import admission, ca, etcd_program, host, operations, renewal
+from pgctl.setup import operations
+from pgctl.setup.certificates import admission, ca, renewal
+from pgctl.setup.etcd import etcd_program
 from pgctl.setup.operations import Rotate
 from pgctl.setup.proxy import programs
 from pgctl.setup.rotation import authority, passwords, presented, progress
 from pgctl.setup.rotation.presented import Listener
 from pgctl.setup.rotation.progress import Progress, Secret, Step
+from pgctl.setup.system import host
 
 log = logging.getLogger(__name__)
 

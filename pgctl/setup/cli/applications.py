@@ -11,8 +11,9 @@ from pgctl.cli.operations import settings_operations
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values, pg_syntax
 from pgctl.primitives.errors import OutcomeUnknown, UsageError
-from pgctl.setup import ca, defaults
+from pgctl.setup.certificates import ca
 from pgctl.setup.cli import hosts
+from pgctl.setup.files import defaults
 
 _ROLE_EXISTS = "select 1 from pg_roles where rolname = '{name}'"
 _DATABASE_EXISTS = "select 1 from pg_database where datname = '{name}'"

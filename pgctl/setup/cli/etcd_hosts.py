@@ -12,9 +12,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.model.reports.etcd_status import EtcdStatus, describe
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.setup import etcd_members
-from pgctl.setup.etcd_members import EtcdMember, EtcdMembers
-from pgctl.setup.outlet import Outlet
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.etcd.etcd_members import EtcdMember, EtcdMembers
+from pgctl.setup.system.outlet import Outlet
 
 _ANSWER_WITHIN = 2.0
 _LEAVE_WITHIN = Seconds(20.0)

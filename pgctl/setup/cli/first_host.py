@@ -20,10 +20,14 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError, UsageError
 from pgctl.primitives.spelling import did_you_mean
-from pgctl.setup import ca, configuration, defaults, host, plan, survey
+from pgctl.setup.certificates import ca
 from pgctl.setup.cli import hosts
-from pgctl.setup.configuration import Member
-from pgctl.setup.facts import Host, Needs, Obstacle, Server
+from pgctl.setup.files import configuration, defaults
+from pgctl.setup.files.configuration import Member
+from pgctl.setup.membership import survey
+from pgctl.setup.planning import plan
+from pgctl.setup.system import host
+from pgctl.setup.system.facts import Host, Needs, Obstacle, Server
 
 _SYNCHRONOUS = "A commit waits for one standby, if there is one, so that a failover loses none (--async turns that off)."
 _ASYNCHRONOUS = "Replication is asynchronous: a failover may lose the last commits."

@@ -30,10 +30,14 @@ from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError, Failure, PgctlError, RequestRefused, StoreUnreachable, TimeIsUp, UsageError
 from pgctl.primitives.escapes import escape_lines
 from pgctl.primitives.units import Seconds, show_count
-from pgctl.setup import admission, ca, configuration, etcd_members, host, obstacles
-from pgctl.setup.facts import Host, Obstacle
-from pgctl.setup.outlet import Outlet
-from pgctl.setup.steps import Call, Step, show
+from pgctl.setup.certificates import admission, ca
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.files import configuration
+from pgctl.setup.planning import obstacles
+from pgctl.setup.system import host
+from pgctl.setup.system.facts import Host, Obstacle
+from pgctl.setup.system.outlet import Outlet
+from pgctl.setup.system.steps import Call, Step, show
 
 T = TypeVar("T")
 

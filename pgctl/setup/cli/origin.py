@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from pgctl.setup.cli.proxies import ProxyOptions
-from pgctl.setup.configuration import Member
-from pgctl.setup.steps import Step
+from pgctl.setup.files.configuration import Member
+from pgctl.setup.system.steps import Step
 
 
 class Origin:

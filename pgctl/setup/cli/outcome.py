@@ -14,7 +14,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.units import show_list
 from pgctl.setup.cli import hosts, proxy_faults, proxy_members
-from pgctl.setup.configuration import Member
+from pgctl.setup.files.configuration import Member
 
 _WORKS_WITHIN = 30.0
 _ADDRESS_TAKEN_WITHIN = 5.0

@@ -18,11 +18,12 @@ from pgctl.model.settings.proxy_setting import HEALTH_PORT, POOLER_PORT, READ_PO
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable, UsageError
-from pgctl.setup import configuration, host
 from pgctl.setup.cli import hosts, proxy_host, proxy_members
-from pgctl.setup.outlet import THIS_HOST
+from pgctl.setup.files import configuration
 from pgctl.setup.proxy import programs, services, standing
-from pgctl.setup.steps import Command, Step, systemctl
+from pgctl.setup.system import host
+from pgctl.setup.system.outlet import THIS_HOST
+from pgctl.setup.system.steps import Command, Step, systemctl
 
 _START_FOLLOWER = systemctl("enable", "--now", services.FOLLOWER)
 _STOP_FOLLOWER = systemctl("stop", services.FOLLOWER)

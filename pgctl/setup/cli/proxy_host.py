@@ -28,10 +28,11 @@ from pgctl.model.values import addresses, json_values
 from pgctl.primitives import net
 from pgctl.primitives.errors import ConfigError, PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
-from pgctl.setup import configuration, host
 from pgctl.setup.cli import hosts
+from pgctl.setup.files import configuration
 from pgctl.setup.proxy import access, behaviours, heartbeat, programs, services, standing
 from pgctl.setup.proxy.programs import Program, ThisHost
+from pgctl.setup.system import host
 
 _POLL_INTERVAL = Seconds(5.0)
 """The longest wait in `follow`. It is also how soon a renewed certificate is noticed, and a failure is tried again."""

@@ -29,12 +29,16 @@ from pgctl.model.values import addresses, pg_syntax
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused, TimeIsUp
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall
-from pgctl.setup import ca, configuration, etcd_members, host, operations
+from pgctl.setup import operations
+from pgctl.setup.certificates import ca
 from pgctl.setup.cli import hosts
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.files import configuration
 from pgctl.setup.operations import Rotate
 from pgctl.setup.rotation import authority, passwords, presented, progress
 from pgctl.setup.rotation.presented import Listener
 from pgctl.setup.rotation.progress import Progress, Secret, Step
+from pgctl.setup.system import host
 
 _TIMEOUTS = {Step.REPORT: 45.0, Step.TAKE: 35.0, Step.SPREAD: 45.0, Step.USE: 45.0, Step.FINISH: 125.0}
 """The seconds that each step may take. REPORT may have to wait for a step that an interrupted run has left running."""

@@ -37,10 +37,10 @@ from pgctl.model.settings.proxy_setting import (
 )
 from pgctl.model.settings.settings_table import Consent, Settings
 from pgctl.model.values import addresses
-from pgctl.setup.configuration import REST_PORT
+from pgctl.setup.files.configuration import REST_PORT
 from pgctl.setup.proxy import access
 from pgctl.setup.proxy.places import DIRECTORY, SOCKETS, WAKE_PORT
-from pgctl.setup.steps import File
+from pgctl.setup.system.steps import File
 
 _HEADING = "# Written by pgctl-proxy.service from the cluster's setting `proxy`. Changes here are lost.\n"
 

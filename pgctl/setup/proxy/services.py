@@ -17,12 +17,14 @@ from pgctl.config.layout import Layout
 from pgctl.model.settings.proxy_setting import WRITE_PORT, Proxy
 from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Wall
-from pgctl.setup import ca, host, obstacles, renewal
-from pgctl.setup.facts import Obstacle, ProxyHost
+from pgctl.setup.certificates import ca, renewal
+from pgctl.setup.planning import obstacles
 from pgctl.setup.proxy import behaviours, programs, standing
 from pgctl.setup.proxy.places import DIRECTORY
 from pgctl.setup.proxy.programs import KEEPALIVED, PGBOUNCER, Program, ThisHost
-from pgctl.setup.steps import Command, File, Step, systemctl
+from pgctl.setup.system import host
+from pgctl.setup.system.facts import Obstacle, ProxyHost
+from pgctl.setup.system.steps import Command, File, Step, systemctl
 
 FOLLOWER = "pgctl-proxy"
 """The unit that calls `apply` whenever the settings change."""

@@ -11,9 +11,9 @@ from typing import NamedTuple
 from pgctl.config.layout import Layout
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.primitives.errors import PgctlError
-from pgctl.setup import host
 from pgctl.setup.proxy.places import BEHAVIOURS, DIRECTORY
-from pgctl.setup.steps import File
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import File
 
 _APPLIED = f"{DIRECTORY}/.applied"
 

@@ -19,10 +19,11 @@ from pgctl.config.layout import Layout
 from pgctl.primitives.errors import RequestRefused
 from pgctl.primitives.units import Wall
 from pgctl.rest import certificates
-from pgctl.setup import ca, host, renewal
+from pgctl.setup.certificates import ca, renewal
 from pgctl.setup.rotation import progress
 from pgctl.setup.rotation.progress import Progress
-from pgctl.setup.steps import File
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import File
 
 _CA_CHANGED = "ca\n"
 """The content of the file `etcd.changed` while the running etcd still trusts the old CA."""

@@ -8,7 +8,8 @@ from typing import NamedTuple
 
 from pgctl.config import secret_files
 from pgctl.model.values import json_values
-from pgctl.setup import ca, yaml_edit
+from pgctl.setup.certificates import ca
+from pgctl.setup.files import yaml_edit
 from pgctl.setup.rotation.progress import Progress
 
 Passwords = Mapping[str, str]

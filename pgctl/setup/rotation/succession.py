@@ -20,7 +20,7 @@ from datetime import UTC, datetime, timedelta
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import Wall
 from pgctl.rest import certificates
-from pgctl.setup import ca, x509
+from pgctl.setup.certificates import ca, x509
 
 _MIN_VALIDITY = timedelta(days=30)
 """A new CA must be valid for this long. With less, `doctor` would ask for the next rotation at once."""

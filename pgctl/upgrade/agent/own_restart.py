@@ -19,7 +19,7 @@ from pgctl.config import units
 from pgctl.model.overview.agent_advice import AGENT
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.rest.operation import DryRun
-from pgctl.setup import host
+from pgctl.setup.system import host
 from pgctl.upgrade.outdated import AgentRelease
 
 

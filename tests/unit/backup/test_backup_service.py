@@ -12,7 +12,7 @@ from pgctl.backup.service import Service
 from pgctl.config.layout import Layout
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.primitives.errors import PgctlError
-from pgctl.setup import configuration, defaults
+from pgctl.setup.files import configuration, defaults
 from pgctl.setup.proxy import access
 
 GB = 1024**3

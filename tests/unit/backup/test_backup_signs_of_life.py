@@ -15,7 +15,8 @@ from pgctl.backup.signs_of_life import ArchiveWatch
 from pgctl.config.layout import Layout
 from pgctl.model.settings.pair_setting import Address
 from pgctl.primitives.clock import SystemClock
-from pgctl.setup import ca, host
+from pgctl.setup.certificates import ca
+from pgctl.setup.system import host
 from tests.unit.backup.fake_archive import FakeArchive, segment
 from tests.unit.dcs.manual_clock import ManualClock
 

@@ -17,7 +17,7 @@ from pgctl.model.settings import postgresql_section, settings_document
 from pgctl.postgresql import pg_options
 from pgctl.postgresql.config import parameters
 from pgctl.primitives.errors import UsageError
-from pgctl.setup import placement
+from pgctl.setup.files import placement
 
 MONDAY_NOON = datetime(2030, 1, 7, 12, tzinfo=UTC)
 

@@ -176,7 +176,7 @@ def test_setup_is_root_only_for_the_steps_that_need_it(place):
     code = f"""
 from pgctl.config import privileges
 from pgctl.config import layout
-from pgctl.setup import host, steps
+from pgctl.setup.system import host, steps
 privileges.enable_protection()
 privileges.act_as("nobody", "{place}/etc", keep_root=True)
 def uid(name, root):

@@ -9,7 +9,8 @@ import pytest
 
 import pgctl
 from pgctl.config.layout import Layout
-from pgctl.setup import ca, host
+from pgctl.setup.certificates import ca
+from pgctl.setup.system import host
 
 AS_AN_AGENT = """
 import pathlib, sys, time
@@ -17,7 +18,7 @@ from pgctl.agent import program
 from pgctl.backup import service
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import PgctlError
-from pgctl.setup import ca, renewal
+from pgctl.setup.certificates import ca, renewal
 from pgctl.setup.rotation import authority
 
 program.run = lambda *_: 0

@@ -2,10 +2,10 @@
 
 from pgctl.config.layout import Layout
 from pgctl.model.settings.proxy_setting import Proxy
-from pgctl.setup import configuration, defaults
-from pgctl.setup.configuration import Member
-from pgctl.setup.facts import Directory, Host, Needs, debian_server
+from pgctl.setup.files import configuration, defaults
+from pgctl.setup.files.configuration import Member
 from pgctl.setup.proxy.programs import ThisHost
+from pgctl.setup.system.facts import Directory, Host, Needs, debian_server
 
 THREE = Proxy({"db1": "192.0.2.1", "db2": "192.0.2.2", "db3": "192.0.2.3"}, "192.0.2.50", pooler=True)
 SITE = ThisHost("db2", "192.0.2.2/24", "eth0", True, 5432, ("postgres", 'se"cret'), defaults.rules())

@@ -6,9 +6,11 @@ from pgctl.config.reader import Reader
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.units import Wall
-from pgctl.setup import admission, ca, configuration, host
-from pgctl.setup.admission import Admission
-from pgctl.setup.steps import File
+from pgctl.setup.certificates import admission, ca
+from pgctl.setup.certificates.admission import Admission
+from pgctl.setup.files import configuration
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import File
 from tests.inproc import InprocStore, SharedStore
 from tests.unit.setup.examples import MEMBER
 

@@ -11,8 +11,11 @@ from pgctl.model.stored import join_tokens
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
 from pgctl.rest import certificates
-from pgctl.setup import admission, ca, configuration, host, operations, renewal
-from pgctl.setup.steps import File
+from pgctl.setup import operations
+from pgctl.setup.certificates import admission, ca, renewal
+from pgctl.setup.files import configuration
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import File
 from tests.unit.setup.examples import MEMBER
 from tests.unit.setup.first_host import SECRET, FirstHost
 

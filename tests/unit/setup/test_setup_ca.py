@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.layout import Layout
-from pgctl.setup import ca, host
+from pgctl.setup.certificates import ca
+from pgctl.setup.system import host
 
 P256 = "-newkey ec -pkeyopt ec_paramgen_curve:P-256"
 EXTENSIONS = """\

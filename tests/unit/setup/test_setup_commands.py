@@ -14,12 +14,15 @@ import pytest
 from pgctl.config import privileges
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import OutcomeUnknown, RequestRefused, StoreUnreachable
-from pgctl.setup import ca, configuration, etcd_members, host, servers
+from pgctl.setup.certificates import ca
 from pgctl.setup.cli import hosts, rotation
 from pgctl.setup.cli.commands import leave, rotate
-from pgctl.setup.etcd_members import EtcdMembers
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.etcd.etcd_members import EtcdMembers
+from pgctl.setup.files import configuration
 from pgctl.setup.proxy import standing
-from pgctl.setup.steps import Call, Command, show
+from pgctl.setup.system import host, servers
+from pgctl.setup.system.steps import Call, Command, show
 from tests.unit.cli import troubles
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
 from tests.unit.cli.troubles import Script, run_command

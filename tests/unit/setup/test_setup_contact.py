@@ -9,7 +9,9 @@ import pytest
 
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import PeerError
-from pgctl.setup import ca, contact, host
+from pgctl.setup.certificates import ca
+from pgctl.setup.membership import contact
+from pgctl.setup.system import host
 
 
 def test_a_firewall_before_postgresql_is_named_and_a_server_that_is_down_is_not():

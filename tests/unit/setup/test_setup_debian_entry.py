@@ -9,7 +9,8 @@ import pytest
 from pgctl.config.layout import Layout
 from pgctl.postgresql.config import config_text, own_file
 from pgctl.primitives.errors import ServerError
-from pgctl.setup import debian_entry, repair
+from pgctl.setup import repair
+from pgctl.setup.system import debian_entry
 
 RELEASED = Path(__file__).with_name("released") / "format-3"
 

@@ -8,8 +8,9 @@ from pgctl.config.sections import WatchdogSection
 from pgctl.model.settings import memory_limits, settings_document
 from pgctl.postgresql.config import hba
 from pgctl.postgresql.config.hba import ConnectionAttempt
-from pgctl.setup import defaults, plan
-from pgctl.setup.facts import LOG_DIR, Adoptee
+from pgctl.setup.files import defaults
+from pgctl.setup.planning import plan
+from pgctl.setup.system.facts import LOG_DIR, Adoptee
 from tests.unit.setup.examples import HOST, MAIN, MEMBER, text
 
 GB = 1024**3

@@ -8,7 +8,7 @@ from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.model.stored.drains import Drain
 from pgctl.model.stored.sync import SyncState
-from pgctl.setup import etcd_leader
+from pgctl.setup.etcd import etcd_leader
 
 CLUSTER = Cluster(
     "prod",

@@ -9,7 +9,7 @@ from itertools import chain, repeat
 import pytest
 
 from pgctl.primitives.clock import SystemClock
-from pgctl.setup import etcd_members
+from pgctl.setup.etcd import etcd_members
 
 
 @contextmanager

@@ -9,7 +9,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from pgctl.model.reports.etcd_status import EtcdStatus
-from pgctl.setup import etcd_program, obstacles
+from pgctl.setup.etcd import etcd_program
+from pgctl.setup.planning import obstacles
 from tests.unit.setup.first_host import FirstHost
 
 

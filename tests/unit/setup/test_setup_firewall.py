@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.setup import firewall
+from pgctl.setup.system import firewall
 
 ZONES = """\
 public

@@ -6,10 +6,10 @@ import pytest
 
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import UsageError
-from pgctl.setup import obstacles, plan
 from pgctl.setup.cli import first_host
-from pgctl.setup.configuration import Member
-from pgctl.setup.facts import Host, Server
+from pgctl.setup.files.configuration import Member
+from pgctl.setup.planning import obstacles, plan
+from pgctl.setup.system.facts import Host, Server
 
 MEMBER = Member("prod", "db1", "192.0.2.1", 5432, "/data", "/bin")
 ADOPTED = MEMBER._replace(superuser=plan.SUPERUSER_OF_ADOPTED)

@@ -7,8 +7,8 @@ import pytest
 
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import PgctlError
-from pgctl.setup.host import Worker
-from pgctl.setup.steps import File, Generate, SaveCopy
+from pgctl.setup.system.host import Worker
+from pgctl.setup.system.steps import File, Generate, SaveCopy
 
 STEPS = {
     "a file": lambda path: File(path, "new\n"),

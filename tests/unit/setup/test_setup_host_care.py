@@ -5,9 +5,11 @@ from types import SimpleNamespace
 import pytest
 
 from pgctl.model.reports.etcd_status import EtcdStatus
-from pgctl.setup import admission, etcd_members, host
 from pgctl.setup.agent import host_care
 from pgctl.setup.agent.host_care import HostCare
+from pgctl.setup.certificates import admission
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.system import host
 from tests.unit.agent.fakes import FakeClock, SteppedTasks, shared_services
 from tests.unit.setup.first_host import FirstHost
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.setup import installation
-from pgctl.setup.steps import Command, File, SaveCopy, systemctl
+from pgctl.setup.system.steps import Command, File, SaveCopy, systemctl
 from tests.checks.source import ROOT
 
 UNITS = "/usr/local/lib/systemd/system"

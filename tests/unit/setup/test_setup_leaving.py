@@ -9,10 +9,11 @@ import pytest
 from pgctl.config.layout import Layout
 from pgctl.model.features.backups import BackupState, RepositoryState
 from pgctl.postgresql.config import config_text, own_file
-from pgctl.setup import facts, host, leaving
 from pgctl.setup.cli.commands import leave
-from pgctl.setup.facts import Server
-from pgctl.setup.steps import File
+from pgctl.setup.membership import leaving
+from pgctl.setup.system import facts, host
+from pgctl.setup.system.facts import Server
+from pgctl.setup.system.steps import File
 from tests.unit.agent import site
 
 

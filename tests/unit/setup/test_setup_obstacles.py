@@ -7,9 +7,10 @@ import pytest
 
 from pgctl.config.distribution import Family, System
 from pgctl.model.settings.proxy_setting import Proxy
-from pgctl.setup import obstacles, survey
-from pgctl.setup.facts import LOG_DIR, PROXY_SELINUX_DOMAINS, Adoptee, Directory, Needs, Obstacle, ProxyHost, Server
-from pgctl.setup.firewall import Firewall
+from pgctl.setup.membership import survey
+from pgctl.setup.planning import obstacles
+from pgctl.setup.system.facts import LOG_DIR, PROXY_SELINUX_DOMAINS, Adoptee, Directory, Needs, Obstacle, ProxyHost, Server
+from pgctl.setup.system.firewall import Firewall
 from tests.unit.setup.examples import DATA, HOST, LAYOUT, MAIN, NEEDS
 
 WITH_SERVER = Directory(DATA, exists=True, is_empty=False, has_server=True, identifier="7000000000000000001")

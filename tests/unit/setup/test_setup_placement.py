@@ -5,7 +5,7 @@ import pytest
 from pgctl.config import local
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import UsageError
-from pgctl.setup import configuration, placement, yaml_edit
+from pgctl.setup.files import configuration, placement, yaml_edit
 
 FIRST = configuration.agent_file(
     configuration.Member("prod", "db1", "192.0.2.1", 5432, "/var/lib/postgresql/data", "/usr/bin"), Layout(), lambda: "x"

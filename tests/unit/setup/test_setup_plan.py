@@ -7,9 +7,11 @@ import yaml
 
 from pgctl.config import check, dcs_url
 from pgctl.primitives.errors import ConfigError
-from pgctl.setup import configuration, plan, steps
-from pgctl.setup.facts import Adoptee, Directory
-from pgctl.setup.steps import Command, File, SaveCopy
+from pgctl.setup.files import configuration
+from pgctl.setup.planning import plan
+from pgctl.setup.system import steps
+from pgctl.setup.system.facts import Adoptee, Directory
+from pgctl.setup.system.steps import Command, File, SaveCopy
 from tests.unit.setup.examples import HOST, LAYOUT, MAIN, MEMBER, NEEDS, text
 
 WAIT = steps.Call("wait", lambda: None)

@@ -11,9 +11,10 @@ from pgctl.model.settings.pair_setting import Pair
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.settings.settings_table import Settings
 from pgctl.primitives.units import Wall
-from pgctl.setup import ca, host
+from pgctl.setup.certificates import ca
 from pgctl.setup.proxy import access, programs, services
-from pgctl.setup.steps import File
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import File
 from tests.balancer import HAPROXY, needs_haproxy
 from tests.unit.setup.examples import SITE, THREE
 

@@ -7,9 +7,10 @@ import yaml
 
 from pgctl.config import check, load
 from pgctl.config.layout import Layout
-from pgctl.setup import configuration, plan
 from pgctl.setup.cli import first_host
-from pgctl.setup.configuration import Member
+from pgctl.setup.files import configuration
+from pgctl.setup.files.configuration import Member
+from pgctl.setup.planning import plan
 
 RELEASES = pytest.mark.parametrize("files", [Path(__file__).with_name("released") / "format-3"], ids=lambda path: path.name)
 

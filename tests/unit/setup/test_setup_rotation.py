@@ -11,10 +11,12 @@ import pytest
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.rest import certificates
-from pgctl.setup import ca, configuration, host, renewal, yaml_edit
-from pgctl.setup.configuration import Member
+from pgctl.setup.certificates import ca, renewal
+from pgctl.setup.files import configuration, yaml_edit
+from pgctl.setup.files.configuration import Member
 from pgctl.setup.rotation import authority, passwords, progress, succession
 from pgctl.setup.rotation.progress import Progress
+from pgctl.setup.system import host
 
 IS_CA = "basicConstraints=critical,CA:TRUE{}\nkeyUsage=critical,keyCertSign\n"
 EC = "ec -pkeyopt ec_paramgen_curve:P-256"

@@ -10,7 +10,8 @@ from pgctl.agent.shared.services import OwnConfiguration
 from pgctl.config import build
 from pgctl.config.reader import Reader
 from pgctl.primitives.errors import RequestRefused
-from pgctl.setup import host, yaml_edit
+from pgctl.setup.files import yaml_edit
+from pgctl.setup.system import host
 from tests.unit.agent import all_handlers
 from tests.unit.setup.first_host import FirstHost
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from pgctl.setup import servers
-from pgctl.setup.facts import Server
+from pgctl.setup.system import servers
+from pgctl.setup.system.facts import Server
 
 
 def unit(command, **more):

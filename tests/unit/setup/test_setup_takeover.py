@@ -18,10 +18,11 @@ from pgctl.config.layout import Layout
 from pgctl.config.sections import RestSection
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.primitives.clock import SystemClock
-from pgctl.setup import ca, host
+from pgctl.setup.certificates import ca
 from pgctl.setup.proxy import programs, takeover
 from pgctl.setup.proxy.refusal import REFUSE_AFTER, Refusal
 from pgctl.setup.proxy.takeover import CheckResults, Server, Takeover
+from pgctl.setup.system import host
 from tests.balancer import HAPROXY, needs_haproxy
 from tests.contract.services import free_ports
 from tests.unit.agent import snapshots

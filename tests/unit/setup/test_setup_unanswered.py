@@ -6,9 +6,9 @@ import pytest
 
 from pgctl.cli.operations import member_operations
 from pgctl.primitives.errors import RequestRefused, StoreUnreachable
-from pgctl.setup import etcd_members
 from pgctl.setup.cli import etcd_hosts
 from pgctl.setup.cli.commands import leave
+from pgctl.setup.etcd import etcd_members
 from tests.unit.verdict import readings
 
 

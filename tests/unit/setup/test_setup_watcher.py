@@ -13,9 +13,9 @@ from pgctl.config.layout import Layout
 from pgctl.dcs import keys
 from pgctl.model.settings.settings_table import Settings
 from pgctl.primitives.errors import PgctlError
-from pgctl.setup import configuration, yaml_edit
 from pgctl.setup.agent import proxies
 from pgctl.setup.cli import hosts, proxy_host
+from pgctl.setup.files import configuration, yaml_edit
 from pgctl.setup.proxy import heartbeat, standing, watcher
 from pgctl.setup.proxy.watcher import FollowerStarter
 

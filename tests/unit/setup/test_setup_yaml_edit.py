@@ -5,7 +5,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pgctl.setup import yaml_edit
+from pgctl.setup.files import yaml_edit
 
 TEXT = "# Größe\na:  # why\n  b: [x]  # kept\n  c:\n    - 1\n    - 2\n\n# About d.\nd: {e: 1}\n"
 

@@ -25,24 +25,16 @@ from pgctl.model.settings import memory_limits
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, ExitCode, PeerError, StoreUnreachable, UsageError
-from pgctl.setup import (
-    admission,
-    ca,
-    configuration,
-    contact,
-    etcd_members,
-    etcd_program,
-    next_host,
-    obstacles,
-    placement,
-    plan,
-    survey,
-)
+from pgctl.setup.certificates import admission, ca
 from pgctl.setup.cli import first_host, hosts, outcome, proxies
-from pgctl.setup.facts import Host, Needs, Obstacle
-from pgctl.setup.next_host import Newcomer
-from pgctl.setup.placement import Placement
-from pgctl.setup.steps import Call, File, Step
+from pgctl.setup.etcd import etcd_members, etcd_program
+from pgctl.setup.files import configuration, placement
+from pgctl.setup.files.placement import Placement
+from pgctl.setup.membership import contact, next_host, survey
+from pgctl.setup.membership.next_host import Newcomer
+from pgctl.setup.planning import obstacles, plan
+from pgctl.setup.system.facts import Host, Needs, Obstacle
+from pgctl.setup.system.steps import Call, File, Step
 
 
 class _Findings(NamedTuple):

@@ -38,13 +38,16 @@ from pgctl.primitives.errors import (
     explained,
 )
 from pgctl.primitives.units import Seconds
-from pgctl.setup import configuration, etcd_members, facts, host, leaving, servers, survey
 from pgctl.setup.cli import first_host, hosts, outcome, proxies
-from pgctl.setup.configuration import Member
-from pgctl.setup.etcd_members import EtcdMembers
-from pgctl.setup.facts import Server
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.etcd.etcd_members import EtcdMembers
+from pgctl.setup.files import configuration
+from pgctl.setup.files.configuration import Member
+from pgctl.setup.membership import leaving, survey
 from pgctl.setup.proxy import services, standing
-from pgctl.setup.steps import Call, Command, File, Step
+from pgctl.setup.system import facts, host, servers
+from pgctl.setup.system.facts import Server
+from pgctl.setup.system.steps import Call, Command, File, Step
 
 _LEAVE_ETCD_WITHIN = Seconds(30.0)
 _READY_WITHIN = 60.0

@@ -12,10 +12,10 @@ from pgctl.config import privileges
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ConfigError
-from pgctl.setup import configuration
 from pgctl.setup.cli import hosts, proxies, proxy_host
+from pgctl.setup.files import configuration
 from pgctl.setup.proxy import services, standing, watcher
-from pgctl.setup.steps import File
+from pgctl.setup.system.steps import File
 
 
 @options.command("proxy", formatted=False)

@@ -30,10 +30,12 @@ from pgctl.primitives.errors import (
     TimeIsUp,
 )
 from pgctl.primitives.units import Seconds
-from pgctl.setup import configuration, host, plan
 from pgctl.setup.cli import hosts, outcome
-from pgctl.setup.etcd_members import EtcdMembers
-from pgctl.setup.steps import Call, Step
+from pgctl.setup.etcd.etcd_members import EtcdMembers
+from pgctl.setup.files import configuration
+from pgctl.setup.planning import plan
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import Call, Step
 
 _PRIMARY_WITHIN = 180.0
 _FAILOVER_INTERVAL = Seconds(1.0)

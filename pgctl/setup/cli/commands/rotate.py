@@ -16,14 +16,18 @@ from pgctl.cli.operations.consent import Proposal
 from pgctl.model.overview.announcement import Announcement
 from pgctl.primitives.errors import ConfigError, ExitCode, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
-from pgctl.setup import ca, configuration, contact, etcd_members, host, next_host, x509
-from pgctl.setup.admission import Request
+from pgctl.setup.certificates import ca, x509
+from pgctl.setup.certificates.admission import Request
 from pgctl.setup.cli import hosts, outcome, rotation
 from pgctl.setup.cli.hosts import LAYOUT
 from pgctl.setup.cli.rotation import Rotation
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.files import configuration
+from pgctl.setup.membership import contact, next_host
 from pgctl.setup.rotation import authority, passwords, succession
 from pgctl.setup.rotation.progress import Secret
-from pgctl.setup.steps import File, Step, systemctl
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import File, Step, systemctl
 
 _MAX_FILE_BYTES = 64 * 1024
 _MANUAL_STEPS_HINT = "docs/how-to/secrets.md has the steps for other clusters."

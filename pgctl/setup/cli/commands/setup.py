@@ -26,13 +26,15 @@ from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ConfigError, ExitCode
-from pgctl.setup import configuration, defaults, obstacles, placement, plan, survey
 from pgctl.setup.cli import applications, first_host, hosts, outcome, proxies
 from pgctl.setup.cli.origin import Origin
-from pgctl.setup.configuration import Member
-from pgctl.setup.facts import Host, Needs, Obstacle
-from pgctl.setup.placement import Placement
-from pgctl.setup.steps import Call, Step
+from pgctl.setup.files import configuration, defaults, placement
+from pgctl.setup.files.configuration import Member
+from pgctl.setup.files.placement import Placement
+from pgctl.setup.membership import survey
+from pgctl.setup.planning import obstacles, plan
+from pgctl.setup.system.facts import Host, Needs, Obstacle
+from pgctl.setup.system.steps import Call, Step
 
 _MORE_HOSTS = 2
 """The number of hosts that are invited to join. Together with the first one they are three, so any one may fail."""

@@ -13,9 +13,11 @@ from pgctl.cli.changes.outbox import Outbox
 from pgctl.config.layout import Layout
 from pgctl.dcs.store import Applied
 from pgctl.primitives.errors import ConfigError
-from pgctl.setup import ca, configuration, defaults, host
+from pgctl.setup.certificates import ca
 from pgctl.setup.cli import hosts, proxies
 from pgctl.setup.cli.proxies import ProxyOptions
+from pgctl.setup.files import configuration, defaults
+from pgctl.setup.system import host
 
 SETTINGS = {
     "notify": {"url": "https://hook/a"},

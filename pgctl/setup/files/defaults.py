@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 
 from pgctl.model.settings import managed_parameters
 from pgctl.primitives.units import parse_bool
-from pgctl.setup.facts import LOG_DIR, Host
+from pgctl.setup.system.facts import LOG_DIR, Host
 
 _MB = 1024**2
 _GB = 1024**3

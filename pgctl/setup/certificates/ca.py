@@ -21,7 +21,7 @@ from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.offload import offloaded
 from pgctl.primitives.units import Wall
 from pgctl.rest import certificates
-from pgctl.setup.steps import Generate, Step
+from pgctl.setup.system.steps import Generate, Step
 
 CA_DAYS = 36500
 """The days for which the CA is valid. It is meant to outlive the cluster."""
@@ -44,7 +44,7 @@ def create(layout: Layout) -> Step:
     """Returns the step that creates the CA."""
 
     def make(now: Wall) -> tuple[str, str]:
-        from pgctl.setup import x509
+        from pgctl.setup.certificates import x509
 
         return x509.new_ca(now, CA_DAYS)
 
@@ -59,7 +59,7 @@ def request_certificate(layout: Layout, name: str) -> Step:
 
 def new_request(name: str) -> tuple[str, str]:
     """Returns a new key, and a certificate request for it."""
-    from pgctl.setup import x509
+    from pgctl.setup.certificates import x509
 
     return x509.new_request(name)
 
@@ -82,7 +82,7 @@ def sign(
     that connects from an address that its certificate lacks. A witness has no agent to renew its certificate, so that is
     valid for as many days as a CA's.
     """
-    from pgctl.setup import x509
+    from pgctl.setup.certificates import x509
 
     days = CA_DAYS if witness else _HOST_DAYS
     ca_chain = chain(ca_certificate, ca_key)
@@ -98,7 +98,7 @@ def chain(ca_certificate: str, ca_key: str) -> tuple[str, ...]:
     The arguments are the texts of `ca.crt` and `ca.key`. If `ca.key` has no chain, the result is the one certificate in
     `ca.crt` that belongs to the key.
     """
-    from pgctl.setup import x509
+    from pgctl.setup.certificates import x509
 
     certificates_of_key = [trusted for trusted in certificates.split(ca_certificate) if x509.has_key(trusted, ca_key)]
     if stored_chain := certificates.split(ca_key):
@@ -111,7 +111,7 @@ def chain(ca_certificate: str, ca_key: str) -> tuple[str, ...]:
 @offloaded
 def request_for(key: str, name: str) -> str:
     """Returns a certificate request for the key that a host already has. Raises PgctlError."""
-    from pgctl.setup import x509
+    from pgctl.setup.certificates import x509
 
     return x509.request_for(key, name)
 
@@ -123,7 +123,7 @@ def mark(certificate: str) -> str:
 
     The CA's certificate has the same mark when another CA has cross-signed it. Raises PgctlError.
     """
-    from pgctl.setup import x509
+    from pgctl.setup.certificates import x509
 
     return digest(x509.identity(certificate))
 
@@ -131,7 +131,7 @@ def mark(certificate: str) -> str:
 @lru_cache(maxsize=_CACHE_SIZE)
 @offloaded
 def is_issued_by(certificate: str, issuer: str) -> bool:
-    from pgctl.setup import x509
+    from pgctl.setup.certificates import x509
 
     return x509.is_issued_by(certificate, issuer)
 
@@ -154,7 +154,7 @@ def certify(layout: Layout, name: str, address: str, also: Sequence[str] = ()) -
 @offloaded
 def names_in(certificate: str) -> tuple[str, ...]:
     """Returns the names and addresses for which a certificate is valid."""
-    from pgctl.setup import x509
+    from pgctl.setup.certificates import x509
 
     return x509.names_in(certificate)
 

@@ -11,8 +11,8 @@ from pgctl.config.sections import StoreSection
 from pgctl.model.settings import settings_table
 from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError
-from pgctl.setup import defaults, placement, yaml_edit
-from pgctl.setup.yaml_edit import inline
+from pgctl.setup.files import defaults, placement, yaml_edit
+from pgctl.setup.files.yaml_edit import inline
 
 Section = Mapping[str, Any]
 

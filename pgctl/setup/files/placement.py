@@ -12,7 +12,7 @@ from pgctl.model.members.member import Tags, empty_mapping
 from pgctl.primitives import spelling
 from pgctl.primitives.errors import UsageError
 from pgctl.primitives.units import parse_bool, parse_duration, parse_int
-from pgctl.setup import yaml_edit
+from pgctl.setup.files import yaml_edit
 
 _DELAY_PATH = ("postgresql", "recovery_conf", "recovery_min_apply_delay")
 _HOST_SPECIFIC_PATHS = (("site",), ("tags",), _DELAY_PATH, ("postgresql", "parameters", "recovery_min_apply_delay"))

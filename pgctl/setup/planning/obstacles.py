@@ -18,9 +18,9 @@ from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.settings import memory_limits
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.primitives.units import show_bytes, show_list
-from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
-from pgctl.setup.facts import Adoptee, Directory, Host, Needs, Obstacle, ProxyHost, Server
-from pgctl.setup.steps import RETIRED_SUFFIX
+from pgctl.setup.files.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
+from pgctl.setup.system.facts import Adoptee, Directory, Host, Needs, Obstacle, ProxyHost, Server
+from pgctl.setup.system.steps import RETIRED_SUFFIX
 
 OLDEST_VERSIONS = {"postgresql": "13", "etcd": "3.4", "haproxy": "2.6", "pgbouncer": "1.18"}
 """The oldest versions of docs/reference/versions.md."""

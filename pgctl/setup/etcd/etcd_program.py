@@ -18,7 +18,10 @@ from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.setup import admission, etcd_members, host, obstacles
+from pgctl.setup.certificates import admission
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.planning import obstacles
+from pgctl.setup.system import host
 
 _REQUEST_TIMEOUT = Seconds(3.0)
 _START_TIMEOUT = 60.0

@@ -15,10 +15,14 @@ from pgctl.config import distribution, machine, privileges
 from pgctl.config.layout import Layout
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError
-from pgctl.setup import configuration, etcd_members, firewall, host, installation, obstacles, servers
-from pgctl.setup.facts import LOG_DIR, PROXY_SELINUX_DOMAINS, Directory, Host, Needs, Obstacle
-from pgctl.setup.firewall import Firewall
+from pgctl.setup import installation
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.files import configuration
+from pgctl.setup.planning import obstacles
 from pgctl.setup.proxy import services
+from pgctl.setup.system import firewall, host, servers
+from pgctl.setup.system.facts import LOG_DIR, PROXY_SELINUX_DOMAINS, Directory, Host, Needs, Obstacle
+from pgctl.setup.system.firewall import Firewall
 
 
 def read(layout: Layout, clock: Clock, etcd: str = "") -> Host:

@@ -12,10 +12,12 @@ from collections.abc import Iterator
 
 from pgctl.config.layout import Layout
 from pgctl.model.values import pg_syntax
-from pgctl.setup import ca, configuration, defaults, obstacles
-from pgctl.setup.configuration import Member
-from pgctl.setup.facts import LOG_DIR, Adoptee, Host, Needs, Server
-from pgctl.setup.steps import Command, File, SaveCopy, Step, systemctl
+from pgctl.setup.certificates import ca
+from pgctl.setup.files import configuration, defaults
+from pgctl.setup.files.configuration import Member
+from pgctl.setup.planning import obstacles
+from pgctl.setup.system.facts import LOG_DIR, Adoptee, Host, Needs, Server
+from pgctl.setup.system.steps import Command, File, SaveCopy, Step, systemctl
 
 START_ETCD = systemctl("enable", "--now", "pgctl-etcd")
 STOP_ETCD = systemctl("stop", "pgctl-etcd")

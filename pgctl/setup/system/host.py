@@ -16,8 +16,8 @@ from pgctl.config.layout import Layout
 from pgctl.primitives import quoting
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, explained
-from pgctl.setup.outlet import THIS_HOST, UNRECORDED, Outlet
-from pgctl.setup.steps import Call, Command, File, Generate, SaveCopy, Step
+from pgctl.setup.system.outlet import THIS_HOST, UNRECORDED, Outlet
+from pgctl.setup.system.steps import Call, Command, File, Generate, SaveCopy, Step
 
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where systemd looks for programs. Red Hat's sudo leaves /usr/local out."""

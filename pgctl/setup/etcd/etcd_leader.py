@@ -13,8 +13,8 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.setup import etcd_members
-from pgctl.setup.etcd_members import EtcdMembers
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.etcd.etcd_members import EtcdMembers
 
 log = logging.getLogger(__name__)
 

@@ -15,13 +15,18 @@ from pgctl.model.values import addresses
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Seconds
-from pgctl.setup import ca, configuration, contact, etcd_members, host, plan, yaml_edit
-from pgctl.setup.admission import Request, write_etcd_hosts
-from pgctl.setup.etcd_members import EtcdMember, EtcdMembers
-from pgctl.setup.facts import Host
-from pgctl.setup.host import Worker
-from pgctl.setup.outlet import THIS_HOST, UNRECORDED, Outlet
-from pgctl.setup.steps import Command, File, Step
+from pgctl.setup.certificates import ca
+from pgctl.setup.certificates.admission import Request, write_etcd_hosts
+from pgctl.setup.etcd import etcd_members
+from pgctl.setup.etcd.etcd_members import EtcdMember, EtcdMembers
+from pgctl.setup.files import configuration, yaml_edit
+from pgctl.setup.membership import contact
+from pgctl.setup.planning import plan
+from pgctl.setup.system import host
+from pgctl.setup.system.facts import Host
+from pgctl.setup.system.host import Worker
+from pgctl.setup.system.outlet import THIS_HOST, UNRECORDED, Outlet
+from pgctl.setup.system.steps import Command, File, Step
 
 _MEMBERSHIP_TIMEOUT = Seconds(60.0)
 """How long a change of etcd's members is retried, for example while other hosts join."""

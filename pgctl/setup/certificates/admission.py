@@ -28,9 +28,11 @@ from pgctl.model.values import json_codec, json_values
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds, Wall, show_duration
-from pgctl.setup import ca, configuration, host
-from pgctl.setup.facts import Needs
-from pgctl.setup.steps import File
+from pgctl.setup.certificates import ca
+from pgctl.setup.files import configuration
+from pgctl.setup.system import host
+from pgctl.setup.system.facts import Needs
+from pgctl.setup.system.steps import File
 
 NO_ADDRESS = "address should be one of the host's own, such as 192.0.2.2"
 """The refusal of a request without a valid address.

@@ -18,8 +18,8 @@ from pgctl.postgresql import files
 from pgctl.postgresql.config import config_text, own_file
 from pgctl.postgresql.process import os_processes, postmasters
 from pgctl.primitives.errors import ServerError
-from pgctl.setup.facts import DEBIAN_CONFIG_DIR, ENTRY_FILES
-from pgctl.setup.steps import RETIRED_SUFFIX
+from pgctl.setup.system.facts import DEBIAN_CONFIG_DIR, ENTRY_FILES
+from pgctl.setup.system.steps import RETIRED_SUFFIX
 
 log = logging.getLogger(__name__)
 

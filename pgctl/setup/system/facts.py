@@ -11,8 +11,8 @@ from typing import NamedTuple
 from pgctl.config.distribution import System
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.settings.proxy_setting import Proxy
-from pgctl.setup.firewall import Firewall
-from pgctl.setup.steps import Step
+from pgctl.setup.system.firewall import Firewall
+from pgctl.setup.system.steps import Step
 
 DEBIAN_CONFIG_DIR = "/etc/postgresql"
 """The directory in which Debian keeps the configuration of its servers."""

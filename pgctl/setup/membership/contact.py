@@ -29,11 +29,13 @@ from pgctl.primitives.units import Seconds
 from pgctl.rest import certificates
 from pgctl.rest.client import failure_in
 from pgctl.rest.operation import A, Operation, Q
-from pgctl.setup import admission, ca, host, operations
-from pgctl.setup.admission import Answer, Inquiry, Request
-from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
-from pgctl.setup.facts import Needs
-from pgctl.setup.outlet import Outlet
+from pgctl.setup import operations
+from pgctl.setup.certificates import admission, ca
+from pgctl.setup.certificates.admission import Answer, Inquiry, Request
+from pgctl.setup.files.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
+from pgctl.setup.system import host
+from pgctl.setup.system.facts import Needs
+from pgctl.setup.system.outlet import Outlet
 
 _CONNECT_TIMEOUT = 5.0
 _ANSWER_TIMEOUT = Seconds(40.0)

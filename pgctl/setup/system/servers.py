@@ -16,8 +16,8 @@ from pathlib import Path
 from pgctl.config import privileges
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, explained
-from pgctl.setup import facts, host
-from pgctl.setup.facts import DEBIAN_CONFIG_DIR, HOLD_FILE, UNIT_DIR, Adoptee, Server
+from pgctl.setup.system import facts, host
+from pgctl.setup.system.facts import DEBIAN_CONFIG_DIR, HOLD_FILE, UNIT_DIR, Adoptee, Server
 
 Unit = Mapping[str, str]
 """The properties of a systemd unit, as `systemctl show` prints them."""

@@ -16,9 +16,9 @@ from pgctl.model.features.backups import Ordinal
 from pgctl.model.members.member import State
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_list
-from pgctl.setup.facts import ENTRY_FILES, UNIT_DIR, Server
 from pgctl.setup.proxy import programs
-from pgctl.setup.steps import Command, File, SaveCopy, Step, systemctl
+from pgctl.setup.system.facts import ENTRY_FILES, UNIT_DIR, Server
+from pgctl.setup.system.steps import Command, File, SaveCopy, Step, systemctl
 
 STOP_AGENT = systemctl("disable", "--now", "pgctl-agent")._replace(has_own_deadline=True)
 STANDALONE_UNIT = "postgresql-standalone.service"

@@ -14,8 +14,9 @@ from pgctl.model.values import addresses
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Wall
 from pgctl.rest import certificates
-from pgctl.setup import admission, ca, host
-from pgctl.setup.steps import File
+from pgctl.setup.certificates import admission, ca
+from pgctl.setup.system import host
+from pgctl.setup.system.steps import File
 
 log = logging.getLogger(__name__)
 

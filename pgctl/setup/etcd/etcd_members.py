@@ -21,8 +21,8 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest.client import ApiCall, CallResult, MemberClient
-from pgctl.setup import configuration
-from pgctl.setup.outlet import UNRECORDED, Outlet
+from pgctl.setup.files import configuration
+from pgctl.setup.system.outlet import UNRECORDED, Outlet
 
 _REQUEST_TIMEOUT = Seconds(10.0)
 _START_TIMEOUT = 60.0

@@ -1,0 +1,1 @@
+"""The cluster's certificate authority, which admits new hosts and renews their certificates."""

@@ -1,0 +1,1 @@
+"""The cluster's own etcd: its members, its leader and its program."""

@@ -1,0 +1,1 @@
+"""The texts of a host's configuration files. Pure."""

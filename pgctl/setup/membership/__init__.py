@@ -1,0 +1,1 @@
+"""How this host enters a cluster and leaves it."""

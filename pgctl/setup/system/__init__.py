@@ -1,0 +1,1 @@
+"""Reads and changes the operating system of this host: its files, programs, servers and firewall."""
