@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.cli.operations import consent as asking
+from pgctl.cli.procedures import consent as asking
 from tests.sim import callers, modes, procedure_plans, swarm
 from tests.sim.callers import Caller
 from tests.sim.changes_model import Changes

@@ -13,9 +13,9 @@ from pgctl.backup.cli import bootstrap, disable, enable, runs
 from pgctl.backup.operations import RepositoryRequest
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.cli.procedures import member_operations
 from pgctl.model.features.backups import FULL, INCREMENTAL, RESTORE_TEST, BackupState, Ordinal, RepositoryState, Run
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError

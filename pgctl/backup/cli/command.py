@@ -15,9 +15,9 @@ from pgctl.backup.cli import follow, plan
 from pgctl.backup.cli.follow import Recovery
 from pgctl.cli import choices, options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format
+from pgctl.cli.procedures import consent, member_operations
 from pgctl.model.server import outside_links
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses

@@ -8,11 +8,12 @@ from pgctl.backup import repository
 from pgctl.backup.cli import runs
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, settings_operations
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.procedure import TimeUp
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.operations import settings_operations
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.cli.procedures import consent
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.procedure import TimeUp
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.features.backups import Ordinal
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership

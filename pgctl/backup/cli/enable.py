@@ -24,14 +24,16 @@ from pgctl.backup.repository import HostCheck, Repository
 from pgctl.cli import options
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations, rolling_restart, settings_operations
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.member_operations import RequestOutcome
-from pgctl.cli.operations.procedure import TimeUp
-from pgctl.cli.operations.restart_turn import RestartOptions, current_cluster
-from pgctl.cli.operations.rolling_restart import RollingRestart
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.operations import settings_operations
+from pgctl.cli.operations.restart import rolling_restart
+from pgctl.cli.operations.restart.restart_turn import RestartOptions, current_cluster
+from pgctl.cli.operations.restart.rolling_restart import RollingRestart
 from pgctl.cli.output import prompt
+from pgctl.cli.procedures import consent, member_operations
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.member_operations import RequestOutcome
+from pgctl.cli.procedures.procedure import TimeUp
+from pgctl.cli.procedures.runner import Runner
 from pgctl.dcs.store import Applied
 from pgctl.model.features.backups import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.members.member import Member

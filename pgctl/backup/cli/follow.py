@@ -15,13 +15,13 @@ from pgctl.backup import operations, repository
 from pgctl.backup.operations import Target
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import jobs, member_operations
-from pgctl.cli.operations.jobs import JobState
-from pgctl.cli.operations.member_operations import LONGEST, RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step, TimeUp, Wait
-from pgctl.cli.operations.runner import Runner
-from pgctl.cli.operations.switchover import Switchover
+from pgctl.cli.operations.switchover.switchover import Switchover
 from pgctl.cli.output import times
+from pgctl.cli.procedures import jobs, member_operations
+from pgctl.cli.procedures.jobs import JobState
+from pgctl.cli.procedures.member_operations import LONGEST, RequestOutcome
+from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Step, TimeUp, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.features.backups import Ordinal
 from pgctl.model.members.member import Member, State

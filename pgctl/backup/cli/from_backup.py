@@ -31,11 +31,11 @@ from pgctl.backup.kinds import RepositoryOptions
 from pgctl.backup.repository import Repository
 from pgctl.backup.signs_of_life import ArchiveWatch
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
-from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt, times
+from pgctl.cli.procedures import consent, member_operations
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.procedure import Detail, Observation, TimeUp, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.config import distribution
 from pgctl.model.features.backups import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.overview.announcement import Announcement

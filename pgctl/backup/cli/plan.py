@@ -15,10 +15,10 @@ from pgctl.backup.rules import catalog, served
 from pgctl.backup.rules.catalog import Backup
 from pgctl.cli import target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, permission
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.member_operations import LONGEST
 from pgctl.cli.output import times
+from pgctl.cli.procedures import member_operations, permission
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.member_operations import LONGEST
 from pgctl.ha.sync import release as sync_release
 from pgctl.model.event_history.events import EventKind
 from pgctl.model.members.member import Member, Role

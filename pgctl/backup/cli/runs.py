@@ -15,10 +15,10 @@ from pgctl.backup import checks, operations, repository
 from pgctl.backup.operations import RunRequest
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.member_operations import RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import RequestOutcome
+from pgctl.cli.procedures.procedure import Detail, Observation, TimeUp, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.features.backups import RESTORE_TEST, Ordinal, Run
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused

@@ -7,10 +7,10 @@ from typing import NamedTuple
 from pgctl.cli import target
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation, Wait
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Detail, Observation, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.dcs.store import Rejected
 from pgctl.model.members.member import Member, RejectedParameter
 from pgctl.model.reports.api_answers import ApiAnswer

@@ -9,9 +9,10 @@ from dataclasses import dataclass
 
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
-from pgctl.cli.operations import member_operations, settings_operations
-from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step, Wait
+from pgctl.cli.operations import settings_operations
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.members.member import Member, Role, State
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.stored import membership

@@ -5,9 +5,9 @@
 """
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.procedure import Detail, Observation, TimeUp, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.dcs.store import Applied
 from pgctl.model.members.member import Member, MemberName
 from pgctl.model.settings import pair_setting

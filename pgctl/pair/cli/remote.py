@@ -4,9 +4,10 @@ from http import HTTPStatus
 
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, settings_operations
-from pgctl.cli.operations.member_operations import RequestOutcome
+from pgctl.cli.operations import settings_operations
 from pgctl.cli.other_site import RemoteCheck
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import RequestOutcome
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.pair import operations, readiness

@@ -16,13 +16,13 @@ from typing import NamedTuple
 
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations, outcome, permission
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.member_operations import RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
-from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.cli.procedures import consent, member_operations, outcome, permission
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.member_operations import RequestOutcome
+from pgctl.cli.procedures.procedure import Detail, Observation, TimeUp, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, Role, State
 from pgctl.model.overview import forecast
 from pgctl.model.overview.announcement import Announcement, Cost, WritesWait, leader_premise

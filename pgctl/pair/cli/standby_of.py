@@ -15,8 +15,8 @@ import click
 from pgctl.cli import options as common_options
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext, local_user
-from pgctl.cli.operations import member_operations
 from pgctl.cli.output import prompt
+from pgctl.cli.procedures import member_operations
 from pgctl.config import distribution, machine
 from pgctl.config.sections import CtlSection
 from pgctl.model.reports import partner

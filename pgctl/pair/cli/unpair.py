@@ -5,9 +5,10 @@ from functools import partial
 from pgctl.cli import options
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations, settings_operations
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.member_operations import RequestOutcome
+from pgctl.cli.operations import settings_operations
+from pgctl.cli.procedures import consent, member_operations
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.member_operations import RequestOutcome
 from pgctl.model.members.member import Member
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.settings.pair_setting import Pair, Step

@@ -14,10 +14,10 @@ import click
 
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.procedure import Detail, Observation, TimeUp, Wait
-from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import messages
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.procedure import Detail, Observation, TimeUp, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
 from pgctl.model.members.member import Member, State

@@ -2,9 +2,9 @@
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import outcome
-from pgctl.cli.operations.procedure import Detail, Observation, Wait
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.procedures import outcome
+from pgctl.cli.procedures.procedure import Detail, Observation, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.config import build, load, secret_files
 from pgctl.config.reader import Reader
 from pgctl.model.failover import sync_eligibility

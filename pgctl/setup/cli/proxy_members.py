@@ -8,10 +8,10 @@ of treating clients that a later release has added to the proxies. A setting wit
 from collections.abc import Mapping, Sequence
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.member_operations import MemberResult
-from pgctl.cli.operations.procedure import TimeUp
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import MemberResult
+from pgctl.cli.procedures.procedure import TimeUp
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.stored import membership

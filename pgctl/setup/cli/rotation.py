@@ -19,8 +19,8 @@ from typing import Any
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
 from pgctl.model.members.member import Member
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.stored import membership

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.session import Login, Session, SqlError
 from pgctl.cli.target import server_addresses
 from pgctl.model.members.member import Member

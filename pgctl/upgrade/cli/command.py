@@ -11,9 +11,9 @@ import click
 from pgctl.cli import options, session
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations, outcome, permission
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
+from pgctl.cli.procedures import consent, member_operations, outcome, permission
 from pgctl.cli.session import Login
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, UsageError

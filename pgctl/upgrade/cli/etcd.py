@@ -7,8 +7,8 @@ from collections.abc import Collection, Mapping
 
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.model.stored.cluster import Cluster
 from pgctl.rest.operation import DryRun

@@ -5,9 +5,9 @@ otherwise it raises RequestRefused. `keeper` is the member that keeps the former
 """
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.output import prompt
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.session import Login
 from pgctl.model.features.upgrade import FORCED, Step, UpgradePlan
 from pgctl.model.overview.announcement import Announcement, leader_premise

@@ -13,10 +13,10 @@ from typing import Any, NamedTuple
 
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, outcome
-from pgctl.cli.operations.member_operations import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Observation, TimeUp
-from pgctl.cli.operations.runner import Phases, Runner
+from pgctl.cli.procedures import member_operations, outcome
+from pgctl.cli.procedures.member_operations import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Observation, TimeUp
+from pgctl.cli.procedures.runner import Phases, Runner
 from pgctl.cli.session import Login
 from pgctl.model.features.upgrade import IN_PLACE, Step, UpgradePlan
 from pgctl.model.overview import upgrade_status

@@ -7,10 +7,10 @@ do not depend on that answer.
 from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.restart_turn import RestartOptions
+from pgctl.cli.operations.restart.restart_turn import RestartOptions
 from pgctl.cli.output import prompt
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.session import Login
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.stored.cluster import Cluster

@@ -13,12 +13,12 @@ from typing import ClassVar
 
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, outcome
-from pgctl.cli.operations.leader_restart import RestartBySwitchover
-from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Step, TimeUp, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.operations.restart.leader_restart import RestartBySwitchover
+from pgctl.cli.operations.restart.restart_turn import RestartOptions, RestartServer, Turn
+from pgctl.cli.procedures import member_operations, outcome
+from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Again, Observation, SentRequest, Step, TimeUp, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.cli.session import Login
 from pgctl.model.overview import agent_advice, pictures
 from pgctl.model.stored.cluster import Cluster

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, settings_operations
+from pgctl.cli.operations import settings_operations
+from pgctl.cli.procedures import member_operations
 from pgctl.cli.session import Login, Session, SqlError
 from pgctl.model.settings.proxy_setting import POOLER_PORT, WRITE_PORT
 from pgctl.model.stored.cluster import Cluster

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
+from pgctl.cli.procedures import member_operations
 from pgctl.cli.session import NEEDS_PASSWORD, Login, Session, SqlError
 from pgctl.cli.target import server_addresses
 from pgctl.model.members.member import slot_name

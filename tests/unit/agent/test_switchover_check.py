@@ -1,7 +1,8 @@
 """A switchover to a member that the leader cannot reach is refused with its address, and so is its dry run."""
 
 from pgctl.agent.commands import switchover_check
-from pgctl.cli.operations import member_operations, switchover_course
+from pgctl.cli.operations.switchover import switchover_course
+from pgctl.cli.procedures import member_operations
 from pgctl.model.failover import failover_checks
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.net import Response

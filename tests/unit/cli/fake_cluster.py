@@ -32,7 +32,7 @@ OPTIME = 0x5000000
 _ON_A_TERMINAL = fork_server.Program(
     "pgctl",
     patience.__name__,
-    (*fork_server.COMMAND_LINE.imports, "pgctl.cli.operations.runner", "pgctl.cli.operations.consent"),
+    (*fork_server.COMMAND_LINE.imports, "pgctl.cli.procedures.runner", "pgctl.cli.procedures.consent"),
 )
 
 

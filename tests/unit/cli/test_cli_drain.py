@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from pgctl.cli import members_on_host
-from pgctl.cli.operations import drain_conditions
+from pgctl.cli.operations.drain import drain_conditions
 from pgctl.cli.relayed_store import RelayedStore
 from pgctl.config.sections import CtlSection
 from pgctl.primitives import net, resolver

@@ -14,7 +14,7 @@ from pgctl.cli.changes import ending
 from pgctl.cli.changes.record import Change, Entry, Outcome, Request
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import schedules
-from pgctl.cli.operations.procedure import TimeUp
+from pgctl.cli.procedures.procedure import TimeUp
 from pgctl.model.reports import api_answers
 from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown
 from tests.checks.source import ROOT

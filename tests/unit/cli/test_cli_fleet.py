@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from pgctl.cli import fleet as fleet_reader
 from pgctl.cli.context import CommandContext, GlobalOptions
-from pgctl.cli.operations import outcome
+from pgctl.cli.procedures import outcome
 from pgctl.cli.program import cli
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health

@@ -4,7 +4,8 @@ from functools import partial
 
 import pytest
 
-from pgctl.cli.operations import outcome, switchover_course
+from pgctl.cli.operations.switchover import switchover_course
+from pgctl.cli.procedures import outcome
 from pgctl.primitives.clock import SystemClock
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME
 from tests.unit.cli.troubles import run_command

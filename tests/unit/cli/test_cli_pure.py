@@ -6,10 +6,10 @@ import pytest
 
 from pgctl.cli import options, target
 from pgctl.cli.commands.control import reinit
-from pgctl.cli.operations import switchover_phases as phases
-from pgctl.cli.operations.member_operations import RequestOutcome
+from pgctl.cli.operations.switchover import switchover_phases as phases
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
+from pgctl.cli.procedures.member_operations import RequestOutcome
 from pgctl.cli.views import cluster_view
 from pgctl.cli.views.cluster_view import MemberRow
 from pgctl.model.documents import explanation_document

@@ -8,7 +8,8 @@ import pytest
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext, local_user
-from pgctl.cli.operations import outcome, restart_turn, runner
+from pgctl.cli.operations.restart import restart_turn
+from pgctl.cli.procedures import outcome, runner
 from pgctl.model.documents import explanation_document
 from pgctl.model.reports.etcd_status import EtcdStatus
 from tests.unit.cli.agent_replies import DONE, hand_over, record_order

@@ -8,7 +8,7 @@ from itertools import count
 
 import pytest
 
-from pgctl.cli.operations import switchover_phases
+from pgctl.cli.operations.switchover import switchover_phases
 from pgctl.model.failover import election
 from tests.unit.cli.agent_replies import promote, switch_over
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, interrupt

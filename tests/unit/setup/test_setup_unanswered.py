@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from pgctl.cli.operations import member_operations
+from pgctl.cli.procedures import member_operations
 from pgctl.primitives.errors import RequestRefused, StoreUnreachable
 from pgctl.setup.cli import etcd_hosts
 from pgctl.setup.cli.commands import leave

@@ -9,13 +9,13 @@ import click
 from pgctl.cli import choices, members_on_host, options, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.members_on_host import MemberOfCluster, OnHost
-from pgctl.cli.operations import consent
-from pgctl.cli.operations import drain as drain_operations
-from pgctl.cli.operations import undrain as undrain_operations
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.drain_steps import Complete, DrainOptions
+from pgctl.cli.operations.drain import drain as drain_operations
+from pgctl.cli.operations.drain import undrain as undrain_operations
+from pgctl.cli.operations.drain.drain_steps import Complete, DrainOptions
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.cli.procedures import consent
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.stored import drains
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError

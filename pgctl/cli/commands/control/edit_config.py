@@ -12,11 +12,12 @@ from click.shell_completion import CompletionItem
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, settings_operations
-from pgctl.cli.operations.consent import Proposal
+from pgctl.cli.operations import settings_operations
 from pgctl.cli.operations.settings_operations import ParameterCheck, Restarts
 from pgctl.cli.output import formats, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
+from pgctl.cli.procedures import consent
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.config import load, typed_settings, yaml_text
 from pgctl.dcs.store import Rejected
 from pgctl.model.event_history import events

@@ -8,10 +8,10 @@ import click
 from pgctl.cli import choices, options, target
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.cli.procedures import consent, member_operations
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
 from pgctl.dcs.store import Rejected
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State

@@ -9,11 +9,11 @@ from collections.abc import Mapping, Sequence
 from pgctl.cli import options, own_hosts, target
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import TimeUp
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.procedures import consent, member_operations
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import TimeUp
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.documents import report_document
 from pgctl.model.members.member import slot_name
 from pgctl.model.overview import agent_advice

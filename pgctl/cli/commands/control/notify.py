@@ -5,9 +5,9 @@ import click
 from pgctl.cli import options
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.cli.procedures import member_operations
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.rest import operations
 

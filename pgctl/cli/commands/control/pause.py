@@ -5,8 +5,8 @@ import shlex
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
-from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError

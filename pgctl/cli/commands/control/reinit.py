@@ -14,13 +14,13 @@ import click
 from pgctl.cli import options, target
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, jobs, member_operations, outcome, permission
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.jobs import JobState
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step
-from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.cli.procedures import consent, jobs, member_operations, outcome, permission
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.jobs import JobState
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Step
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.members.member import Member, State, is_failed_start, state_phrase
 from pgctl.model.overview.announcement import Cost

@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from pgctl.cli import options, target
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.cli.procedures import consent, member_operations
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
 from pgctl.model.members.member import Member
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.reports.api_answers import ApiAnswer

@@ -6,10 +6,10 @@ import click
 
 from pgctl.cli import options, patronictl, watch
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent
-from pgctl.cli.operations.consent import Proposal
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
+from pgctl.cli.procedures import consent
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.views import cluster_view
 from pgctl.model.overview import pictures
 from pgctl.model.overview.announcement import Announcement, Cost

@@ -15,15 +15,16 @@ import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations, outcome, permission, restart_forecast, rolling_restart
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.fleet_restart import FleetRestart
-from pgctl.cli.operations.procedure import Detail, Observation, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, await_others, current_cluster
-from pgctl.cli.operations.rolling_restart import RollingRestart
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.operations.restart import restart_forecast, rolling_restart
+from pgctl.cli.operations.restart.fleet_restart import FleetRestart
+from pgctl.cli.operations.restart.restart_turn import RestartOptions, await_others, current_cluster
+from pgctl.cli.operations.restart.rolling_restart import RollingRestart
 from pgctl.cli.output import prompt, times
 from pgctl.cli.output.formats import CommandOutput, Format
+from pgctl.cli.procedures import consent, member_operations, outcome, permission
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.procedure import Detail, Observation, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.overview import restarts
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored.cluster import Cluster

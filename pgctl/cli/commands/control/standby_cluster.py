@@ -13,13 +13,15 @@ import click
 from pgctl.cli import options, other_site
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, outcome, settings_operations, switchover_phases
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.procedure import Observation, TimeUp
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.operations import settings_operations
+from pgctl.cli.operations.switchover import switchover_phases
 from pgctl.cli.other_site import RemoteCheck
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.cli.procedures import consent, outcome
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.procedure import Observation, TimeUp
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, Role, State, state_phrase
 from pgctl.model.overview.announcement import Announcement, Cost, leader_premise
 from pgctl.model.settings import settings_document

@@ -9,11 +9,12 @@ from itertools import chain
 
 from pgctl.cli import options, other_site
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations, outcome, permission, stop_and_start
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.operations import stop_and_start
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.cli.procedures import consent, member_operations, outcome, permission
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import State
 from pgctl.model.overview import pictures
 from pgctl.model.overview.announcement import Announcement

@@ -13,12 +13,13 @@ import click
 
 from pgctl.cli import choices, options, other_site, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, member_operations, outcome, permission, schedules
-from pgctl.cli.operations import switchover as switchover_operations
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.switchover_course import SwitchoverResult, leader_without_dcs
+from pgctl.cli.operations import schedules
+from pgctl.cli.operations.switchover import switchover as switchover_operations
+from pgctl.cli.operations.switchover.switchover_course import SwitchoverResult, leader_without_dcs
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput
+from pgctl.cli.procedures import consent, member_operations, outcome, permission
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.model.failover import failover_checks, sites
 from pgctl.model.overview.announcement import Cost
 from pgctl.model.overview.forecast import describe_new_leader, of_switchover

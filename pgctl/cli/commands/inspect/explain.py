@@ -12,9 +12,9 @@ import click
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
-from pgctl.cli.operations import member_operations
 from pgctl.cli.output import messages
 from pgctl.cli.output.formats import CommandOutput, NarrowLayout, Table
+from pgctl.cli.procedures import member_operations
 from pgctl.cli.views import explain as explain_view
 from pgctl.cli.views import verdict_view, without_store
 from pgctl.cli.views.explain import Answer

@@ -5,8 +5,8 @@ import click
 import pgctl
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
 from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.cli.procedures import member_operations
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_version

@@ -16,9 +16,9 @@ import click
 from pgctl.cli import options, relayed_store
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext, local_user
-from pgctl.cli.operations import member_operations
 from pgctl.cli.output import messages, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
+from pgctl.cli.procedures import member_operations
 from pgctl.config import access_file
 from pgctl.config.sections import CtlSection
 from pgctl.dcs import relay

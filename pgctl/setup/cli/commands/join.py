@@ -17,8 +17,9 @@ import click
 from pgctl.cli import options
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.cli.operations import consent, settings_operations
-from pgctl.cli.operations.consent import Proposal
+from pgctl.cli.operations import settings_operations
+from pgctl.cli.procedures import consent
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.model.failover import sites
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.settings import memory_limits

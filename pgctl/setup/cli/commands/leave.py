@@ -19,8 +19,9 @@ import click
 from pgctl.cli import options
 from pgctl.cli.commands.control import forget
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.cli.operations import consent, member_operations, switchover
-from pgctl.cli.operations.consent import Proposal
+from pgctl.cli.operations.switchover import switchover
+from pgctl.cli.procedures import consent, member_operations
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.config import distribution
 from pgctl.model.features.backups import READ_ONLY_MARK, Ordinal
 from pgctl.model.overview.announcement import Announcement, Cost

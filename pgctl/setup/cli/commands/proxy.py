@@ -6,8 +6,8 @@ import click
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent
-from pgctl.cli.operations.consent import Proposal
+from pgctl.cli.procedures import consent
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.config import privileges
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.stored.cluster import Cluster

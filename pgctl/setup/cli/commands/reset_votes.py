@@ -10,10 +10,11 @@ from functools import partial
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, switchover
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.procedure import Observation, TimeUp, Wait
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.operations.switchover import switchover
+from pgctl.cli.procedures import consent
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.procedure import Observation, TimeUp, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.failover import failover_outcome
 from pgctl.model.failover.election import Blocker
 from pgctl.model.overview.announcement import Announcement

@@ -11,8 +11,8 @@ import click
 
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent
-from pgctl.cli.operations.consent import Proposal
+from pgctl.cli.procedures import consent
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.model.overview.announcement import Announcement
 from pgctl.primitives.errors import ConfigError, ExitCode, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds

@@ -19,8 +19,9 @@ from pgctl import features
 from pgctl.cli import connection_strings, options
 from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import consent, settings_operations
-from pgctl.cli.operations.consent import Proposal
+from pgctl.cli.operations import settings_operations
+from pgctl.cli.procedures import consent
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.config import distribution
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership

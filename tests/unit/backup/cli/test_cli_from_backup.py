@@ -8,8 +8,8 @@ import pytest
 
 from pgctl.backup.cli import from_backup
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations.procedure import Observation, Progress, TimeUp, Wait
 from pgctl.cli.output import prompt
+from pgctl.cli.procedures.procedure import Observation, Progress, TimeUp, Wait
 from pgctl.model.documents import explanation_document
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import PgctlError, RequestRefused

@@ -8,7 +8,7 @@ from pgctl.backup.cli import follow, plan
 from pgctl.backup.cli.follow import Recovery
 from pgctl.backup.cli.plan import RecoveryPlan
 from pgctl.backup.rules.catalog import Backup
-from pgctl.cli.operations.member_operations import RequestOutcome
+from pgctl.cli.procedures.member_operations import RequestOutcome
 from pgctl.model.documents import explanation_document, report_document
 from pgctl.model.members.member import Member, MemberName, Tags
 from pgctl.model.reports.explanation import NO_EXPLANATION

@@ -12,11 +12,13 @@ from typing import ClassVar, NamedTuple
 
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import drain_conditions as conditions
-from pgctl.cli.operations import drain_marks, member_operations, outcome, switchover
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
-from pgctl.cli.operations.switchover import StepBySwitchover, Switchover
+from pgctl.cli.operations.drain import drain_conditions as conditions
+from pgctl.cli.operations.drain import drain_marks
+from pgctl.cli.operations.switchover import switchover
+from pgctl.cli.operations.switchover.switchover import StepBySwitchover, Switchover
+from pgctl.cli.procedures import member_operations, outcome
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused

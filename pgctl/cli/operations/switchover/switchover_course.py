@@ -10,10 +10,10 @@ leader lock expires meanwhile, so the DCS shows no leader.
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations import switchover_phases as phases
-from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Wait
+from pgctl.cli.operations.switchover import switchover_phases as phases
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Wait
 from pgctl.model.event_history.events import LEADER_CHANGES, Event, EventKind
 from pgctl.model.failover import holdups
 from pgctl.model.overview import forecast

@@ -14,23 +14,16 @@ from typing import NamedTuple
 from pgctl.cli import fleet, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
-from pgctl.cli.operations import (
-    fleet_restart_checks,
-    member_operations,
-    outcome,
-    permission,
-    restart_forecast,
-    restart_turn,
-    rolling_restart,
-)
-from pgctl.cli.operations.consent import Proposal
-from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Observation, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, current_cluster
-from pgctl.cli.operations.rolling_restart import RollingRestart
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.operations.restart import fleet_restart_checks, restart_forecast, restart_turn, rolling_restart
+from pgctl.cli.operations.restart.restart_turn import RestartOptions, current_cluster
+from pgctl.cli.operations.restart.rolling_restart import RollingRestart
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
+from pgctl.cli.procedures import member_operations, outcome, permission
+from pgctl.cli.procedures.consent import Proposal
+from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Observation, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import agent_advice, pictures, restarts

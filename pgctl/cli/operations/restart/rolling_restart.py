@@ -9,13 +9,13 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations, outcome
-from pgctl.cli.operations.leader_restart import RestartBySwitchover
-from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current_cluster
-from pgctl.cli.operations.runner import Runner
-from pgctl.cli.operations.scheduled_restart import ScheduleRestart
+from pgctl.cli.operations.restart.leader_restart import RestartBySwitchover
+from pgctl.cli.operations.restart.restart_turn import RestartOptions, RestartServer, Turn, current_cluster
+from pgctl.cli.operations.restart.scheduled_restart import ScheduleRestart
+from pgctl.cli.procedures import member_operations, outcome
+from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Detail, Observation, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, Role, State
 from pgctl.model.overview import restarts
 from pgctl.model.stored.cluster import Cluster

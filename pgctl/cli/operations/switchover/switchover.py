@@ -15,14 +15,14 @@ from datetime import datetime
 from pgctl.cli import target
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext, local_user
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations import switchover_course as course
-from pgctl.cli.operations import switchover_phases as phases
-from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation, R, SentRequest, Sources, Step, Wait
-from pgctl.cli.operations.runner import Runner
-from pgctl.cli.operations.switchover_course import SwitchoverResult
+from pgctl.cli.operations.switchover import switchover_course as course
+from pgctl.cli.operations.switchover import switchover_phases as phases
+from pgctl.cli.operations.switchover.switchover_course import SwitchoverResult
 from pgctl.cli.output import times
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Detail, Observation, R, SentRequest, Sources, Step, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.dcs.store import Rejected
 from pgctl.model.failover import election, failover_checks
 from pgctl.model.members.member import Member, Role, State

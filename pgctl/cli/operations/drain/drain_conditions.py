@@ -8,8 +8,8 @@ The *virtual address* is the cluster's virtual IP address, which one of the prox
 from collections.abc import Callable
 from dataclasses import replace
 
-from pgctl.cli.operations import outcome
-from pgctl.cli.operations.procedure import Observation, Wait
+from pgctl.cli.procedures import outcome
+from pgctl.cli.procedures.procedure import Observation, Wait
 from pgctl.model.overview import agent_advice
 from pgctl.model.overview.pictures import MemberPicture
 from pgctl.model.stored import membership, sync

@@ -17,9 +17,9 @@ from typing import Any
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import dcs_poll, survey
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Again, Detail, Observation, Procedure, R, SentRequest, Sources, Step, TimeUp, Wait
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Again, Detail, Observation, Procedure, R, SentRequest, Sources, Step, TimeUp, Wait
 from pgctl.model.members.member import Member
 from pgctl.model.overview import restarts
 from pgctl.model.reports.explanation import Explanation

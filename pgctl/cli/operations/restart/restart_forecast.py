@@ -8,12 +8,14 @@ from collections.abc import Mapping, Sequence
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import leader_restart, permission, procedure, schedules
-from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome, ask_status
-from pgctl.cli.operations.procedure import Observation, Step, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current_cluster
-from pgctl.cli.operations.rolling_restart import RollingRestart
+from pgctl.cli.operations import schedules
+from pgctl.cli.operations.restart import leader_restart
+from pgctl.cli.operations.restart.restart_turn import RestartOptions, RestartServer, Turn, current_cluster
+from pgctl.cli.operations.restart.rolling_restart import RollingRestart
 from pgctl.cli.output import times
+from pgctl.cli.procedures import permission, procedure
+from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome, ask_status
+from pgctl.cli.procedures.procedure import Observation, Step, Wait
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts

@@ -21,9 +21,9 @@ from typing import NamedTuple
 
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext, local_user
-from pgctl.cli.operations import jobs, member_operations, outcome, runner
-from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Step, Wait
+from pgctl.cli.procedures import jobs, member_operations, outcome, runner
+from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Again, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.event_history.events import Event, EventKind, stamp
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State, state_phrase

@@ -11,12 +11,12 @@ its time is up, and then a `TimeUp` (see `procedure`).
 from dataclasses import dataclass
 
 from pgctl.cli.changes.record import Change
-from pgctl.cli.operations import switchover
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Wait
-from pgctl.cli.operations.restart_turn import RestartServer, Turn, current_cluster
-from pgctl.cli.operations.switchover import StepBySwitchover, Switchover
-from pgctl.cli.operations.switchover_course import SwitchoverResult
+from pgctl.cli.operations.restart.restart_turn import RestartServer, Turn, current_cluster
+from pgctl.cli.operations.switchover import switchover
+from pgctl.cli.operations.switchover.switchover import StepBySwitchover, Switchover
+from pgctl.cli.operations.switchover.switchover_course import SwitchoverResult
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Again, Observation, SentRequest, Wait
 from pgctl.model.event_history.events import EventKind, WriteDowntime
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.reports.api_answers import ApiAnswer

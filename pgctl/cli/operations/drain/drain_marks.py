@@ -3,9 +3,9 @@
 from typing import Any
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Again, Observation, Wait
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Again, Observation, Wait
 from pgctl.dcs.store import Rejected
 from pgctl.model.overview import agent_advice
 from pgctl.model.stored.cluster import Cluster

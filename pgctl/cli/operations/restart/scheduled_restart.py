@@ -6,11 +6,11 @@ from dataclasses import dataclass
 
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Wait
-from pgctl.cli.operations.restart_turn import RestartServer, Turn
+from pgctl.cli.operations.restart.restart_turn import RestartServer, Turn
 from pgctl.cli.output import times
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Wait
 from pgctl.rest import operations
 from pgctl.rest.operations import Restart
 

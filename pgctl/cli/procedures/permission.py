@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import member_operations
+from pgctl.cli.procedures import member_operations
 from pgctl.model.documents import explanation_document
 from pgctl.model.members.member import Member
 from pgctl.model.stored.cluster import Cluster

@@ -14,12 +14,13 @@ from typing import NamedTuple, assert_never, cast
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
-from pgctl.cli.operations import drain_conditions as conditions
-from pgctl.cli.operations import drain_marks, member_operations, procedure
-from pgctl.cli.operations import drain_steps as steps
-from pgctl.cli.operations.drain_steps import Departure, DrainOptions, DrainStep, Reached, Stage
-from pgctl.cli.operations.procedure import Detail, Observation, Step
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.operations.drain import drain_conditions as conditions
+from pgctl.cli.operations.drain import drain_marks
+from pgctl.cli.operations.drain import drain_steps as steps
+from pgctl.cli.operations.drain.drain_steps import Departure, DrainOptions, DrainStep, Reached, Stage
+from pgctl.cli.procedures import member_operations, procedure
+from pgctl.cli.procedures.procedure import Detail, Observation, Step
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.drains import Drain
 from pgctl.primitives.errors import PgctlError, RequestRefused

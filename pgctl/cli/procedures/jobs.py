@@ -7,9 +7,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Observation, Wait
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.procedure import Observation, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, State
 from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus

@@ -10,11 +10,12 @@ from enum import Enum, auto
 
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import drain_conditions as conditions
-from pgctl.cli.operations import drain_marks, member_operations
-from pgctl.cli.operations.member_operations import MemberResult
-from pgctl.cli.operations.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.operations.drain import drain_conditions as conditions
+from pgctl.cli.operations.drain import drain_marks
+from pgctl.cli.procedures import member_operations
+from pgctl.cli.procedures.member_operations import MemberResult
+from pgctl.cli.procedures.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.settings.proxy_setting import READ_CHECK
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 

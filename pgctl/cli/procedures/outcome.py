@@ -11,8 +11,8 @@ from functools import partial
 from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations.procedure import Detail, Observation, Wait
-from pgctl.cli.operations.runner import Runner
+from pgctl.cli.procedures.procedure import Detail, Observation, Wait
+from pgctl.cli.procedures.runner import Runner
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.overview import pictures
 from pgctl.model.overview.expectations import Expected

@@ -18,7 +18,7 @@ from typing import Generic, NamedTuple, NoReturn, TypeVar
 
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations.member_operations import MemberResult
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.model.members.member import Member
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.reports.explanation import Explanation

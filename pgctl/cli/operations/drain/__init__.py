@@ -1,0 +1,1 @@
+"""Takes a member out of service, and puts it back."""

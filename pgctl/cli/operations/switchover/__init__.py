@@ -1,0 +1,1 @@
+"""Requests a switchover or failover, and follows it to its end."""
