@@ -67,7 +67,7 @@ def _promoted_partner(reading: Reading) -> Iterator[Finding]:
     pair = cluster.settings.pair if cluster else None
     if cluster and pair and readiness.partner_was_promoted(cluster, _find_link(reading, pair)):
         yield Finding(
-            f"{pair.partner} was promoted while the sites were out of contact",
+            f"{pair.partner} was promoted while the clusters were out of contact",
             "it has recorded that in the backup repository, which would not show a withdrawal",
             readiness.describe_split_brain_fix(reading.scope, pair),
         )
@@ -178,7 +178,7 @@ def _conflicting_terms(reading: Reading, pair: Pair, link: Link) -> Iterator[Fin
         yield Finding(
             f"{reading.scope} and {pair.partner} disagree on their last change of roles",
             f"they have different records of term {link.own.term.number}",
-            "upgrade pgctl on the hosts of both sites, and the agents resolve this",
+            "upgrade pgctl on the hosts of both clusters, and the agents resolve this",
         )
 
 
@@ -194,7 +194,7 @@ def _different_proxies(reading: Reading, pair: Pair, link: Link) -> Iterator[Fin
     is_same_choice = bool(own_proxy.hosts) == bool(pair.proxy.hosts) and own_proxy.pooler == pair.proxy.pooler
     has_partner_reported = bool(pair.leader)
     if has_partner_reported and not is_same_choice:
-        remedy = "run `pgctl setup` at both sites with the same choice of --proxy and --pooler"
+        remedy = "run `pgctl setup` in both clusters with the same choice of --proxy and --pooler"
         yield Finding(f"{pair.partner} does not have the same proxies as {reading.scope}", "their settings differ", remedy)
 
 
@@ -336,7 +336,7 @@ CHECKS = (
           _promoted_partner, Impact.PROBLEM, after=_DCS_ALARM_CHECK, is_outage=True),
     Check("pair-waits", _ERROR, "No writes are accepted here meanwhile.", _needing_link(_waiting_for_partner),
           Impact.PROBLEM, after=_DCS_ALARM_CHECK, is_outage=True),
-    Check("primary-cluster", _ERROR, "Clients may be unable to write at either site.", _needing_link(_no_primary_cluster),
+    Check("primary-cluster", _ERROR, "Clients may be unable to write to either cluster.", _needing_link(_no_primary_cluster),
           Impact.PROBLEM, after=_STANDBY_CHECK, is_outage=True),
     Check("pair-link", _ERROR, _LOST_WITH_SITE, _needing_link(_broken_link), Impact.RISK, after=_STANDBY_CHECK),
     Check("remote-primary", _ERROR, _LOST_WITH_SITE, needing_dcs(_leader_not_streaming), Impact.RISK, after=_STANDBY_CHECK),

@@ -138,7 +138,7 @@ def _read_pair(context: CommandContext, scope: str) -> tuple[Cluster, Pair]:
     cluster = context.read_cluster(scope)
     if cluster.settings.pair is None:
         hint = "`pgctl token new --standby-cluster` makes one. For other standby clusters see `pgctl demote-cluster`."
-        raise RequestRefused(f"{scope} has no partner at another site", hint=hint)
+        raise RequestRefused(f"{scope} has no partner cluster", hint=hint)
     return cluster, cluster.settings.pair
 
 

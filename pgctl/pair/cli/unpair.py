@@ -23,7 +23,7 @@ from pgctl.rest.operations import PATCH_SETTINGS
 @options.cluster
 @options.force
 def unpair(context: CommandContext, cluster: str | None, force: bool) -> None:
-    """Forget the cluster at the other site.
+    """Forget the other cluster of a pair.
 
     A primary cluster drops the slot of its standby cluster, and no longer asks that before it accepts writes. It also tells
     the standby cluster, if that answers. A standby cluster stays one, without a partner. The command ends when the DCS
@@ -37,7 +37,7 @@ def unpair(context: CommandContext, cluster: str | None, force: bool) -> None:
     elif pair.is_primary:
         settings_operations.change(context, own_cluster, {"pair": None}, _title(scope))
         if partner_leader is None or not _unpair_standby_cluster(context, own_cluster, pair, partner_leader):
-            context.warn(f"{pair.partner} was not told, and reports this site as lost until you run `pgctl unpair` there")
+            context.warn(f"{pair.partner} was not told, and reports {scope} as lost until you run `pgctl unpair` there")
         context.print_message(f"{scope} has no partner. To remove {pair.partner}, run `pgctl leave` on each of its hosts.")
     else:
         settings_operations.change(context, own_cluster, _patch_for_standby(own_cluster), _title(scope))
