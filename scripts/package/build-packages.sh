@@ -28,7 +28,6 @@ recommended="pgbackrest, haproxy, pgbouncer, keepalived"
 after_installation() {
     cat <<'END'
 [ -d /etc/pgctl ] || mkdir -m 755 /etc/pgctl
-(umask 022 && /opt/pgctl/bin/python -I -X no_debug_ranges -m pgctl.setup.bytecode)
 (umask 022 && /opt/pgctl/bin/python -I -m compileall -q /opt/pgctl/lib)
 # Bytecode keeps the directories of an earlier release. It is not removed beforehand, or an agent would start slowly meanwhile.
 find /opt/pgctl/lib -name __pycache__ -prune -exec dirname {} + | while read -r directory; do
@@ -147,7 +146,6 @@ pack_deb() {
     install -Dm 644 systemd/policy/apt.conf "$root/etc/apt/apt.conf.d/02autoremove-pgctl"
     # This saves each host some seconds, but only the same version of Python can do it.
     if [ "$python" = "$own_python" ]; then
-        /usr/bin/python3 -I -X no_debug_ranges "$site/pgctl/setup/bytecode.py"
         /usr/bin/python3 -m compileall -q -s "$root" -p / "$root/opt/pgctl/lib"
     fi
     mkdir "$root/DEBIAN"
