@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.model.members.member import PendingParameter, ScheduledRestart
+from pgctl.model.reports.waits import RuleWait
 from pgctl.model.server.error_messages import ErrorMessage, Subject
 from pgctl.model.server.observations import (
     ChecksumFailures,
@@ -231,6 +232,8 @@ class MemberReport(NamedTuple):
     """The bytes of WAL that replication slots retain, if there are any, and the name of the oldest slot."""
     last_backup: float | None = None
     """When the last base backup of its server ended, in seconds since 1970."""
+    wait: RuleWait | None = None
+    """What its rule waits for, if it waits. It ends by itself (`ends_in_s`), by a `way_out`, or with another finding."""
 
     @property
     def is_from_pgctl(self) -> bool:
