@@ -2,10 +2,10 @@
 
 import os
 import select
+from collections import deque
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import Any, Self
 
 import psycopg2
@@ -17,21 +17,25 @@ from pgctl.cli.context import CommandContext
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
 from pgctl.model.server import own_sessions
-from pgctl.primitives import resolver
+from pgctl.primitives import libpq, resolver
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, ServerError
-from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Instant
 
 _CONNECT_TIMEOUT = 5
 _CANCEL_TIMEOUT = 2.0
 _NO_ANSWER = "no answer in time"
+_OWN_TRANSACTION = "SELECT virtualtransaction FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid() LIMIT 1"
 NEEDS_PASSWORD = "Set PGPASSFILE or PGPASSWORD, or use --password to be asked."
 """The hint for a server that asks for a password when none was given."""
 
 
 class SqlError(PgctlError):
     """PostgreSQL's own message; `detail` has its SQLSTATE, if there is one."""
+
+
+class SqlTimeout(SqlError):
+    """pgctl's own time limit has expired."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +105,8 @@ class Session:
         self._host = host
         self._outcome = Outcome.UNKNOWN
         """How the last statement has ended."""
+        self.notices: deque[str] = deque()
+        """The server's warnings and notices. Of a list, psycopg2 would keep only the last 50."""
         try:  # the name is resolved here, because neither a deadline nor Ctrl-C can interrupt libpq's own lookup
             self._resolved_addresses = resolver.addresses_for_libpq(host, _CONNECT_TIMEOUT)
         except ServerError as error:
@@ -143,6 +149,8 @@ class Session:
                 **{key: value for key, value in parameters.items() if value is not None},
             )
         self._connection.autocommit = True
+        self._connection.notices = self.notices
+        libpq.keep_values_exact(self._connection)
         self.login = replace(login, password=self._connection.info.password or None, fallback=None)
         """The login that the server accepted, with the password that libpq found for it."""
 
@@ -152,7 +160,7 @@ class Session:
     def __exit__(self, *exc: object) -> None:
         self._connection.close()
 
-    def run(self, sql: str, timeout: float = 0.0) -> QueryResult:
+    def run(self, sql: str, timeout: float = 30.0) -> QueryResult:
         """Runs one or more statements, for `timeout` seconds at most (0: no limit). Raises SqlError.
 
         After that time, or after Ctrl-C, the statement is cancelled. Closing the connection would not stop it.
@@ -160,22 +168,54 @@ class Session:
         self._outcome = Outcome.UNKNOWN
         with self._time_limit(timeout, cancels=True), self._connection.cursor() as cursor:
             cursor.execute(sql)
-            self._outcome = Outcome.DONE
+            # A cancel also ends a commit's wait for the synchronous standby. The server then warns, and reports success.
+            if self._timed_out or self._interruption:
+                raise SqlTimeout(f"{_NO_ANSWER}, and a failover may lose what the statement has committed")
+            if any("canceling wait for synchronous replication" in notice for notice in self.notices):  # by somebody else
+                raise SqlError("no standby has confirmed the commit, so a failover may lose it")
             columns = tuple(column.name for column in cursor.description or ())
             rows = tuple(cursor.fetchall()) if cursor.description else ()
+            self._outcome = Outcome.DONE
             return QueryResult(columns, rows, cursor.statusmessage or "")
 
-    def run_change(self, outbox: Outbox, sql: str, timeout: float) -> QueryResult:
+    def run_change(self, outbox: Outbox, sql: str, timeout: float, *, is_from_user: bool = False) -> QueryResult:
         """Runs SQL that may change something, as a request of the outbox. Raises SqlError, OutcomeUnknown and TimeIsUp."""
+        count = self._count_transactions() if is_from_user else None
+        if self._connection.closed:
+            raise SqlError("the server has stopped answering, so the SQL was not sent")
         with outbox.sending(self._host) as request:
             try:
-                return self.run(sql, timeout)
+                return self._run_script(sql, timeout, count) if is_from_user else self.run(sql, timeout)
             except SqlError as error:
                 if self._outcome is Outcome.UNKNOWN:
-                    raise OutcomeUnknown("the server has not said how the statement ended", detail=error.message) from None
+                    raise OutcomeUnknown("the SQL may have taken effect, wholly or in part", detail=str(error)) from error
                 raise
             finally:
                 request.outcome = self._outcome
+
+    def _run_script(self, sql: str, timeout: float, count: int | None) -> QueryResult:
+        """Runs SQL that may commit halfway. Its failure is a refusal only if it was the one transaction since `count`."""
+        try:
+            result = self.run(sql, timeout)
+            if self._is_in_transaction():
+                self._outcome = Outcome.REFUSED
+                raise SqlError("a transaction was left open, and is rolled back", hint="End it with COMMIT or ROLLBACK.")
+            return result
+        finally:
+            if self._outcome is Outcome.REFUSED:
+                is_undone = count is not None and self._count_transactions() == count + 2  # counting takes one too
+                self._outcome = Outcome.REFUSED if is_undone else Outcome.UNKNOWN
+
+    def _count_transactions(self) -> int | None:
+        """Rolls an open transaction back, and returns the server's count of this session's transactions, if it gives one."""
+        with suppress(SqlError):
+            rollback = "ROLLBACK; " if self._is_in_transaction() else ""
+            ((virtual_id,),) = self.run(rollback + _OWN_TRANSACTION, _CONNECT_TIMEOUT).rows
+            return int(str(virtual_id).partition("/")[2])
+        return None
+
+    def _is_in_transaction(self) -> bool:
+        return bool(self._connection.info.transaction_status != psycopg2.extensions.TRANSACTION_STATUS_IDLE)
 
     def password_hash(self, password: str) -> str:
         """Returns the SCRAM secret for ALTER ROLE, so that neither the server nor its log sees the password."""
@@ -200,7 +240,7 @@ class Session:
                 self._outcome = Outcome.REFUSED
             if self._timed_out and cancels:
                 is_cancelled = self._outcome is Outcome.REFUSED
-                raise SqlError(f"{_NO_ANSWER}, so the statement was cancelled" if is_cancelled else _NO_ANSWER) from None
+                raise SqlTimeout(f"{_NO_ANSWER}, so the statement was cancelled" if is_cancelled else _NO_ANSWER) from None
             raise _to_sql_error(error, self._host, self._resolved_addresses) from None
         finally:
             psycopg2.extensions.set_wait_callback(None)
@@ -217,7 +257,7 @@ class Session:
         except psycopg2.OperationalError:
             if not self._timed_out:
                 raise
-        Call(partial(_cancel, connection), "cancel")  # in a thread, because a frozen server would block it
+        libpq.begin_cancel(connection)
         self._deadline = Instant(self._clock.now() + _CANCEL_TIMEOUT)
         self._wait_for_server(connection)
 
@@ -231,14 +271,9 @@ class Session:
             read_fds = [connection.fileno()] if state == psycopg2.extensions.POLL_READ else []
             write_fds = [connection.fileno()] if state == psycopg2.extensions.POLL_WRITE else []
             readable, writable, _ = select.select(read_fds, write_fds, [], remaining_s)
-            if not readable and not writable:
+            if remaining_s == 0 or not (readable or writable):  # the deadline also holds for a server that keeps sending
                 self._timed_out = True
                 raise psycopg2.OperationalError(_NO_ANSWER)
-
-
-def _cancel(connection: Any) -> None:
-    with suppress(psycopg2.Error):  # the statement's own answer says whether it was cancelled
-        connection.cancel()
 
 
 def _to_sql_error(error: psycopg2.Error, host: str, resolved_addresses: tuple[str, ...]) -> SqlError:

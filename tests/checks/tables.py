@@ -164,7 +164,7 @@ RESTRICTED = (
     ),
     Restricted(
         ("psycopg2",),
-        ("postgresql/sql/connection.py", "cli/session.py"),
+        ("postgresql/sql/connection.py", "cli/session.py", "primitives/libpq.py"),
         "a connection without its timeouts could hang a cycle",
     ),
     Restricted(

@@ -15,7 +15,7 @@ import select
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 import psycopg2
@@ -28,7 +28,7 @@ from pgctl.model.settings.poolers import Pooler
 from pgctl.model.values import addresses
 from pgctl.postgresql import conninfo, files, listening, run
 from pgctl.postgresql.instance import Instance
-from pgctl.primitives import resolver
+from pgctl.primitives import libpq, resolver
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
@@ -358,7 +358,7 @@ class Connection:
     def _log_in_without_interpreter_lock(self, deadline: Instant) -> None:
         """Calls libpq directly until the login has succeeded or failed, because ctypes lets other threads run meanwhile."""
         try:
-            poll_libpq = partial(_libpq().PQconnectPoll, ctypes.c_void_p(self._driver_conn.pgconn_ptr))
+            poll_libpq = partial(libpq.load().PQconnectPoll, ctypes.c_void_p(self._driver_conn.pgconn_ptr))
         except (OSError, AttributeError):  # this build of psycopg2 hides its libpq
             return
         events = _EVENTS_BY_POLL_STATE[self._driver_conn.poll()]  # psycopg2's first poll only says what to wait for
@@ -475,9 +475,8 @@ class Connection:
         """
         self.rows(command, None, deadline)
         try:
-            libpq = _libpq()
             raw = ctypes.c_void_p(self._driver_conn.pgconn_ptr)
-            sent = libpq.PQputCopyData(raw, message, len(message)) == 1 and libpq.PQflush(raw) == 0
+            sent = libpq.load().PQputCopyData(raw, message, len(message)) == 1 and libpq.load().PQflush(raw) == 0
         except (OSError, AttributeError) as error:
             raise ServerError("libpq cannot be called", detail=str(error)) from error
         finally:
@@ -505,7 +504,7 @@ class Connection:
         psycopg2 gives no SQLSTATE for a failed connection attempt. A verbose message contains it, in every language.
         """
         with suppress(OSError, AttributeError):
-            _libpq().PQsetErrorVerbosity(ctypes.c_void_p(self._driver_conn.pgconn_ptr), verbosity)
+            libpq.load().PQsetErrorVerbosity(ctypes.c_void_p(self._driver_conn.pgconn_ptr), verbosity)
 
     def _wait_for_answer(
         self, deadline: Instant, action: str, every: Seconds | None = None, meanwhile: Callable[[], object] = run.ignore
@@ -526,12 +525,6 @@ class Connection:
                 raise NoAnswer(f"could not {action}", detail="it was cancelled")
             if not self._wait_for_socket(events, remaining_s if every is None else min(remaining_s, every)):
                 meanwhile()
-
-
-@cache
-def _libpq() -> ctypes.CDLL:
-    """Returns the libpq that psycopg2 uses. Its calls release the interpreter's lock. Raises OSError."""
-    return ctypes.CDLL(psycopg2._psycopg.__file__)
 
 
 def _connection_error(error: psycopg2.Error, keywords: Mapping[str, str], resolved: Sequence[str]) -> ServerError:

@@ -18,6 +18,7 @@ import pytest
 
 from pgctl.cli import session
 from pgctl.cli.commands.inspect import query
+from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import Format
 from pgctl.cli.session import QueryResult
@@ -45,6 +46,7 @@ def server(tmp_path_factory: pytest.TempPathFactory, newest_bindir: Path) -> Ite
     initdb: list[str | Path] = [newest_bindir / "initdb", "-D", data, "-U", "agent", "-A", "trust", "-N"]
     subprocess.run(initdb, check=True, capture_output=True)
     options = f"-p {port} -c listen_addresses=127.0.0.1 -c unix_socket_directories='' -c fsync=off"
+    options += " -c synchronous_standby_names=absent -c synchronous_commit=local"
     start: list[str | Path] = [newest_bindir / "pg_ctl", "-D", data, "-w", "-l", data / "log", "-o", options, "start"]
     subprocess.run(start, check=True, capture_output=True)
     with session.Session("127.0.0.1", port, session.Login("agent", None, "postgres")) as opened:
@@ -88,6 +90,7 @@ def test_a_slow_statement_ends_in_time(prod: FakeCluster, server: int) -> None:
     at(prod, "a", server, "primary")
     result = prod.run(*ARGUMENTS, "-c", "SELECT pg_sleep(30)", "--statement-timeout", "0.1")
     assert result.exit_code == 1 and "no answer in time" in result.stderr
+    assert "raise --statement-timeout" in result.stderr
 
 
 @pytest.mark.pg(">= 13")
@@ -262,3 +265,120 @@ def test_a_statement_whose_session_is_ended_has_an_unknown_outcome(prod: FakeClu
 def test_a_repeated_column_gets_a_key_of_its_own() -> None:
     result = QueryResult(("count", "count", "count_2"), ((70, 35, 1),), "SELECT 1")
     assert query.render(result).value == [{"count": 70, "count_3": 35, "count_2": 1}]
+
+
+def run_sql(server, sql):
+    with session.Session("127.0.0.1", server, session.Login("agent", None, "postgres")) as opened:
+        return opened.run(sql).rows
+
+
+def waiting_backend(server, event):
+    """Returns the process ID of the backend that waits for this event, once there is one."""
+    deadline = time.monotonic() + 120
+    while not (rows := run_sql(server, f"SELECT pid FROM pg_stat_activity WHERE wait_event = '{event}'")):
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+    return rows[0][0]
+
+
+@pytest.fixture
+def bookings(prod, server):
+    """Makes the server the primary, with an empty table `bookings`."""
+    at(prod, "a", server, "primary")
+    run_sql(server, "DROP TABLE IF EXISTS bookings; CREATE TABLE bookings (i int)")
+
+
+BOOK = "INSERT INTO bookings VALUES (1)"
+
+
+@pytest.mark.pg(">= 13")
+@pytest.mark.usefixtures("bookings")
+@pytest.mark.parametrize("how", ["limit", "signal", "another session"])
+def test_a_commit_that_no_standby_has_confirmed_is_no_success(prod, server, how):
+    limit = ("--statement-timeout", "3") if how == "limit" else ()
+    with prod.terminal(*ARGUMENTS, *limit, "-c", f"SET synchronous_commit = on; {BOOK}") as terminal:
+        if how == "signal":
+            waiting_backend(server, "SyncRep")
+            terminal.signal(signal.SIGTERM)
+        elif how == "another session":
+            run_sql(server, f"SELECT pg_cancel_backend({waiting_backend(server, 'SyncRep')})")
+        assert terminal.end() == 3, terminal.shown
+    assert "already committed locally" in terminal.shown and "INSERT 0 1" not in terminal.shown
+    assert ("--statement-timeout" in terminal.shown) is bool(limit)
+
+
+@pytest.mark.pg(">= 13")
+@pytest.mark.usefixtures("bookings")
+def test_a_frozen_server_does_not_hold_the_cancel(prod, server):
+    ((pid_file,),) = run_sql(server, "SELECT pg_read_file('postmaster.pid')")
+    postmaster = int(pid_file.split()[0])
+    with prod.terminal(*ARGUMENTS, "-c", "SELECT pg_sleep(500)") as terminal:
+        waiting_backend(server, "PgSleep")
+        os.kill(postmaster, signal.SIGSTOP)
+        try:
+            terminal.signal(signal.SIGTERM)
+            assert terminal.end() == 3, terminal.shown
+        finally:
+            os.kill(postmaster, signal.SIGCONT)
+
+
+@pytest.mark.pg(">= 13")
+@pytest.mark.usefixtures("bookings")
+@pytest.mark.parametrize(
+    ("sql", "code", "rows"),
+    [
+        (f"BEGIN; {BOOK}; COMMIT", 0, 1),
+        (f"{BOOK}; SELECT 1/0", 1, 0),
+        (f"{BOOK}; COMMIT; SELEC", 1, 0),
+        (f"BEGIN; {BOOK}; SELECT 1/0; COMMIT", 1, 0),
+        (f"BEGIN; {BOOK}", 1, 0),
+        (f"BEGIN; {BOOK}; COMMIT; SELECT 1/0", 3, 1),
+        (f"BEGIN; {BOOK}; COMMIT AND CHAIN; {BOOK}", 3, 1),
+        (f"DO $$BEGIN {BOOK}; COMMIT; RAISE 'no'; END$$", 3, 1),
+    ],
+)
+def test_status_1_means_that_nothing_was_committed(prod, server, sql, code, rows):
+    result = prod.run(*ARGUMENTS, "-c", sql)
+    assert (result.exit_code, count(server, "bookings")) == (code, rows), result.stderr
+
+
+@pytest.mark.pg(">= 13")
+@pytest.mark.usefixtures("bookings")
+def test_rows_that_cannot_be_written_are_neither_success_nor_failure(prod):
+    sql = f"WITH booked AS ({BOOK} RETURNING i) SELECT * FROM booked"
+    command = [sys.executable, "-m", "pgctl.cli.main", "-c", str(prod.config), *ARGUMENTS, "-c", sql]
+    with Path("/dev/full").open("w") as full:
+        done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True, timeout=120, check=False)
+    assert done.returncode == 3 and "the SQL has run" in done.stderr and "not affected" not in done.stderr
+
+
+@pytest.mark.pg(">= 13")
+@pytest.mark.usefixtures("bookings")
+def test_every_warning_is_printed(prod):
+    result = prod.run(*ARGUMENTS, "-c", "DO $$BEGIN FOR i IN 1..60 LOOP RAISE WARNING 'row %', i; END LOOP; END$$")
+    assert (result.exit_code, result.stderr.splitlines()) == (0, [f"WARNING:  row {i}" for i in range(1, 61)])
+
+
+@pytest.mark.pg(">= 13")
+@pytest.mark.usefixtures("bookings")
+def test_values_that_python_lacks_are_printed_as_the_server_spells_them(prod):
+    values = {
+        "'infinity'::timestamptz": "infinity",
+        "'{-infinity,NULL,2030-01-02}'::date[]": ["-infinity", None, "2030-01-02"],
+        "'0044-03-15 BC'::date": "0044-03-15 BC",
+        "'12000-01-01'::timestamp": "12000-01-01 00:00:00",
+        "'2030-01-02 03:04'::timestamp": "2030-01-02T03:04:00",
+        "'24:00'::time": "24:00:00",
+        "'1 month'::interval": "1 mon",
+        "'[2030-01-02,infinity)'::daterange": "[2030-01-02,infinity)",
+        "'[1.50, 0.12345678901234567890]'::jsonb": [1.5, "0.12345678901234567890"],
+    }
+    result = prod.run(*ARGUMENTS, "-c", f"SELECT {', '.join(values)}", "--format", "json")
+    assert list(json.loads(result.stdout)[0].values()) == list(values.values())
+
+
+@pytest.mark.parametrize(("is_patronictl", "limit"), [(False, 60), (True, 0)])
+def test_patronictl_has_no_default_limit(prod, monkeypatch, is_patronictl, limit):
+    monkeypatch.setattr(CommandContext, "is_patronictl", is_patronictl)
+    monkeypatch.setattr(query, "_query_first_usable_server", lambda *given: QueryResult(("limit",), (given[-1:],), ""))
+    assert json.loads(prod.run("query", "-c", "SELECT 1", "--format", "json").stdout) == [{"limit": limit}]

@@ -2,6 +2,7 @@
 
 import json
 import math
+import sys
 from collections.abc import Callable, Sequence
 from datetime import date, datetime, time
 from decimal import Decimal
@@ -12,16 +13,15 @@ from click.core import ParameterSource
 from pgctl.cli import options, session, target, watch
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
-from pgctl.cli.output import formats, prompt
+from pgctl.cli.output import formats, messages, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
-from pgctl.cli.session import NEEDS_PASSWORD, Login, QueryResult, Session, SqlError
+from pgctl.cli.session import NEEDS_PASSWORD, Login, QueryResult, Session, SqlError, SqlTimeout
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, UsageError
 
 _ROLE_CHECK_TIMEOUT = 5.0
 _MAX_SQL_BYTES = 32 * 1024**2
 """The size of --file is limited, because the file is sent as one query, and is in memory several times on the way."""
-_TAGS_OF_QUERIES = ("SELECT", "SHOW", "EXPLAIN")
 _STANDBY_ROLES = ("replica", "standby", "standby-leader")
 
 
@@ -41,7 +41,7 @@ _STANDBY_ROLES = ("replica", "standby", "standby-leader")
     default=60.0,
     show_default=True,
     metavar="SECONDS",
-    help="Cancel the statement after this time. 0 means no limit.",
+    help="Cancel the statement after this time. 0 means no limit, which is the default of patronictl.",
 )
 @options.watch
 def query(
@@ -74,21 +74,24 @@ def query(
     login = session.login(context, username, password, dbname)
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     is_default = click.get_current_context().get_parameter_source("statement_timeout") is ParameterSource.DEFAULT
-    own_limit = 0.0 if is_default and context.options.timeout else statement_timeout  # --timeout replaces the default
+    own_limit = 0.0 if is_default and (context.options.timeout or context.is_patronictl) else statement_timeout
 
     def query_and_print() -> tuple[ExitCode, Cluster | None]:
         current = context.read_keys(cluster)
         servers = target.server_addresses(current, member, role)
         context.outbox.begin(Change("the statement", advice="Look at the data before you run it again."))
         result = _query_first_usable_server(context, servers, role, login, sql, own_limit)
-        # The output of a query is its whole purpose, and a watch must end when nobody reads it.
-        if interval is not None or result.status.startswith(_TAGS_OF_QUERIES):
+        if interval is not None:  # SQL that is watched may be repeated, and a watch must end when nobody reads it
             context.outbox.forget()
         output = render(result, format_value)
         if context.output_format is Format.TSV and output.rows:  # `print_output` does not know --delimiter
             context.print_text(formats.to_tsv(output.rows, delimiter))
         else:
             context.print_output(output)
+        if result.columns and (error := context.output_error):  # 0 would hide the loss, and 1 would invite a second run
+            context.output_error = None
+            if not isinstance(error, BrokenPipeError):  # a reader such as head(1) has left on purpose
+                raise OutcomeUnknown("the SQL has run, but its output could not be written", detail=error.strerror or "")
         return ExitCode.DONE, current
 
     return watch.repeat(context, query_and_print, interval)
@@ -112,15 +115,28 @@ def _query_first_usable_server(
             continue
         with connection:
             try:
-                if (wrong_role := _describe_wrong_role(connection, role)) is not None:
-                    problems.append(f"{member}: {wrong_role}")
-                    continue
-                limit = min(timeout or math.inf, context.seconds_until_timeout())
-                return connection.run_change(context.outbox, sql, 0.0 if limit == math.inf else limit)
+                if (wrong_role := _describe_wrong_role(connection, role)) is None:
+                    return _run(context, connection, sql, timeout)
+                problems.append(f"{member}: {wrong_role}")
             except SqlError as error:
-                raise PgctlError(f"{member}: {error.message}", detail=error.detail) from None
+                raise PgctlError(f"{member}: {error.message}", detail=error.detail, hint=error.hint) from None
     lacks_password = any("no password supplied" in problem for problem in problems)
     raise PgctlError("no server could be used", detail="; ".join(problems), hint=NEEDS_PASSWORD if lacks_password else "")
+
+
+def _run(context: CommandContext, connection: Session, sql: str, timeout: float) -> QueryResult:
+    """Runs the SQL within `timeout` and --timeout, and prints the server's warnings. Raises as `Session.run_change`."""
+    limit = min(timeout or math.inf, context.seconds_until_timeout())
+    try:
+        return connection.run_change(context.outbox, sql, 0.0 if limit == math.inf else limit, is_from_user=True)
+    except PgctlError as error:
+        if isinstance(error.__cause__ or error, SqlTimeout):
+            error.hint = f"To allow more time, raise {'--statement-timeout' if limit == timeout else '--timeout'}."
+        raise
+    finally:
+        with context.writing():
+            for notice in connection.notices:
+                messages.write_lines(sys.stderr, notice.rstrip())
 
 
 def _describe_wrong_role(connection: Session, role: str | None) -> str | None:
