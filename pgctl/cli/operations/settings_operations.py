@@ -1,6 +1,10 @@
-"""Changes the cluster-wide settings through the leader's agent, else through another agent, else in the DCS itself."""
+"""Changes the cluster-wide settings through the leader's agent, else through another agent, else in the DCS itself.
 
-from collections.abc import Mapping, Sequence
+An agent merges a patch into the settings as they are then, and a list in a patch replaces the stored one. So a value that is
+derived from the settings, such as a list with one more entry, is stored by `update`: a patch could undo somebody's change.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -18,7 +22,7 @@ from pgctl.model.server.server_config import OverriddenSetting
 from pgctl.model.settings import config_owners, postgresql_section
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values, merge
-from pgctl.primitives.errors import OutcomeUnknown, PgctlError
+from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_list
 from pgctl.rest import operations
 
@@ -32,6 +36,8 @@ _STATUSES_OF_KNOWN_REQUEST = (200, 403, 503)
 IN_PLACE_OF_NO_SETTINGS: Mapping[str, object] = MappingProxyType({"pause": False})
 """Patroni takes empty settings for lost ones, and writes its own copy back. So they are never left empty."""
 
+DeriveSettings = Callable[[Cluster], Mapping[str, object]]
+"""Returns all settings as they are to be. For a cluster that has the change already, it returns them as they are."""
 Restarts = Mapping[str, tuple[str, ...] | None]
 """For each member, the changed parameters that need a restart of its server. It is None if the member did not say."""
 MembersByOverride = Mapping[OverriddenSetting, Sequence[str]]
@@ -74,16 +80,58 @@ def store(context: CommandContext, cluster: Cluster, patch: Mapping[str, object]
         return ""
 
 
+def update(
+    context: CommandContext,
+    cluster: Cluster,
+    derive_settings: DeriveSettings,
+    kind: config_owners.Change = config_owners.Change.EDIT,
+) -> None:
+    """Stores the settings that `derive_settings` returns for the cluster, if they differ. Raises PgctlError.
+
+    The write is a compare-and-set in the DCS itself. If somebody else has changed the settings since `cluster` was read,
+    they are read and derived again.
+    """
+    deadline = context.deadline()
+    while (document := derive_settings(cluster)) != cluster.config:
+        try:
+            result = context.store(cluster.scope).change_config(cluster, document, kind, budget=context.budget())
+        except OutcomeUnknown:
+            if _await_late_write(context, cluster, derive_settings):
+                return
+            raise
+        if not isinstance(result, Rejected):
+            return
+        if context.clock.now() > deadline:
+            raise RequestRefused("the settings were not stored", detail=result.reason, hint="Run the same command again.")
+        cluster = context.read_keys(cluster.scope, event_history=False)
+
+
+def require_settings(cluster: Cluster) -> Mapping[str, object]:
+    """Returns the document of the cluster-wide settings. Raises ConfigError if the DCS has none."""
+    if cluster.config is None:
+        raise ConfigError("the DCS has no settings of the cluster", hint="The leader's agent writes them.")
+    return cluster.config
+
+
+def with_patch(cluster: Cluster, patch: Mapping[str, object]) -> Mapping[str, object]:
+    """Returns the cluster's settings with `patch` merged into them. Raises ConfigError if the DCS has none."""
+    document, _ = merge.patch_settings(require_settings(cluster), patch)
+    return document
+
+
 def is_stored_after_all(context: CommandContext, before: Cluster, patch: Mapping[str, object]) -> bool:
     """Waits a little for a patch whose answer was lost, and returns whether the settings have it."""
+    return _await_late_write(context, before, lambda latest: with_patch(latest, patch))
 
-    def has_patch(seen: Observation) -> Wait | bool:
+
+def _await_late_write(context: CommandContext, before: Cluster, derive_settings: DeriveSettings) -> bool:
+    def is_stored(seen: Observation) -> Wait | bool:
         config = seen.keys.config
-        if seen.store_error is None and config is not None and merge.patch_settings(config, dict(patch))[0] == config:
+        if seen.store_error is None and config is not None and derive_settings(seen.keys) == config:
             return True
         return seen.wait_for_details("settings", "the change is not confirmed", _LATE_WRITE_TIMEOUT) or False
 
-    return Runner(context, before).wait(has_patch, Detail.KEYS)
+    return Runner(context, before).wait(is_stored, Detail.KEYS)
 
 
 def _send_patch(context: CommandContext, cluster: Cluster, patch: Mapping[str, object]) -> str:

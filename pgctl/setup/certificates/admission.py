@@ -40,6 +40,8 @@ NO_ADDRESS = "address should be one of the host's own, such as 192.0.2.2"
 A member of an earlier release, which knows no `Inquiry`, refuses one with these words, and leaves the token unused.
 """
 _DCS_TIMEOUT = Seconds(5.0)
+_TOKEN_ATTEMPTS = 5
+"""All tokens are in one key, so of two commands that make one at the same time, one has to write again."""
 _MAX_CLOCK_SKEW = 300.0
 """The largest clock difference, in seconds. With more, certificates and tokens would expire at the wrong time."""
 
@@ -276,10 +278,7 @@ def _read_own_files(config: Configuration, *, witness: bool) -> tuple[str, str]:
 
 def change_file(layout: Layout, change: Callable[[str], str]) -> None:
     """Applies `change` to the text of this host's pgctl.yaml, under the lock of its files. Raises PgctlError."""
-    with host.locked(layout):
-        text = host.required_text(layout.configuration)
-        if (new_text := change(text)) != text:
-            host.Worker(layout).run([File(layout.configuration, new_text)])
+    host.Worker(layout).run([File(layout.configuration, "", edit=change)])
 
 
 def update_etcd_hosts(config: Configuration, voters: Sequence[EtcdStatus]) -> None:
@@ -316,9 +315,10 @@ def new_token(store: ClusterStore, certificate: str, secret: str, now: Wall) -> 
 
     The text has the fingerprint of the CA, by which the joining host recognizes the cluster, and the `secret`.
     """
-    tokens, revision = store.read_tokens(budget=_DCS_TIMEOUT)
     token = JoinToken(ca.digest(secret), Wall(now + join_tokens.LIFETIME))
-    outcome = store.write_tokens(join_tokens.with_token(tokens, token, now), expect=revision, budget=_DCS_TIMEOUT)
-    if not isinstance(outcome, Applied):
-        raise RequestRefused("another token was made at this moment", hint="Try again.")
-    return join_tokens.write_token(ca.fingerprint(certificate), secret)
+    for _ in range(_TOKEN_ATTEMPTS):
+        tokens, revision = store.read_tokens(budget=_DCS_TIMEOUT)
+        outcome = store.write_tokens(join_tokens.with_token(tokens, token, now), expect=revision, budget=_DCS_TIMEOUT)
+        if isinstance(outcome, Applied):
+            return join_tokens.write_token(ca.fingerprint(certificate), secret)
+    raise RequestRefused("another token was made at this moment", hint="Try again.")

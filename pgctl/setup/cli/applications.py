@@ -2,7 +2,7 @@
 
 import ipaddress
 import secrets
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from pgctl.cli import session
 from pgctl.cli.commands.inspect import dsn
@@ -10,7 +10,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values, pg_syntax
-from pgctl.primitives.errors import OutcomeUnknown, UsageError
+from pgctl.primitives.errors import OutcomeUnknown, RequestRefused, UsageError
 from pgctl.setup.certificates import ca
 from pgctl.setup.cli import hosts
 from pgctl.setup.files import defaults
@@ -41,7 +41,14 @@ def check_options(database: str | None, networks: Sequence[str]) -> tuple[str, .
 
 def add_hba_rules(context: CommandContext, cluster: Cluster, database: str | None, networks: Sequence[str]) -> None:
     """Adds the application's lines to the cluster's pg_hba setting, if they are missing. Raises PgctlError."""
-    current_lines = json_values.texts(cluster.settings.postgresql.get("pg_hba"))
+
+    def with_rules(latest: Cluster) -> Mapping[str, object]:
+        if not (lines := _stored_rules(latest)):  # the application's lines alone would shut the agents out
+            raise RequestRefused("another user has removed the setting pg_hba meanwhile", hint=hosts.CONTINUE)
+        rules = defaults.with_application_rules(lines, database, networks)
+        return settings_operations.with_patch(latest, {"postgresql": {"pg_hba": list(rules)}})
+
+    current_lines = _stored_rules(cluster)
     new_lines = defaults.with_application_rules(current_lines, database, networks)
     if new_lines == current_lines:
         return
@@ -49,7 +56,8 @@ def add_hba_rules(context: CommandContext, cluster: Cluster, database: str | Non
     if not current_lines:
         context.warn(f"each host has its own pg_hba.conf: add this there: {'; '.join(new_lines)}")
         return
-    settings_operations.change(context, cluster, {"postgresql": {"pg_hba": list(new_lines)}}, "the change of pg_hba")
+    with context.outbox.carrying_out("the change of pg_hba"):
+        settings_operations.update(context, cluster, with_rules)
     added_lines = new_lines[len(current_lines) :]
     context.print_message(*(f"pg_hba: added {line}" for line in added_lines))
     # The wait needs a login to the leader, which may be impossible: a standby cluster may not know the superuser's
@@ -57,6 +65,10 @@ def add_hba_rules(context: CommandContext, cluster: Cluster, database: str | Non
     leader = cluster.leader_member
     if cluster.settings.standby_cluster is None and leader is not None and not leader.pending_restart:
         _await_rules(context, dsn.select_hosts(cluster, "any", None)[0], added_lines)
+
+
+def _stored_rules(cluster: Cluster) -> tuple[str, ...]:
+    return json_values.texts(cluster.settings.postgresql.get("pg_hba"))
 
 
 def _await_rules(context: CommandContext, leader: tuple[str, int], lines: Sequence[str]) -> None:

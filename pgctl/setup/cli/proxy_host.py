@@ -15,9 +15,9 @@ from typing import NamedTuple
 
 from pgctl.cli import session
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import settings_operations
 from pgctl.config import secret_files
 from pgctl.dcs import keys
-from pgctl.dcs.store import Applied
 from pgctl.model.settings import proxy_setting
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.settings.proxy_setting import Proxy
@@ -26,7 +26,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.drains import Drain
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives import net
-from pgctl.primitives.errors import ConfigError, PgctlError, RequestRefused
+from pgctl.primitives.errors import ConfigError, PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.setup.cli import hosts
 from pgctl.setup.files import configuration
@@ -53,16 +53,9 @@ def stored_setting(cluster: Cluster) -> Proxy:
     Raises ConfigError if the settings are missing or invalid, which must not be taken as a request to remove the proxies.
     """
     try:
-        return proxy_setting.read(_require_settings(cluster).get("proxy") or {})
+        return proxy_setting.read(settings_operations.require_settings(cluster).get("proxy") or {})
     except ValueError as error:
         raise ConfigError(f"the setting proxy {error}", hint="Correct it by `pgctl edit-config`.") from error
-
-
-def _require_settings(cluster: Cluster) -> Mapping[str, object]:
-    """Returns the document of the cluster-wide settings. Raises ConfigError if the DCS has none."""
-    if cluster.config is None:
-        raise ConfigError("the DCS has no settings of the cluster", hint="The leader's agent writes them.")
-    return cluster.config
 
 
 def change_setting(context: CommandContext, cluster: Cluster, transform: Callable[[Proxy], Proxy]) -> Cluster:
@@ -70,7 +63,7 @@ def change_setting(context: CommandContext, cluster: Cluster, transform: Callabl
 
     def with_change(current: Cluster) -> Mapping[str, object]:
         old_proxy = stored_setting(current)
-        config = _require_settings(current)
+        config = settings_operations.require_settings(current)
         new_proxy = proxy_setting.read(transform(old_proxy)._asdict())  # reading it again validates it
         return access.with_proxy(config, old_proxy, new_proxy)
 
@@ -86,7 +79,7 @@ def preserve_behaviours(context: CommandContext, cluster: Cluster, files: Mappin
     """
 
     def with_preserved(current: Cluster) -> Mapping[str, object]:
-        config = _require_settings(current)
+        config = settings_operations.require_settings(current)
         return {**config, **behaviours.to_preserve(config, files)}
 
     return _write_settings(context, cluster, with_preserved)
@@ -95,24 +88,11 @@ def preserve_behaviours(context: CommandContext, cluster: Cluster, files: Mappin
 def _write_settings(
     context: CommandContext, cluster: Cluster, build_settings: Callable[[Cluster], Mapping[str, object]]
 ) -> Cluster:
-    """Stores the settings that `build_settings` returns, if they differ, and returns the updated cluster.
-
-    Other hosts may write at the same time, so the write is a compare-and-swap, which is retried until the deadline.
-    """
-    deadline = context.deadline()
-    while True:
-        document = build_settings(cluster)
-        if document == cluster.config:
-            return cluster
-        store = context.store(cluster.scope)
-        result = store.change_config(cluster, document, Change.RECONCILIATION, budget=context.budget())
-        cluster = context.read_cluster(cluster.scope, event_history=False)
-        if isinstance(result, Applied):
-            return cluster
-        if context.clock.now() > deadline:
-            raise RequestRefused(
-                "others keep changing the settings, so those of the proxies were not", hint="Run the same command again."
-            )
+    """Stores the settings that `build_settings` returns, if they differ, and returns the updated cluster."""
+    if build_settings(cluster) == cluster.config:
+        return cluster
+    settings_operations.update(context, cluster, build_settings, Change.RECONCILIATION)
+    return context.read_cluster(cluster.scope, event_history=False)
 
 
 @lru_cache(maxsize=1)  # `follow` asks every few seconds, and YAML is slow to parse

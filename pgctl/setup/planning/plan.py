@@ -8,7 +8,7 @@ first member. A host *is configured* once an earlier run has written its pgctl.y
 """
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from pgctl.config.layout import Layout
 from pgctl.model.values import pg_syntax
@@ -17,7 +17,7 @@ from pgctl.setup.files import configuration, defaults
 from pgctl.setup.files.configuration import Member
 from pgctl.setup.planning import obstacles
 from pgctl.setup.system.facts import LOG_DIR, Adoptee, Host, Needs, Server
-from pgctl.setup.system.steps import Command, File, SaveCopy, Step, systemctl
+from pgctl.setup.system.steps import Command, File, SaveCopy, Step, edit_file, systemctl
 
 START_ETCD = systemctl("enable", "--now", "pgctl-etcd")
 STOP_ETCD = systemctl("stop", "pgctl-etcd")
@@ -175,7 +175,7 @@ def reset_votes(
         systemctl("restart", "pgctl-etcd"),
         wait_for_etcd,
         ordinary_file,
-        File(layout.configuration, configuration.with_store_hosts(config_text, (etcd_address,))),
+        edit_file(layout.configuration, config_text, lambda text: configuration.with_store_hosts(text, (etcd_address,))),
         RELOAD_AGENT,
     )
 
@@ -185,14 +185,17 @@ def ordinary_etcd_file(etcd_text: str, layout: Layout) -> File:
     return File(layout.etcd, etcd_text.replace(_FORCE_NEW_CLUSTER, ""))
 
 
-def first_host(member: Member, host: Host, needs: Needs, layout: Layout, config_text: str) -> tuple[Step, ...]:
+def first_host(
+    member: Member, host: Host, needs: Needs, layout: Layout, config_text: str, edit: Callable[[str], str] | None = None
+) -> tuple[Step, ...]:
     """Returns the steps that create a cluster of one member.
 
     pgctl.yaml, whose text is `config_text`, is written early, so that an interrupted run does not lose the user's answers.
+    A later run applies `edit` to the file instead, because the agent writes it too.
     """
     peers = {member.name: configuration.peer_url(member.address)}
     etcd_text = configuration.etcd_file(member.name, member.address, peers, layout)
-    steps = [*prepare(host, needs, layout), File(layout.configuration, config_text)]
+    steps = [*prepare(host, needs, layout), File(layout.configuration, config_text, edit=edit)]
     if host.adoptee:
         steps += _adopt(host.adoptee, config_text, layout)
     steps += [ca.create(layout), *ca.certify(layout, member.name, member.address, host.addresses)]

@@ -7,7 +7,7 @@ import pwd
 import re
 import shutil
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 
@@ -141,7 +141,9 @@ class Worker:
             raise PgctlError(f"cannot write {error.filename or self._directory}", detail=error.strerror or "") from error
 
     def _run_step(self, step: Step) -> None:
-        if isinstance(step, File):
+        if isinstance(step, File) and step.edit is not None:
+            self._edit(step, step.edit)
+        elif isinstance(step, File):
             self._write(step)
         elif isinstance(step, SaveCopy):
             self._save_copy(step)
@@ -172,6 +174,12 @@ class Worker:
                     directory.mkdir()
                     directory.chmod(0o755)  # whatever the umask is
             self._replace(file.path, file.text.encode(errors="surrogateescape"), file.mode, root=file.root)
+
+    def _edit(self, file: File, edit: Callable[[str], str]) -> None:
+        with locked(Layout(self._directory)):
+            text = required_text(file.path)
+            if (new_text := edit(text)) != text:
+                self._write(file._replace(text=new_text))
 
     def _save_copy(self, step: SaveCopy) -> None:
         """Copies a file, unless an identical copy exists. If other copies exist, the new one ends in .2, .3 and so on."""

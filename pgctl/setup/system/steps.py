@@ -21,6 +21,13 @@ class File(NamedTuple):
     """An existing file is not replaced, because it holds earlier choices."""
     root: bool = False
     """The file belongs to root instead, and so do the directories that are made for it."""
+    edit: Callable[[str], str] | None = None
+    """For a file that others change too: it derives the new text from the present one. `text` is then only a forecast."""
+
+
+def edit_file(path: str, earlier_text: str, edit: Callable[[str], str]) -> File:
+    """Returns the step that edits a file, and keeps what others have changed in it since it had `earlier_text`."""
+    return File(path, edit(earlier_text), edit=edit)
 
 
 class SaveCopy(NamedTuple):

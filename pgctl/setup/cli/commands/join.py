@@ -35,7 +35,7 @@ from pgctl.setup.membership import contact, next_host, survey
 from pgctl.setup.membership.next_host import Newcomer
 from pgctl.setup.planning import obstacles, plan
 from pgctl.setup.system.facts import Host, Needs, Obstacle
-from pgctl.setup.system.steps import Call, File, Step
+from pgctl.setup.system.steps import Call, File, Step, edit_file
 
 
 class _Findings(NamedTuple):
@@ -255,10 +255,10 @@ def _refuse_tags_for_witness(host_placement: Placement, *, witness: bool) -> Non
 
 def _write_placement(context: CommandContext, config_text: str, host_placement: Placement) -> str:
     """Writes the site, tags and delay into this host's configuration, reloads a running agent, and returns the new text."""
-    new_text = placement.write(config_text, host_placement)
+    file = edit_file(hosts.LAYOUT.configuration, config_text, partial(placement.write, placement=host_placement))
     if host_placement.site or host_placement.tags:
-        hosts.run_steps(context, [File(hosts.LAYOUT.configuration, new_text), plan.RELOAD_AGENT])
-    return new_text
+        hosts.run_steps(context, [file, plan.RELOAD_AGENT])
+    return file.text
 
 
 def _start_server(context: CommandContext, config_text: str, this_host: Host, delay: str | None) -> None:

@@ -173,8 +173,8 @@ def setup(
     with context.outbox.carrying_out("the setup"):
         member = _set_up_host(context, request, findings, earlier_config)
         hosts.act_as_owner(keep_root=False)  # nothing below needs root
+        _check_outcome(context, member, has_proxies=origins_answer.all_proxies.asks_for_proxies)
         cluster = context.read_cluster(event_history=False)
-        _check_outcome(context, cluster, member, has_proxies=origins_answer.all_proxies.asks_for_proxies)
         _admit_application(context, cluster, database, request.networks)
     return _finish(context, cluster, member.name, has_site=site is not None)
 
@@ -273,8 +273,13 @@ def _plan_host(
     request: _Request, findings: _Findings, member: Member, base_config: str, *, is_dry_run: bool
 ) -> tuple[str, tuple[Step, ...]]:
     """Returns the agent's configuration with the site and the origin's additions, and the steps that set the host up."""
-    config_text = request.origin.configure(member, placement.write(base_config, request.host_placement))
-    host_steps = plan.first_host(member, findings.this_host, findings.needs, hosts.LAYOUT, config_text)
+
+    def configure(text: str) -> str:
+        return request.origin.configure(member, placement.write(text, request.host_placement))
+
+    config_text = configure(base_config)
+    edit = configure if findings.this_host.is_configured else None
+    host_steps = plan.first_host(member, findings.this_host, findings.needs, hosts.LAYOUT, config_text, edit)
     steps = request.origin.steps(host_steps, shown=is_dry_run)
     if request.host_placement.site is not None and findings.this_host.is_configured:
         steps = (*steps, plan.RELOAD_AGENT)  # an agent that runs already must read the new site
@@ -345,8 +350,9 @@ def _run_steps_and_wait(
     hosts.wait_until_up(context, member.name)
 
 
-def _check_outcome(context: CommandContext, cluster: Cluster, member: Member, *, has_proxies: bool) -> None:
+def _check_outcome(context: CommandContext, member: Member, *, has_proxies: bool) -> None:
     """Tries the server and its proxies as a client would. An adopted server needs a restart first. Raises PgctlError."""
+    cluster = context.read_cluster(event_history=False)
     own_member = cluster.member(member.name)
     if cluster.leader_name == member.name and cluster.settings.standby_cluster is None:
         outcome.check_primary(context, member)
