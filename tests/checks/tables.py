@@ -142,7 +142,6 @@ RESTRICTED = (
             "features.py",
             "primitives/offload.py",
             "agent/system/late_modules.py",
-            "setup/bytecode.py",
         ),
         "import-linter does not see a module whose name is computed",
         free=("importlib.metadata", "importlib.resources"),
