@@ -44,6 +44,8 @@ class Exchange:
         """
         self.used_socket: socket.socket | None = None
         """The socket on which the request was sent; None if it was not sent."""
+        self.certificate = b""
+        """The certificate that the server has presented, in DER; empty without TLS."""
         self.resolving = False
         """Whether the request is waiting for DNS, so that a timeout can name that as its cause."""
         self._send_and_read = send_and_read
@@ -104,6 +106,8 @@ def _current_exchange() -> Exchange:
 
 
 class _Connection(HTTPConnection):
+    _certificate = b""
+
     def _new_conn(self) -> socket.socket:
         """Connects to the first of the host's addresses that accepts. TLS and the request still use the host's name."""
         host_name = self._dns_host  # urllib3 connects to this attribute, so it is set to each address in turn
@@ -125,7 +129,9 @@ class _Connection(HTTPConnection):
         """Connects before it records the request as sent, so that a failure to connect counts as not sent."""
         if self.sock is None:
             self.connect()
-        _current_exchange().begin_sending(self.sock)
+        exchange = _current_exchange()
+        exchange.certificate = self._certificate
+        exchange.begin_sending(self.sock)
         with suppress(ssl.SSLEOFError):  # a server that refuses our certificate may still say why
             super().request(*args, **options)
 
@@ -138,6 +144,7 @@ class _TlsConnection(_Connection, HTTPSConnection):
         # For urllib3, None means to verify the URL's host name, and False to verify no name.
         self.assert_hostname = None if _current_exchange().check_host else False
         super().connect()
+        self._certificate = cast(ssl.SSLSocket, self.sock).getpeercert(binary_form=True) or b""
         self.is_verified = True  # or urllib3 warns of each request if the configuration turns verification off
 
 

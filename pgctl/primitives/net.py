@@ -86,6 +86,8 @@ class Response(NamedTuple):
     status: int
     headers: Mapping[str, str]
     body: bytes
+    certificate: bytes = b""
+    """The certificate that the server has presented, in DER; empty without TLS."""
 
     @property
     def text(self) -> str:
@@ -217,8 +219,8 @@ class Http:
                     response.close()
                     raise ValueError(f"the answer is too large: more than {limit} bytes")
 
-        _, response = self._exchange(self._pools, method, url, timeout, body, headers, read=read_body)
-        return Response(response.status, _lower_case_headers(response), bytes(content))
+        exchange, response = self._exchange(self._pools, method, url, timeout, body, headers, read=read_body)
+        return Response(response.status, _lower_case_headers(response), bytes(content), exchange.certificate)
 
     def stream(
         self, method: str, url: str, *, timeout: Seconds, body: bytes | None = None, headers: Mapping[str, str] | None = None

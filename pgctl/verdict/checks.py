@@ -37,6 +37,7 @@ from pgctl.verdict import (
     quorum,
     scheduled,
     serving,
+    strays,
     trials,
 )
 from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
@@ -138,6 +139,7 @@ _NO_QUORUM = "Without a quorum the DCS stops, and no member can be promoted."
 _NO_SERVER = "Applications that connect this way get no server, now or after a failover."
 _NOT_SENT_AGAIN = "The publisher does not send them again, and nothing reports the gap."
 _NOT_DONE = "Its work may not have been done, and it may fail again when it is needed."
+_SLOT_DROPPED = "After a restart, a switchover or a broken connection its client fails, and may miss changes."
 _ERROR = Severity.ERROR
 _WARNING = Severity.WARNING
 _PROBLEM = Impact.PROBLEM
@@ -176,6 +178,8 @@ CHECKS = (
     Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.",
           members.unreachable_agents, _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests from here.", partial(members.unreachable_agents, from_here=True), _RISK),
+    Check("missing-member", _WARNING, "It cannot be promoted, so the cluster survives fewer failures than intended.",
+          needing_dcs(strays.missing_members), _RISK),
     Check("agent-link", _WARNING, "A switchover to it may be refused, and a failover may overlook its WAL.",
           observed.unreached_agents, _RISK, needs="unreached_agents"),
     Check("next-start", _ERROR, "It keeps its former configuration, and stays down after a crash or a reboot.",
@@ -210,6 +214,11 @@ CHECKS = (
           observed.exhausted_limits, _RISK, needs="limits"),
     Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.",
           needing_dcs(cluster.slots_retaining_wal), _RISK),
+    Check("undeclared-slot", _WARNING, _SLOT_DROPPED,
+          needing_dcs(partial(strays.undeclared_slots, patroni=False)), _RISK, needs="undeclared_slots"),
+    Check("undeclared-slot", _WARNING, _SLOT_DROPPED, needing_dcs(partial(strays.undeclared_slots, patroni=True))),
+    Check("unknown-receiver", _WARNING, "It gets the cluster's data, and no WAL is kept for it while it is disconnected.",
+          needing_dcs(strays.unknown_receivers), needs="pgctl_version"),
     Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.",
           members.archive_failures, _RISK, needs="archive_failure"),
     Check("maintenance", _WARNING, "No standby takes over if the leader fails.",

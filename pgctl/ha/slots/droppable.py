@@ -19,7 +19,14 @@ def reason_to_keep(view: ReadView, slot: Slot) -> str | None:
     """Returns why the slot must not be dropped now, or None if it may."""
     if view.settings.pause:
         return "the cluster is paused"
-    if slot.active or slot.temporary:
+    if slot.active:
+        return f"replication slot {slot.name} is in use"
+    return lasting_reason_to_keep(view, slot)
+
+
+def lasting_reason_to_keep(view: ReadView, slot: Slot) -> str | None:
+    """Returns why the slot must not be dropped even while it is inactive and the cluster is not paused, or None."""
+    if slot.temporary:
         return f"replication slot {slot.name} is in use"
     if wanted_slots.is_ignored(view, slot):
         return f"ignore_slots matches replication slot {slot.name}"

@@ -21,15 +21,16 @@ server's position. A new clone costs less than a cluster without writes.
 """
 
 from collections.abc import Iterator
-from dataclasses import replace
 from enum import StrEnum
 
 from pgctl.ha.slots import droppable, logical_slots, lost_slots, wanted_slots
-from pgctl.ha.types.view import ReadView, View
+from pgctl.ha.types.view import ReadView, View, as_last_read
+from pgctl.model.features.upgrade import SLOT_PREFIX
 from pgctl.model.members.member import slot_name
+from pgctl.model.overview import strays
+from pgctl.model.server.observations import UndeclaredSlot
 from pgctl.model.server.server_config import LITTLE_WAL, SlotPlan, WantedSlot
 from pgctl.model.server.server_state import Phase, Slot
-from pgctl.model.settings import pair_setting
 from pgctl.model.stored import membership
 from pgctl.model.wal.lsns import Lsn
 
@@ -69,7 +70,7 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     give_up = tuple(name for name in existing if steps[name] is Step.GIVE_UP)
     remaining = [slot for name, slot in existing.items() if name in wanted and name not in drop]
     advance = _advances(view, remaining, give_up, leading=leading)
-    notes = (*_notes(view, wanted, drop), *(_GIVEN_UP_NOTE.format(name) for name in give_up))
+    notes = (*_notes(view, drop), *(_GIVEN_UP_NOTE.format(name) for name in give_up))
     return SlotPlan(drop=drop, create=create, advance=advance, notes=notes, clear_xmin=clear_xmin, give_up=give_up)
 
 
@@ -97,9 +98,7 @@ def choose_step(view: ReadView, slot: Slot, definition: WantedSlot | None, *, le
     if droppable.reason_to_keep(view, slot) or _is_managed_by_postgresql(view, slot):
         return Step.KEEP
     if definition is None:
-        if wanted_slots.has_malformed_settings(view) or slot.name in wanted_slots.invalid_definitions(view):
-            return Step.KEEP  # the operator may have meant to keep it
-        return Step.DROP
+        return Step.DROP if _is_unwanted(view, slot, definition) else Step.KEEP
     if differs_from_definition(slot, definition) or _may_recreate_unusable(view, slot):
         return Step.RENEW
     if slot.type == wanted_slots.PHYSICAL:
@@ -107,6 +106,16 @@ def choose_step(view: ReadView, slot: Slot, definition: WantedSlot | None, *, le
     # If the leader has lost a logical slot, nothing would ever advance this standby's copy of it, although that is sound.
     is_copy_of_lost_slot = view.another_leads and slot.wal_status != "lost" and slot.name in lost_slots.names(view)
     return Step.DROP if is_copy_of_lost_slot else Step.KEEP
+
+
+def _is_unwanted(view: ReadView, slot: Slot, definition: WantedSlot | None) -> bool:
+    """Returns whether nothing but its client or maintenance mode keeps the slot as it is."""
+    if definition is not None and not differs_from_definition(slot, definition):
+        return False
+    if droppable.lasting_reason_to_keep(view, slot) or _is_managed_by_postgresql(view, slot):
+        return False
+    may_be_meant_to_stay = wanted_slots.has_malformed_settings(view) or slot.name in wanted_slots.invalid_definitions(view)
+    return definition is not None or not may_be_meant_to_stay
 
 
 def _step_for_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
@@ -224,16 +233,19 @@ def local_position(view: View) -> Lsn:
     return Lsn((server.lsn if server.phase is Phase.PRIMARY else server.replay_lsn) or 0)
 
 
-def _notes(view: ReadView, wanted: dict[str, WantedSlot], dropped: tuple[str, ...]) -> Iterator[str]:
+def _notes(view: ReadView, dropped: tuple[str, ...]) -> Iterator[str]:
     """Yields a sentence for each thing that an operator should know. Its text stays the same while it is true."""
     members_by_slot: dict[str, list[str]] = {}
     for member in wanted_slots.members_without_nostream(view):
         members_by_slot.setdefault(slot_name(member.name), []).append(member.name)
     yield from _configuration_notes(view, members_by_slot)
-    # It is no surprise if the slot of a member or a setting is dropped, as on a member that may not be promoted.
-    # A cluster also drops its partner's slot whenever it hands over to the partner.
-    known_names = {*wanted, *members_by_slot, *wanted_slots.permanent(view), pair_setting.SLOT}
-    yield from _stray_slot_notes(view, wanted, dropped_strays=set(dropped) - known_names)
+    for slot in undeclared(view) or ():
+        if slot.name in dropped or slot.active:
+            fate = "it is dropped once its client disconnects" if slot.active else "it is dropped"
+            yield (
+                f"replication slot {slot.name} belongs to no member and no setting: {fate}; "
+                "to keep such a slot, name it in slots or ignore_slots"
+            )
 
 
 def _configuration_notes(view: ReadView, members_by_slot: dict[str, list[str]]) -> Iterator[str]:
@@ -248,21 +260,29 @@ def _configuration_notes(view: ReadView, members_by_slot: dict[str, list[str]]) 
         yield f"permanent slot {name} is not kept: its type must be physical, or logical with database and plugin"
 
 
-def _stray_slot_notes(view: ReadView, wanted: dict[str, WantedSlot], dropped_strays: set[str]) -> Iterator[str]:
-    """Yields what becomes of each *stray* slot: one that belongs to no member and no setting."""
-    for slot in view.server.slots:
-        if slot.name in dropped_strays:
-            yield (
-                f"replication slot {slot.name} belongs to no member and no setting: it is dropped; "
-                "to keep such a slot, name it in slots or ignore_slots"
-            )
-        is_in_use_but_unwanted = slot.active and (
-            slot.name not in wanted or differs_from_definition(slot, wanted[slot.name])
-        )
-        if is_in_use_but_unwanted and not _would_be_kept_if_unused(view, slot):
-            yield f"replication slot {slot.name} is in use and belongs to no member and no setting: it is left alone"
+def undeclared(view: View) -> tuple[UndeclaredSlot, ...] | None:
+    """Returns the slots of outside clients that are dropped once unused, outside maintenance mode; None if unknown."""
+    read_view = as_last_read(view)
+    if read_view is None or read_view.cluster.config is None or not view.server.queried:
+        return None
+    owners = wanted_slots.owners(read_view)
+    others = [slot for slot in view.server.slots if slot.name not in owners]
+    if not others:  # the usual case, which every health check pays for
+        return ()
+    wanted = wanted_slots.wanted(read_view, leading=read_view.cluster.leader_name == view.me)
+    unwanted = [slot for slot in others if _is_unwanted(read_view, slot, wanted.get(slot.name))]
+    return tuple(
+        UndeclaredSlot(slot.name, slot.type, slot.database, slot.plugin, slot.active)
+        for slot in unwanted
+        if _is_of_outside_client(read_view, slot)
+    )
 
 
-def _would_be_kept_if_unused(view: ReadView, slot: Slot) -> bool:
-    """Returns whether the slot would stay even if it were not in use."""
-    return _is_managed_by_postgresql(view, slot) or droppable.reason_to_keep(view, replace(slot, active=False)) is not None
+def _is_of_outside_client(view: ReadView, slot: Slot) -> bool:
+    """Returns False for the slots that the agents have made, and for one that a base backup is using."""
+    is_unused_copy = not slot.active and slot.name in view.settings.slots
+    is_made_by_agent = (
+        is_unused_copy or slot.name in strays.own_slot_names(view.cluster) or slot.name.startswith(SLOT_PREFIX)
+    )
+    clients = (sender.application_name for sender in view.server.senders if sender.slot == slot.name)
+    return not is_made_by_agent and strays.BASE_BACKUP not in clients

@@ -3,7 +3,7 @@
 The write downtime is not a guess: the event history records that of earlier events.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from pgctl.model.event_history import leader_change
 from pgctl.model.event_history.events import EventHistory, EventKind
@@ -11,7 +11,7 @@ from pgctl.model.failover import election, holdups, promotion_losses, sync_candi
 from pgctl.model.failover.election import Assume, Election
 from pgctl.model.failover.promotion_losses import Kind, Wal
 from pgctl.model.members.member import Member
-from pgctl.model.overview import pictures, restarts
+from pgctl.model.overview import pictures, restarts, strays
 from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait, leader_premise
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import WalLag
@@ -60,7 +60,9 @@ def of_switchover(
     if request.scheduled_at:
         steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *steps)
     lost = _losses_besides_commits(cluster, request, statuses)
-    warnings = (*cautions(cluster, request), *_leader_cautions(cluster, request, statuses))
+    stopped = [status for status in statuses.values() if status.name == cluster.leader_name]
+    dropped_slots = strays.stop_warnings(cluster, stopped)
+    warnings = (*cautions(cluster, request), *_leader_cautions(cluster, request, statuses), *dropped_slots)
     costs = (
         *(Cost(f"the promotion of {status.name}") for status in _candidates(cluster, request, statuses)),
         *(Cost(f"the loss of {what}") for what in lost),
@@ -177,7 +179,11 @@ def _losses_besides_commits(
     losses = promotion_losses.find(leader.report if leader else None, best_candidate, received_wal)
     waits_for_slots = request.switchover and not request.allow_slot_loss
     ignored_kinds = (Kind.COMMITS, Kind.UNREADY_SLOTS) if waits_for_slots else (Kind.COMMITS,)
-    return tuple(loss.what for loss in losses if loss.kind not in ignored_kinds)
+    lost = [loss.what for loss in losses if loss.kind not in ignored_kinds]
+    if leader is not None:
+        listed = leader.report.unmanaged_slots or ()
+        lost += (f"the slot {slot.name}" for slot in strays.slots(cluster, leader) if slot.name not in listed)
+    return tuple(lost)
 
 
 def _downtime_until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
@@ -220,11 +226,13 @@ def of_restart(
     condition: str = "",
     *,
     moves: bool = False,
+    answers: Iterable[PeerStatus] = (),
 ) -> Announcement:
     """Returns the forecast of restarting `members` in this order. Those in `unready` are skipped, for the reason given.
 
     `when` says for when the restart is scheduled, and `condition` on which condition it is made. Each is empty, or a phrase
-    that begins with a blank and follows a verb. With `moves` the leader switches over first.
+    that begins with a blank and follows a verb. With `moves` the leader switches over first. The members' `answers` show
+    which slots would be dropped.
     """
     steps = [f"The agents will restart these servers one at a time, beginning{when}:"] if when else []
     writes = WritesWait(NO_WAIT)
@@ -240,13 +248,23 @@ def of_restart(
         else:
             steps.append(_restart_of_standby(cluster, member, condition))
     problems = tuple(f"{name} {why}" for name, why in unready.items())
-    loss = f"Sessions on these servers will end. {NO_LOSS}" if members else NO_LOSS
+    restarted = {member.name for member in members} - unready.keys()
+    warnings = strays.stop_warnings(cluster, [answer for answer in answers if answer.name in restarted])
+    loss = "No commit will be lost, but a replication slot will." if warnings else NO_LOSS
     costs = tuple(
         Cost(f"the restart of {'the leader ' if member.name == cluster.leader_name else ''}{member.name}")
         for member in members
     )
     return Announcement(
-        "restart", tuple(steps), writes, loss, problems, costs=costs, keeps_commits=not when, cluster=cluster
+        "restart",
+        tuple(steps),
+        writes,
+        f"Sessions on these servers will end. {loss}" if members else loss,
+        problems,
+        warnings=warnings,
+        costs=(*costs, *(Cost(f"that {warning}") for warning in warnings)),
+        keeps_commits=not when,
+        cluster=cluster,
     )
 
 

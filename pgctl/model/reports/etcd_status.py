@@ -24,6 +24,8 @@ class EtcdStatus(NamedTuple):
     leads: bool = False
     lags: bool = False
     """It answers, and does not keep up with the other members."""
+    expects_server: bool = False
+    """Its certificate shows that its host has joined for a PostgreSQL server, and not as a witness."""
 
 
 class EtcdHost(NamedTuple):

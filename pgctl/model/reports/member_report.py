@@ -25,6 +25,7 @@ from pgctl.model.server.observations import (
     Replication,
     Sender,
     Subscription,
+    UndeclaredSlot,
     UnreachedAgent,
     Volume,
     WalPositions,
@@ -115,6 +116,8 @@ class MemberReport(NamedTuple):
     """The copies of the data that are kept aside. The size is in bytes, and is unknown until it has been measured."""
     unmanaged_slots: tuple[str, ...] | None = None
     """Its replication slots that no agent copies to another member, such as those in `ignore_slots`."""
+    undeclared_slots: tuple[UndeclaredSlot, ...] | None = None
+    """The slots of outside clients that no setting keeps, and that the agent drops once they are not `active`."""
     wraparound: Wraparound | None = None
     """The ages of the oldest transaction ID and multixact ID. From 1 billion on, also what holds back VACUUM."""
     probe: ProbeTrouble | None = None
@@ -141,6 +144,8 @@ class MemberReport(NamedTuple):
     """There is no leader, and this member is certain that it has no open promise to a leader in failsafe mode."""
     failsafe_handover: HandoverReport | None = None
     """The last switchover in failsafe mode."""
+    conn_url: str | None = None
+    """The address of its server, while it cannot publish that in the DCS."""
     replay_delayed: bool | None = None
     """This standby has a `recovery_min_apply_delay`."""
     checkpointer_busy: bool | None = None
@@ -210,6 +215,8 @@ class MemberReport(NamedTuple):
     """What somebody has changed by hand in the configuration files that the agent writes."""
     needs_reload: bool | None = None
     """The agent's own configuration file has changes that no reload has applied."""
+    unfinished_commands: Mapping[str, float] | None = None
+    """The commands whose work is half done on its host, such as `rotate ca`, each with the seconds since it noticed that."""
     unreached_agents: tuple[UnreachedAgent, ...] | None = None
     """The members whose REST API has not answered this agent twice in a row."""
     agent_uptime_s: float | None = None

@@ -40,6 +40,16 @@ class Sender(NamedTuple):
     slot: str | None = None
 
 
+class UndeclaredSlot(NamedTuple):
+    """An outside client's replication slot that no setting keeps. Its `type` is empty if only its name is known."""
+
+    name: str = ""
+    type: str = ""
+    database: str | None = None
+    plugin: str | None = None
+    active: bool = False
+
+
 class Lag(NamedTuple):
     """A standby's replication lag `age` seconds ago: `size` in bytes, and a lower bound in `seconds`. None is unknown."""
 

@@ -4,9 +4,11 @@ A new member starts as a learner, which replicates the data and does not count f
 cannot cost the quorum.
 """
 
+import ssl
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
+from datetime import timedelta
 from typing import NamedTuple
 
 from pgctl.config import machine
@@ -20,7 +22,9 @@ from pgctl.model.values import addresses, json_values
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
+from pgctl.rest import certificates
 from pgctl.rest.client import ApiCall, CallResult, MemberClient
+from pgctl.setup.certificates import ca
 from pgctl.setup.files import configuration
 from pgctl.setup.system.outlet import UNRECORDED, Outlet
 
@@ -255,7 +259,19 @@ def _read_status(answer: CallResult) -> EtcdStatus:
         version=str(status.get("version") or ""),
         size=json_values.number(status.get("dbSize")),
         leads=leader_id == json_values.number(member_id),
+        expects_server=_is_signed_for_server(reply.certificate),
     )
+
+
+def _is_signed_for_server(certificate: bytes) -> bool:
+    """Returns whether a host's certificate, in DER, is one that an agent must renew. Only a witness gets another kind."""
+    pem = ssl.DER_cert_to_PEM_cert(certificate)
+    try:
+        (start,) = certificates.start_times(pem)
+        (expiry,) = certificates.expiry_times(pem)
+    except ValueError:
+        return False
+    return expiry - start < timedelta(days=ca.CA_DAYS / 2)
 
 
 def fault_tolerance(members: tuple[EtcdMember, ...]) -> str:

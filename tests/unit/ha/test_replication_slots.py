@@ -215,3 +215,30 @@ def test_a_logical_slot_that_is_still_being_created_is_not_published() -> None:
     view = _with_lost_feed("a")
     unfinished = Slot("feed", "logical", True, Lsn(0x5000000), None, "app", "pgoutput")
     assert "feed" not in wanted_slots.positions(replace(view, server=replace(view.server, slots=(unfinished,))))
+
+
+@pytest.mark.parametrize(
+    ("slot", "settings", "is_dropped"),
+    [
+        (Slot("barman", "physical", True), Settings(), True),
+        (Slot("barman", "physical", True), Settings(slots={"barman": None}), False),
+        (Slot("barman", "physical", True), Settings(slots={"barman": {"type": "fisical"}}), False),
+        (Slot("barman", "physical", True), Settings(ignore_slots=({"type": "physical"},)), False),
+        (Slot("barman", "physical", True, temporary=True), Settings(), False),
+        (Slot("feed", "logical", True), Settings(slots={"feed": None}), True),  # it is declared as a physical one
+        (Slot("feed", "logical", True, failover=True), Settings(), False),
+        (Slot("pg_16394_sync_16385_7", "logical", True), Settings(), False),
+        (Slot("b_1", "physical", True), Settings(), False),
+    ],
+)
+def test_a_slot_in_use_is_undeclared_if_it_would_be_dropped_without_its_client(slot, settings, is_dropped) -> None:
+    def with_slot(*, active, pause=False):
+        view = _view()
+        server = replace(view.server, slots=(replace(slot, active=active, restart_lsn=Lsn(1)),))
+        return replace(
+            view, cluster=view.cluster._replace(config={}, settings=settings._replace(pause=pause)), server=server
+        )
+
+    assert bool(slot_changes.plan(with_slot(active=False), leading=True).drop) is is_dropped
+    assert bool(slot_changes.undeclared(with_slot(active=True))) is is_dropped
+    assert bool(slot_changes.undeclared(with_slot(active=True, pause=True))) is is_dropped
