@@ -22,6 +22,7 @@ from pgctl.model.wal import lsns, timelines
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import is_in_future
 
 SHORT_IO_TIMEOUT = "--io-timeout=3"
 """By default pgBackRest takes four minutes to give up on a server."""
@@ -78,6 +79,8 @@ def error_from_output(lines: Sequence[str]) -> ServerError:
     error_start = next((index for index, line in enumerate(lines) if "ERROR: [" in line), max(0, len(lines) - 1))
     text = "\n".join(lines[error_start:])
     detail = re.sub(_ERROR_PREFIX, "", quoting.failure_summary(lines))
+    if later_backup := re.search(r"is not later than latest backup label '(\d{8}-\d{6}F[\w-]*)", text):
+        return _later_backup_error(later_backup[1])
     for pattern, message, hint in _CAUSES:
         if re.search(pattern, text, re.DOTALL):
             return (
@@ -86,6 +89,17 @@ def error_from_output(lines: Sequence[str]) -> ServerError:
                 else ServerError(message, detail=detail, hint=hint)
             )
     return ServerError("pgBackRest failed", detail=detail or "it was ended, and gave no reason")
+
+
+def _later_backup_error(label: str) -> ServerError:
+    """Returns the error for a backup from the future. The advice is in the detail, because a run stores no hint."""
+    full_label = label.partition("_")[0]
+    return ServerError(
+        f"pgBackRest takes no backup before the date of the backup {label}",
+        detail="if this host's clock or time zone is wrong, set it. Otherwise wait for that date, or name another path "
+        f"with `pgctl backup enable`, or give that backup up: delete backup/{STANZA}/{full_label}* and "
+        f"backup/{STANZA}/backup.history/{label[:4]}/{full_label}* in the repository",
+    )
 
 
 class StoredBackup(NamedTuple):
@@ -251,9 +265,10 @@ class Contents(NamedTuple):
     unconfirmed: Collection[Backup] = ()
     """Earlier backups whose WAL was not all listed, so that it may have holes."""
 
-    def latest_target(self, period: RestorablePeriod) -> float:
-        """Returns the time at which a restorable period ends, in seconds since 1970."""
-        return max(period.backups[-1].ended, self.archived_at[period.last])
+    def latest_target(self, period: RestorablePeriod, now: float = math.inf) -> float:
+        """Returns the time at which a restorable period ends. Dates in the future count only if there are no others."""
+        dates = [*(backup.ended for backup in period.backups), self.archived_at[period.last]]
+        return max(dates, key=lambda date: (not is_in_future(date, now), date))
 
     def start_lsn_of(self, segment: str) -> int:
         """Returns the LSN at which a segment begins."""

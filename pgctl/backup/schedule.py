@@ -17,7 +17,7 @@ from pgctl.model.features.backups import FULL, INCREMENTAL, RESTORE_TEST, Reposi
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.units import Backoff, show_duration
+from pgctl.primitives.units import Backoff, is_in_future, show_duration
 
 _FIRST_SUNDAY = 3 * 86400
 """Seconds since 1970. Runs are scheduled at multiples of their interval after this midnight, plus `backup_offset`."""
@@ -63,6 +63,10 @@ def due_backup_kind(state: RepositoryState, settings: Settings, now: float) -> s
         return ""
     last_backup = state.last_backup
     if last_backup is None or _is_due(state.last_full, settings.backup_full_interval, settings, now):
+        return FULL
+    # A date in the future does not show that a backup is recent, and pgBackRest adds no incremental backup to such a one.
+    has_schedule = settings.backup_full_interval > 0 or settings.backup_incremental_interval > 0
+    if is_in_future(last_backup.started, now) and (has_schedule or requested_kind):
         return FULL
     # A backup is also needed after a hole in the WAL, and if the newest backup in the repository is of another history.
     needs_incremental = (
@@ -126,16 +130,18 @@ def begin_test(state: RepositoryState, cluster: Cluster, member: str, now: float
     if state.last_backup is None or member not in testers or leaves_it_to_others:
         return state
     is_claimed_by_other = state.testing is not None and state.testing.member != member and state.testing.member in testers
-    if is_claimed_by_other or due_backup_kind(state, settings, now):
+    # To a standby whose clock is behind the leader's, every backup would seem to be from the future.
+    if is_claimed_by_other or due_backup_kind(state, settings, max(now, state.checked_at)):
         return state
     last_test = state.last_test
     interval = settings.restore_test_interval
-    has_new_backup_after_failure = last_test is not None and last_test.error and last_test.label != state.last_backup.label
-    is_scheduled = (
-        interval > 0
-        and not state.repository_error
-        and (last_test is None or has_new_backup_after_failure or _is_due(last_test.started, interval, settings, now))
-    )
+    is_scheduled = interval > 0 and not state.repository_error
+    if is_scheduled and last_test is not None:
+        has_new_backup_after_failure = bool(last_test.error) and last_test.label != state.last_backup.label
+        # A member repeats its own misdated test. Otherwise two testers whose clocks differ would take turns for ever.
+        is_of_other_tester = last_test.member != member and last_test.member in testers
+        is_misdated = is_in_future(last_test.started, now) and not is_of_other_tester
+        is_scheduled = has_new_backup_after_failure or is_misdated or _is_due(last_test.started, interval, settings, now)
     has_abandoned_test = state.testing is not None  # the claim is this member's own, or that of a former tester
     if not (state.test_requested or has_abandoned_test or is_scheduled):
         return state
@@ -182,7 +188,7 @@ def decline_test(state: RepositoryState, run: Run, testers: Collection[str]) -> 
 
 
 def describe_overdue(state: RepositoryState, settings: Settings, now: float) -> str:
-    """Says which run has stopped making progress, or should have begun a day ago; else returns an empty text."""
+    """Says which run has stopped making progress, should have begun a day ago, or is misdated; empty if none."""
     for run_name, run in (("backup", state.running), ("restore test", state.testing)):
         if run is not None and (idle_s := now - max(run.started, run.progressed)) > _STUCK_AFTER:
             return f"the {run_name} on {run.member} has made no progress for {show_duration(idle_s)}"
@@ -196,6 +202,8 @@ def describe_overdue(state: RepositoryState, settings: Settings, now: float) -> 
         ("restore test", last_test_at, settings.restore_test_interval),
     )
     for run_name, last_run_at, interval in schedules:
+        if interval > 0 and is_in_future(last_run_at, now):
+            return f"the last {run_name} is dated {show_duration(last_run_at - now)} ahead, so a clock is or was wrong"
         if _is_due(last_run_at, interval, settings, now - _OVERDUE_AFTER):
             return f"the {run_name} is overdue: there has been none for {show_duration(now - last_run_at)}"
     return ""
@@ -210,8 +218,8 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
     archive = contents.archive
     restorable = contents.restorable
     usable = [backup for period in restorable.periods for backup in period.backups]
-    backup_runs = [archive.stored_backup(backup).run for backup in (*usable, *restorable.incomplete)]
-    backup_runs.sort(key=lambda run: run.started)
+    in_wal_order = sorted((*usable, *restorable.incomplete), key=lambda backup: backup.end_lsn)  # a date may be wrong
+    backup_runs = [archive.stored_backup(backup).run for backup in in_wal_order]
     latest_period = restorable.periods[-1] if restorable.periods else None
     holes = [hole for hole in restorable.holes if hole.first not in waiting]
     # A hole is open until a backup has been taken after it. Then it is only one of the old `gaps`.
@@ -221,10 +229,10 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
     return plain_restore.with_restore_options(state, archive, contents.history)._replace(
         identifier=archive.identifier,
         restorable_from=_earliest_target(contents, latest_period, earlier_state.restorable_from) if latest_period else 0,
-        restorable_to=contents.latest_target(latest_period) if latest_period else 0,
+        restorable_to=contents.latest_target(latest_period, state.checked_at) if latest_period else 0,
         last_backup=backup_runs[-1] if backup_runs else None,
         last_test=None if _was_tested_backup_deleted(state, archive) else state.last_test,
-        last_full=max((run.started for run in backup_runs if run.kind == FULL), default=0),
+        last_full=next((run.started for run in reversed(backup_runs) if run.kind == FULL), 0),
         hole=f"the archive lacks WAL {open_hole}: nothing later can be restored until the next backup" if open_hole else "",
         gaps=tuple(sorted(gaps)[-_GAPS_KEPT:]),
         repository_error="",

@@ -20,6 +20,9 @@ Wall = NewType("Wall", float)
 
 Bytes = NewType("Bytes", int)
 
+CLOCK_TOLERANCE = 300.0
+"""Two clocks contradict each other if they differ by more than so many seconds."""
+
 _BYTES_PER_UNIT = {"B": 1, "kB": 1024, "MB": 1024**2, "GB": 1024**3, "TB": 1024**4}
 _SECONDS_PER_UNIT = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
 _SECONDS_PER_INFORMAL_UNIT = {
@@ -50,6 +53,11 @@ class Backoff(NamedTuple):
         """Returns the seconds to wait after so many failures in a row."""
         doublings = min(failures - 1, 32)  # limited, so that the power cannot overflow
         return min(self.longest, self.first * 2.0**doublings) if failures > 0 else 0.0
+
+
+def is_in_future(stored_time: float, now: float) -> bool:
+    """Returns whether the time of something that has happened lies ahead. Then a clock is wrong, and the age is unknown."""
+    return stored_time > now + CLOCK_TOLERANCE
 
 
 def _split_number_and_unit(text: str) -> tuple[float, str]:

@@ -24,6 +24,7 @@ from pgctl.postgresql.process import controldata
 from pgctl.postgresql.run import Cancelled
 from pgctl.postgresql.server import Server
 from pgctl.primitives.errors import ServerError
+from pgctl.primitives.units import is_in_future
 
 _LAST_BACKUP_INTERVAL = 600.0
 """Seconds between two checks for the last backup, while this member is the leader."""
@@ -99,5 +100,6 @@ def read_backups(server: Server, cancelled: Cancelled, source: Source | None = N
         raise
     # A backup with an unknown system identifier, which is empty, counts as this cluster's.
     end_times = [backup.ended for backup in backups if backup.identifier in ("", controldata.identifier(server.instance))]
-    server.note_last_backup(LastBackup(max(end_times, default=None)))
+    credible_times = [ended for ended in end_times if not is_in_future(ended, instance.clock.wall())]
+    server.note_last_backup(LastBackup(max(credible_times or end_times, default=None)))
     return BackupList(str(source), backups)

@@ -34,7 +34,7 @@ from pgctl.model.server.server_state import LastBackup
 from pgctl.model.stored.cluster import Cluster
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, ServerError, StoreUnreachable
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.units import Seconds, is_in_future
 from pgctl.rest.client import ApiCall
 
 log = logging.getLogger(__name__)
@@ -288,7 +288,8 @@ class RepositoryChecker:
     def _read_symptoms(self, view: ReadView) -> tuple[object, ...]:
         """Returns the signs that the last check may no longer hold. When one begins or ends, the next check is due."""
         state = self._handle.state(view)
-        return self._lacks_wal(view), sorted(state.member_errors), state.failed_test
+        was_clock_set_back = is_in_future(state.checked_at, view.wall)
+        return self._lacks_wal(view), sorted(state.member_errors), state.failed_test, was_clock_set_back
 
     def _lacks_wal(self, view: ReadView) -> bool:
         """Returns whether segments reach the repository late or not at all, by the forwarder or by the archiver."""

@@ -12,12 +12,14 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from datetime import UTC, datetime
 
-from pgctl.backup import repository, schedule
+from pgctl.backup import repository, schedule, wrong_clock
 from pgctl.backup.agent import history_record, repository_checks
 from pgctl.backup.agent.forwarder import Forwarder
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
 from pgctl.backup.agent.service_copy import ServiceCopy
+from pgctl.backup.contents import Archive
 from pgctl.backup.postgresql import pgbackrest, replay
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.ha.types.view import ReadView, View, was_read
@@ -25,9 +27,12 @@ from pgctl.model.features.backups import INCREMENTAL, RESTORE_TEST, Ordinal, Rep
 from pgctl.model.server.server_state import Phase
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import OutcomeUnknown, ServerError, StoreUnreachable
-from pgctl.primitives.units import show_duration
+from pgctl.primitives.units import CLOCK_TOLERANCE, Seconds, show_duration
+from pgctl.verdict import members
 
 log = logging.getLogger(__name__)
+
+_MEMBERS_ANSWER_WITHIN = Seconds(3.0)
 
 
 class Runner:
@@ -43,6 +48,7 @@ class Runner:
         self._run_lock = run_lock
         self._forwarder = forwarder
         self.has_cleaned_up = False
+        self._jump_watch = wrong_clock.JumpWatch()
         self._archiver_check_due_at = 0.0
         self._archiver_errors = 0
         """How often in a row the archiver was found not to use the repository. Each time, the next check waits longer."""
@@ -72,6 +78,10 @@ class Runner:
         if has_stale_test_claim:
             state = self._handle.update(lambda stored: schedule.release_test(stored, view.me))
         self._refresh_service_copy(view)
+        is_requested = state.requested or state.test_requested
+        if self._jump_watch.has_just_jumped(self._services.clock.now(), now) and not is_requested:
+            log.debug("the schedule waits, because the clock has just been set far ahead")
+            return None
         if is_primary(view) and schedule.due_backup_kind(state, view.settings, now):
             if self._has_keys(state) and self._repository_gets_wal(view):
                 self._run_exclusively(self._back_up, view)
@@ -155,6 +165,11 @@ class Runner:
         monitor = _RunMonitor(handle, run, lambda latest_view: latest_view.server.phase in (Phase.PRIMARY, Phase.HUNG))
         log.info("%s  kind=%s", handle.ordinal.about("a backup begins"), run.kind)
         try:
+            if (ahead_s := self._read_clock_lead(view)) > wrong_clock.TOO_FAR_AHEAD:
+                raise ServerError(
+                    f"its clock is {show_duration(ahead_s)} ahead of the other members'",
+                    detail="a backup with a date in the future would block all later ones, so set the clock that is wrong",
+                )
             tool = handle.tool(monitor.instance)
             major = view.server.version // 10000
             archive = repository_checks.ensure_current_archive(
@@ -162,7 +177,8 @@ class Runner:
             )
             history_record.claim(handle, tool, archive)
             tool.make_scratch()
-            tool.back_up(run.kind, repository.retention(view.settings, handle.ordinal))
+            tool.back_up(run.kind)
+            self._expire(tool, archive, view)
         except ServerError as error:
             run = run._replace(error=monitor.abort_reason or str(error))
         run = run._replace(ended=self._wall_time())
@@ -176,6 +192,24 @@ class Runner:
         self._retry_until_written(lambda: self._refresh_service_copy(handle.view()))
         self._retry_until_written(lambda: repository_checks.check(handle, view))
         self._retry_until_written(lambda: handle.update(lambda state: schedule.end_backup(state, run)))
+
+    def _expire(self, tool: PgBackRest, archive: Archive, view: ReadView) -> None:
+        """Removes the backups that have outlived the retention, unless the clock is in doubt. Raises ServerError."""
+        ordinal = self._handle.ordinal
+        if (ahead_s := self._read_clock_lead(view)) > CLOCK_TOLERANCE:
+            text = ordinal.about("no backup is expired, because this host's clock is ahead of the other members'")
+            log.warning("%s  by=%s", text, show_duration(ahead_s, compact=True))
+            return
+        dates = (stored.backup.ended for stored in archive.stored_backups)
+        pause_s = wrong_clock.unexplained_pause(dates, view.settings, self._wall_time())
+        tool.expire(repository.retention(view.settings, ordinal) + pause_s)
+
+    def _read_clock_lead(self, view: ReadView) -> float:
+        """Asks the other members for their time, and returns by how many seconds this host's clock is ahead."""
+        others = [member for member in view.cluster.members if member.name != view.me and member.api_url]
+        answers = self._services.client.status(others, budget=_MEMBERS_ANSWER_WITHIN)
+        offsets = members.clock_offsets(answers, datetime.fromtimestamp(self._wall_time(), UTC))
+        return wrong_clock.seconds_ahead(offsets.values())
 
     def _was_cut_short(self, instance: Instance) -> bool:
         """Returns whether a backup failed because the server is stopping, which pgBackRest may notice before the loop."""

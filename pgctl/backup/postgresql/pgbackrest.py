@@ -202,14 +202,13 @@ class PgBackRest:
             [f"--lock-path={self.directory.absolute()}/stanza-lock", command], seconds=2 * contents.ANSWER_WITHIN
         )
 
-    def back_up(self, kind: str, retention: float) -> None:
-        """Takes a backup of the primary. Then removes those that a restore to `retention` seconds ago does not need."""
+    def back_up(self, kind: str) -> None:
+        """Takes a backup of the primary. It expires none, because the clock may be wrong by the time that it ends."""
         self._require_writable()
         annotations = {"cluster": self.instance.scope, "superuser": self.instance.section.superuser.username}
         arguments = [
             f"--type={'full' if kind == backups.FULL else 'incr'}",
-            "--repo1-retention-full-type=time",
-            f"--repo1-retention-full={math.ceil(retention / 86400)}",
+            "--no-expire-auto",
             *(f"--annotation={name}={value}" for name, value in annotations.items() if value),
         ]
         tool = self
@@ -222,6 +221,13 @@ class PgBackRest:
             cwd=self.scratch,
             prefix=low_priority(self.instance),
         )
+
+    def expire(self, retention: float) -> None:
+        """Removes the backups and the WAL that a restore to `retention` seconds ago does not need."""
+        self._require_writable()
+        arguments = ["--repo1-retention-full-type=time", f"--repo1-retention-full={math.ceil(retention / 86400)}", "expire"]
+        command = [*low_priority(self.instance), *repository.base_command(self.directory), *arguments]
+        self._run(command, seconds=None, cwd=self.scratch)
 
     def _with_wal_watch(self) -> "PgBackRest":
         """Returns a tool whose backup fails when it waits for WAL that does not come."""

@@ -170,3 +170,31 @@ def test_a_passed_test_outlives_the_expiry_of_its_backup_but_not_the_loss_of_all
     state = schedule.with_contents(DONE, found([2, 3], [2, 3]), ())._replace(last_test=tested)
     assert schedule.with_contents(state, found([3, 4], [3, 4]), ()).last_test == tested
     assert schedule.with_contents(state, found([4], [4]), ()).last_test is None
+
+
+def test_a_backup_from_the_future_is_reported_and_makes_a_full_one_due():
+    state = DONE._replace(last_backup=Run(INCREMENTAL, started=SUNDAY + 365 * DAY))
+    assert schedule.due_backup_kind(state, SETTINGS, SUNDAY) == FULL
+    assert "a clock is or was wrong" in schedule.describe_overdue(state, SETTINGS, SUNDAY)
+    assert not schedule.due_backup_kind(DONE, SETTINGS, SUNDAY - 60)
+
+
+def test_a_restore_test_from_the_future_is_repeated_by_its_member_if_that_can():
+    state = DONE._replace(last_test=Run(RESTORE_TEST, "b", SUNDAY + 365 * DAY))
+    assert schedule.begin_test(state, cluster("b", "c"), "b", SUNDAY).testing
+    assert not schedule.begin_test(state, cluster("b", "c"), "c", SUNDAY).testing
+    assert schedule.begin_test(state, cluster("c"), "c", SUNDAY).testing
+
+
+def test_a_standby_whose_clock_is_behind_still_tests_on_request():
+    assert schedule.begin_test(DONE._replace(test_requested=True), cluster("b"), "b", SUNDAY - 365 * DAY).testing
+
+
+def test_the_wal_and_not_the_date_says_which_backup_is_the_last():
+    listed = found([2, 3], [2, 3])
+    first, second = listed.archive.stored_backups
+    misdated = first._replace(run=first.run._replace(started=SUNDAY + DAY))
+    archive = listed.archive._replace(stored_backups=(misdated, second))
+    listed = listed._replace(archive=archive, archived_at=dict.fromkeys(listed.archived_at, SUNDAY + DAY))
+    state = schedule.with_contents(DONE, listed, ())
+    assert (state.last_backup.label, state.last_full, state.restorable_to) == ("3", 3, 300)

@@ -44,7 +44,9 @@ class Primary:
 
     def check(self):
         inventory = self.survey.read(self.ask, "keys", ARCHIVE)
-        self.state = schedule.with_contents(self.state, contents.read_restorable(inventory, ARCHIVE, LINE), ())
+        self.state = schedule.with_contents(
+            self.state._replace(checked_at=2 * END), contents.read_restorable(inventory, ARCHIVE, LINE), ()
+        )
         return self.state
 
     def run_pass(self, now):
