@@ -26,7 +26,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.values import json_values
 from pgctl.primitives.escapes import escape_lines
-from pgctl.primitives.units import Backoff
+from pgctl.primitives.units import Backoff, is_in_future
 from pgctl.verdict import judge
 from pgctl.verdict.finding import Severity
 from pgctl.verdict.judge import Level, Verdict
@@ -421,16 +421,25 @@ def _events(reading: Reading) -> tuple[Event, ...]:
 def _last_failover(reading: Reading) -> Event | None:
     """Returns the last failover that succeeded. The promotion that ends a point-in-time recovery does not count."""
     failovers = (event for event in _events(reading) if event.what == EventKind.FAILOVER)
-    succeeded = (event for event in failovers if not event.failed and not event.restored_to)
-    return max(succeeded, key=lambda event: event.at, default=None)
+    succeeded = [event for event in failovers if not event.failed and not event.restored_to]
+    misdated = [event for event in succeeded if _is_misdated(event.at, reading)]
+    by_date = sorted((event for event in succeeded if event not in misdated), key=lambda event: event.at)
+    # A date in the future would hide all later failovers, so the timeline says where such an event belongs.
+    return max((*by_date[-1:], *misdated), key=lambda event: event.timeline or 0, default=None)
+
+
+def _is_misdated(event_time: str, reading: Reading) -> bool:
+    happened_at, _ = json_values.timestamp(event_time)
+    return happened_at is not None and is_in_future(happened_at.timestamp(), reading.now.timestamp())
 
 
 def _unreported_failover(reading: Reading, reported: Record) -> Event | None:
     """Returns the last failover if no member has reported it yet."""
     failover = _last_failover(reading)
-    if failover is None or failover.at <= (reported.failover or ""):
+    reported_at = reported.failover or ""
+    if failover is None or failover.at == reported_at:
         return None
-    return failover
+    return failover if failover.at > reported_at or _is_misdated(reported_at, reading) else None
 
 
 def _failover_alert(failover: Event, verdict: Verdict, reported: Record, local_name: str, reading: Reading) -> Alert:

@@ -18,7 +18,7 @@ from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.values import json_values
 from pgctl.model.wal.lsns import Lsn, lag
-from pgctl.primitives.units import Instant, show_bytes, show_duration
+from pgctl.primitives.units import CLOCK_TOLERANCE, Instant, show_bytes, show_duration
 
 REQUESTED_BY = "the tag preferred_leader"
 """The request names this as its author, and so does the event history."""
@@ -129,4 +129,4 @@ def _attempts_within_a_day(view: ReadView) -> int:
     attempts = [event for event in events if event.by == REQUESTED_BY and event.what in kinds]
     parsed_times = (json_values.timestamp(event.at) for event in attempts)
     ages = (view.wall - at.timestamp() for at, _parse_error in parsed_times if at is not None)
-    return sum(age < _DAY for age in ages)
+    return sum(-CLOCK_TOLERANCE <= age < _DAY for age in ages)

@@ -24,7 +24,7 @@ from pgctl.model.server.server_state import Phase
 from pgctl.model.server.serving import Cause, FailedProbe
 from pgctl.model.values import json_values
 from pgctl.model.wal.lsns import Lsn
-from pgctl.primitives.units import Instant
+from pgctl.primitives.units import CLOCK_TOLERANCE, Instant
 
 FAILOVER_RULE = "lead.25"
 """The rule by which a leader whose server does not serve releases the leader lock."""
@@ -163,4 +163,4 @@ def recent_failovers(view: ReadView) -> int:
     failovers = (event for event in view.cluster.event_history.events if event.rule == FAILOVER_RULE)
     parsed_times = (json_values.timestamp(event.at) for event in failovers)
     ages = (view.wall - at.timestamp() for at, _parse_error in parsed_times if at is not None)
-    return sum(age < RECENT_WINDOW for age in ages)
+    return sum(-CLOCK_TOLERANCE <= age < RECENT_WINDOW for age in ages)

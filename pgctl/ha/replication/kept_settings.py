@@ -15,6 +15,7 @@ from pgctl.ha.types.view import ReadView
 from pgctl.model.members.member import SettingsCopy
 from pgctl.model.settings import config_owners
 from pgctl.model.settings.config_owners import Change
+from pgctl.primitives.units import is_in_future
 
 MAX_CLOCK_SKEW = 60.0
 """The clocks of two hosts may differ by this many seconds."""
@@ -37,7 +38,7 @@ def newer_settings(view: ReadView) -> Mapping[str, object] | None:
     leader = cluster.leader_member
     if cluster.config is None or leader is None or leader.settings_copy is None:
         return None
-    if server.kept_settings is None or server.kept_settings_at is None:
+    if server.kept_settings is None or server.kept_settings_at is None or is_in_future(server.kept_settings_at, view.wall):
         return None
     revision, leaders_copy_written_at = leader.settings_copy
     config_has_changed_since = revision != cluster.revision("config")

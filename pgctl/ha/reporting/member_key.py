@@ -20,7 +20,7 @@ from pgctl.model.members.member import BackendCrashes, Member, ProblemKind, Role
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.cluster import Status
 from pgctl.model.wal import replay
-from pgctl.primitives.units import show_bytes
+from pgctl.primitives.units import is_in_future, show_bytes
 
 ARCHIVE_FAILING_FOR = 300.0
 """Failed archiving is reported only after this many seconds, because an archive may be unavailable for a moment."""
@@ -334,6 +334,8 @@ def _backup_problem(view: View) -> str | None:
         return f"the last base backup is not known: {backup.fault}"
     if backup.ended is None:
         return "there is no base backup"
+    if is_in_future(backup.ended, view.wall):
+        return f"the age of the last base backup is not known: its date, {_show_time(backup.ended)}, lies in the future"
     if view.wall - backup.ended > max_age:
         return f"the last base backup is of {_show_time(backup.ended)}, which is longer ago than maximum_backup_age"
     return None

@@ -9,7 +9,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from pgctl.model.values import json_codec, json_values
-from pgctl.primitives.units import show_moment
+from pgctl.primitives.units import is_in_future, show_moment
 
 MAX_DURATION_S = 30 * 86400
 """A drain may be announced for at most so many seconds."""
@@ -35,6 +35,10 @@ class Drain(NamedTuple):
         state = "drained" if self.complete else "being drained"
         period = f"from {show_moment(moment(self.at))} until {show_moment(moment(self.until))}"
         return f"{state} by {self.by or 'an unknown user'}, {period}"
+
+    def is_misdated(self, now: float) -> bool:
+        """Returns whether the end lies further ahead than any drain may last, because a wrong clock has set it."""
+        return is_in_future(self.until - MAX_DURATION_S, now)
 
     def to_output(self) -> dict[str, object]:
         """Returns the fields for JSON and YAML."""

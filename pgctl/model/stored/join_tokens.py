@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from pgctl.model.values import json_codec, json_values
-from pgctl.primitives.units import Wall
+from pgctl.primitives.units import Wall, is_in_future
 
 LIFETIME = 3600.0
 """Seconds in which a token can be used."""
@@ -54,6 +54,8 @@ def refusal(token: JoinToken | None, request: str, now: Wall) -> str | None:
         return f"this token is not known: it was copied wrongly, was revoked, or expired days ago. {advice}"
     if token.used_by and token.request != request:
         return f"this token was used by {token.used_by}, and is valid only once. {advice}"
+    if is_in_future(token.expires - LIFETIME, now):
+        return f"this token is dated in the future, so a member's clock is or was wrong. {advice}"
     return f"this token has expired: it is valid for an hour. {advice}" if now >= token.expires else None
 
 

@@ -21,7 +21,7 @@ from pgctl.postgresql.server.notes import NotesReader
 from pgctl.postgresql.sql import queries
 from pgctl.postgresql.wal import archive_backlog, resets, timeline_history
 from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import Instant, Seconds
+from pgctl.primitives.units import Instant, Seconds, is_in_future
 
 log = logging.getLogger(__name__)
 
@@ -116,7 +116,7 @@ class StateReader:
                 state = replace(state, archive_failure="")
         if not state.archive_failure:
             self._archive_failing_since = None
-        elif not self._archive_failing_since:
+        elif not self._archive_failing_since or is_in_future(self._archive_failing_since, instance.clock.wall()):
             self._archive_failing_since = instance.clock.wall()
         return state
 

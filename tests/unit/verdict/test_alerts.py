@@ -168,6 +168,15 @@ def test_an_agent_that_starts_right_after_a_failover_does_not_hide_it():
     assert members.live(60, failed_over()) == [("a", "failover")]
 
 
+def test_a_failover_with_a_date_in_the_future_hides_no_later_one():
+    members, cluster = Members(), failed_over()
+    *earlier, last = cluster.event_history.events
+    misdated = last._replace(at="2099-01-01T00:00:00+00:00")
+    for events in ((*earlier, misdated), (*earlier, last._replace(timeline=5), misdated)):
+        history = cluster.event_history._replace(events=events)
+        assert members.live(120, cluster._replace(event_history=history)) == [("a", "failover")]
+
+
 def test_a_point_in_time_recovery_is_not_sent_as_a_failover():
     cluster = failed_over()
     *earlier, last = cluster.event_history.events
