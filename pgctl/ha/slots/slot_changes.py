@@ -280,7 +280,7 @@ def undeclared(view: View) -> tuple[UndeclaredSlot, ...] | None:
 
 def _is_of_outside_client(view: ReadView, slot: Slot) -> bool:
     """Returns False for the slots that the agents have made, and for one that a base backup is using."""
-    is_unused_copy = not slot.active and slot.name in view.settings.slots
+    is_unused_copy = not slot.active and slot.name in wanted_slots.permanent(view)
     is_made_by_agent = (
         is_unused_copy or slot.name in strays.own_slot_names(view.cluster) or slot.name.startswith(SLOT_PREFIX)
     )
