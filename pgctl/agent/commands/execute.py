@@ -331,6 +331,8 @@ class CommandExecutor:
         self, command: Command[Any], request: MemberRequest, reply_for_job: Callable[[JobState], Reply | None]
     ) -> Reply | None:
         """Passes the request to the next cycle. The later reply comes from `reply_for_job`, or says why no job started."""
+        if self.clock.now() > command.deadline:  # the loop was held up, and the client has stopped waiting
+            return Reply(503, "nothing was done, because the request has waited too long")
         self.requests.submit(replace(request, premises=command.premises), command.deadline)
         self.answer_later(command, lambda view: self.requests.find_reply(view, request.id, reply_for_job))
         return None

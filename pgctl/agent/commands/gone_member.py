@@ -21,6 +21,8 @@ def blocker(cluster: Cluster, view: View, name: str) -> str | None:
         return "no slot is dropped in maintenance mode"
     if cluster.member(name) is not None:
         return f"the agent of {name} runs, or did a moment ago: its key is in the DCS"
+    if not view.server.queried:
+        return f"the server of {view.me} does not answer, so no slot can be dropped"
     if any(slot.active and slot.name == slot_name(name) for slot in view.server.slots):
         return f"the server of {name} runs: it streams from {view.me}"
     return None

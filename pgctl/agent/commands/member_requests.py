@@ -1,7 +1,8 @@
 """Tracks a request to restart, reinitialize or recover this member, from its arrival until a job carries it out.
 
 The agent has at most one *current* request, which every cycle gets in its view. It stops being current when a cycle starts
-its job, refuses it or contradicts its premises, when its deadline passes, or when it is withdrawn or replaced.
+its job, does nothing for it (`ha.acceptance`) or contradicts its premises, when its deadline passes, or when it is
+withdrawn or replaced.
 
 A reinitialization is *deferred* if the check before irreversible actions (`ha.irreversible`) holds it back. Its client is
 answered at once, and the request stays current without a deadline.
@@ -14,9 +15,8 @@ from typing import Protocol
 from pgctl.agent.commands.ended_requests import EndedRequests
 from pgctl.agent.shared import premise_check
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.ha import irreversible, premises
+from pgctl.ha import acceptance, irreversible, premises
 from pgctl.ha.irreversible import Withheld
-from pgctl.ha.types.effects import RefuseRequest
 from pgctl.ha.types.view import Decision, JobState, MemberRequest, ReinitRequest, View, was_read
 from pgctl.model.event_history.events import EventKind
 from pgctl.model.reports.api_answers import ApiAnswer
@@ -129,9 +129,11 @@ class MemberRequests:
     def note_cycle(self, view: View, decision: Decision, job: JobState | None) -> None:
         """Remembers the job's state after a cycle, and whether that cycle has refused the current request."""
         self._job_after_cycle = job
-        refusals = (effect.reason for effect in decision.effects if isinstance(effect, RefuseRequest))
-        self._refusal = next(refusals, None) or self._refusal_by_gate(view, decision.memory.of(Withheld))
-        # A request may wait for the DCS to come back.
+        if view.member_request is None or view.member_request is self._deferred:  # its client knows that it waits
+            refusal = acceptance.refusal_by_rule(decision)
+        else:
+            refusal = acceptance.refusal(view.member_request, view, decision)
+        self._refusal = refusal or self._refusal_by_gate(view, decision.memory.of(Withheld))
         self._contradiction = premises.against_request(self.current, view) if self.current and was_read(view) else None
 
     def _refusal_by_gate(self, view: View, withheld: Withheld) -> str | None:

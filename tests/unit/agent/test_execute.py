@@ -355,6 +355,7 @@ def test_who_is_not_forgotten(client: CommandClient) -> None:
     assert "no member is the leader" in refusal("b", leading())
     client.write("leader", "a")
     assert "a is the leader" in refusal("a", leading())
+    assert "does not answer" in refusal("b", replace(leading(), server=ServerState(Phase.DOWN)))
     assert "streams from a" in refusal("b", leading(slot("b", active=True)))
     client.write("members/b", '{"state": "running"}')
     assert "its key is in the DCS" in refusal("b", leading())
@@ -394,7 +395,19 @@ def test_one_order_at_a_time(client: CommandClient) -> None:
     assert client.order("POST", "/restart", {}) == Reply(503, "another request already in progress")
 
 
-def test_a_restart_that_no_rule_takes_up_is_answered_and_dropped(client: CommandClient) -> None:
+def test_a_restart_that_no_rule_takes_up_is_refused_after_one_cycle(client: CommandClient) -> None:
+    client.order("POST", "/restart", {})
+    without_dcs = view(cluster=None, member_request=client.executor.requests.current)
+    assert client.finish_cycle(without_dcs) == Reply(503, "nothing was done, because a cannot read the DCS")
+    assert client.executor.requests.current is None
+
+
+def test_a_restart_whose_client_has_stopped_waiting_is_not_begun(client: CommandClient) -> None:
+    assert client.order("POST", "/restart", {}, limit=-1).status == 503
+    assert client.executor.requests.current is None
+
+
+def test_a_restart_that_is_not_begun_in_time_is_answered_and_dropped(client: CommandClient) -> None:
     client.order("POST", "/restart", {})
     client.clock.time += 19.8
     assert client.finish_cycle(view()) == Reply(503, "the member is in no state to do this now")
