@@ -120,7 +120,7 @@ def read_host_facts(config_text: str, proxy: Proxy, settings: Settings) -> ThisH
         device=services.device_for(proxy.virtual_address, interfaces) if proxy.virtual_address else "",
         has_ipv6=os.path.exists("/proc/net/if_inet6"),
         port=configuration.server_port(postgresql),
-        superuser=_read_superuser(postgresql),
+        superuser=_read_pooler_login(postgresql, proxy),
         pg_hba=access.primary_rules({**settings.postgresql, **postgresql}),
         rest_port=api_address[1] if api_address else configuration.REST_PORT,
         partner_hosts=tuple(settings.pair.proxy.hosts.items()) if settings.pair else (),
@@ -130,6 +130,11 @@ def read_host_facts(config_text: str, proxy: Proxy, settings: Settings) -> ThisH
 
 def _superuser_section(postgresql: Mapping[str, object]) -> Mapping[str, object]:
     return json_values.fields(json_values.fields(postgresql.get("authentication")).get("superuser"))
+
+
+def _read_pooler_login(postgresql: Mapping[str, object], proxy: Proxy) -> tuple[str, str]:
+    """Returns the login of the pooler, if there is one. The other proxies do not depend on the file of a password."""
+    return _read_superuser(postgresql) if proxy.pooler else ("", "")
 
 
 def _read_superuser(postgresql: Mapping[str, object]) -> tuple[str, str]:
@@ -209,7 +214,7 @@ def _read_file_inputs(cluster: Cluster, postgresql: Mapping[str, object]) -> _Fi
         cluster_config=cluster.config,
         certificate=host.text_of(hosts.LAYOUT.certificate),
         ca_certificate=host.text_of(hosts.LAYOUT.ca_certificate),
-        superuser_login=_read_superuser(postgresql),
+        superuser_login=_read_pooler_login(postgresql, stored_setting(cluster)),
     )
 
 

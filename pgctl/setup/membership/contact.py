@@ -8,6 +8,7 @@ import socket
 import ssl
 import sys
 import tempfile
+from collections.abc import Sequence
 from contextlib import AbstractContextManager, closing, suppress
 
 from pgctl.config.layout import Layout
@@ -101,6 +102,22 @@ def find_ca(member: str, fingerprint: str) -> str:
         f"{member} does not belong to the cluster that this token is for",
         hint="Copy the whole line that `pgctl setup` or `pgctl token new` printed there.",
     )
+
+
+def has_other_ca(member: str, fingerprint: str, trusted_text: str) -> bool:
+    """Returns whether the member has the token's CA, and this host does not trust that one. Raises PeerError.
+
+    The token alone does not show it: that of a repeated command may be from before a rotation of the CA.
+    """
+
+    def has_ca_of_token(chain: Sequence[str]) -> bool:
+        return any(ca.fingerprint(certificate).startswith(fingerprint) for certificate in chain)
+
+    if has_ca_of_token(certificates.split(trusted_text)):
+        return False
+    name, port = rest_address(member)
+    with _explain_unreachable(member, port):
+        return has_ca_of_token(_presented_chain(name, port))
 
 
 def _presented_chain(name: str, port: int) -> list[str]:

@@ -9,7 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from typing import Any, NamedTuple
 
+from pgctl.config import load
 from pgctl.config.layout import Layout
+from pgctl.dcs import factory
 from pgctl.model.stored import join_tokens
 from pgctl.model.values import addresses
 from pgctl.primitives.clock import Clock
@@ -76,6 +78,40 @@ def fetch_files(
     return config_text
 
 
+def refuse_other_cluster(member: str, token: tuple[str, str], config_text: str, layout: Layout, clock: Clock) -> None:
+    """Raises ConfigError if this host's configuration is for another cluster than the member's. Raises PeerError.
+
+    A join would take that configuration for the work of its own earlier run, and replace the data of this host's etcd.
+    """
+    fingerprint, _ = token
+    scope, _ = configuration.scope_and_name(config_text)
+    if contact.has_other_ca(member, fingerprint, host.text_of(layout.ca_certificate) or ""):
+        difference = f"{member} has another CA"
+    elif configuration.has_own_etcd(config_text, layout) and _lacks_own_cluster(member, layout, clock):
+        difference = f"the etcd of {member} has no cluster {scope}"  # a standby cluster has the CA of its partner
+    else:
+        return
+    raise ConfigError(
+        f"this host belongs to another cluster already, which is called {scope}",
+        detail=difference,
+        hint="`pgctl list` shows that cluster. To give it up, run `pgctl leave`, and then the same command again.",
+    )
+
+
+def _lacks_own_cluster(member: str, layout: Layout, clock: Clock) -> bool:
+    """Returns whether the member's etcd has answered, and has no key of this host's cluster."""
+    section = load.load_agent_file(layout.configuration).store
+    assert section is not None, "the file names the etcd of the hosts"
+    section = section._replace(options={**section.options, "hosts": [_etcd_endpoint(member)]})
+    with suppress(StoreUnreachable), closing(factory.open_store(section, clock)) as store:
+        return not store.snapshot(budget=_ANSWER_TIMEOUT).items
+    return False  # that etcd may need this host for its quorum, and `join_etcd` explains any other cause
+
+
+def _etcd_endpoint(member: str) -> str:
+    return addresses.join(contact.rest_address(member)[0], configuration.CLIENT_PORT)
+
+
 def join_etcd(
     name: str,
     address: str,
@@ -130,8 +166,7 @@ def join_etcd(
 def _options_for_other_hosts(layout: Layout, own_endpoint: str, via: str) -> dict[str, Any]:
     """Returns the section `etcd3` with the etcd of the member `via`, and without this host's, which may not run yet."""
     options = dict(configuration.section(host.text_of(layout.configuration) or "", "etcd3"))
-    via_endpoint = addresses.join(contact.rest_address(via)[0], configuration.CLIENT_PORT)
-    known_endpoints = dict.fromkeys((*options.get("hosts", ()), via_endpoint))
+    known_endpoints = dict.fromkeys((*options.get("hosts", ()), _etcd_endpoint(via)))
     options["hosts"] = [endpoint for endpoint in known_endpoints if endpoint != own_endpoint]
     return options
 

@@ -59,6 +59,11 @@ def test_the_ca_is_taken_from_the_members_chain_only_if_the_token_names_it(tmp_p
         assert contact.find_ca(member, ca.fingerprint(certificate)[:32]) == certificate
     with serving(shake_hands) as member, pytest.raises(PeerError, match="does not belong to the cluster"):
         contact.find_ca(member, "0" * 32)
+    with serving(shake_hands) as member:
+        assert contact.has_other_ca(member, ca.fingerprint(certificate)[:32], trusted_text="")
+    with serving(shake_hands) as member:
+        assert not contact.has_other_ca(member, "0" * 32, certificate), "the token is from before a rotation"
+    assert not contact.has_other_ca(member, ca.fingerprint(certificate)[:32], certificate)
 
 
 def test_a_member_without_tls_is_named():

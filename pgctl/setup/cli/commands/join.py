@@ -8,6 +8,7 @@ The command checks the host, fetches certificates and a configuration from the s
 starts the agent. `earlier_config` is the text of the agent's configuration, if an earlier run has written one.
 """
 
+import os
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
@@ -20,6 +21,7 @@ from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.procedures import consent
 from pgctl.cli.procedures.consent import Proposal
+from pgctl.config import secret_files
 from pgctl.model.failover import sites
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.settings import memory_limits
@@ -29,7 +31,7 @@ from pgctl.primitives.errors import ConfigError, ExitCode, PeerError, StoreUnrea
 from pgctl.setup.certificates import admission, ca
 from pgctl.setup.cli import first_host, hosts, outcome, proxies
 from pgctl.setup.etcd import etcd_members, etcd_program
-from pgctl.setup.files import configuration, placement
+from pgctl.setup.files import configuration, placement, yaml_edit
 from pgctl.setup.files.placement import Placement
 from pgctl.setup.membership import contact, next_host, survey
 from pgctl.setup.membership.next_host import Newcomer
@@ -116,6 +118,7 @@ def join(
         newcomer = Newcomer(hosts.member_name(name, this_host), own_address, witness)
         needs: Needs | None
         if earlier_config:
+            next_host.refuse_other_cluster(sponsor, parsed_token, earlier_config, hosts.LAYOUT, context.clock)
             newcomer = _read_configured_newcomer(earlier_config, newcomer, name, address)
             needs = admission.needs_in(earlier_config, hosts.LAYOUT)
         else:
@@ -271,7 +274,10 @@ def _start_server(context: CommandContext, config_text: str, this_host: Host, de
     if oversized_parameters := list(memory_limits.too_large(parameters, this_host.memory)):
         hint = f"Lower it by `pgctl edit-config`, or for this host in postgresql.parameters of {hosts.LAYOUT.configuration}."
         raise ConfigError(f"the cluster has {oversized_parameters[0]}", hint=f"{hint} {hosts.CONTINUE}")
-    # This host gets the cluster's proxies, if there are any, before its server can become the primary.
+    # This host gets the cluster's proxies, if there are any, before its server can become the primary. But the pooler needs
+    # the superuser's password, and a credential of systemd exists only while the agent's unit runs.
+    if not all(map(os.path.exists, secret_files.named(yaml_edit.read(config_text)).values())):
+        hosts.run_steps(context, [plan.START_AGENT])
     proxies.install(context, proxies.ProxyOptions())
     hosts.run_steps(context, [plan.START_AGENT])
     hosts.wait_until_up(context, name)
