@@ -25,7 +25,7 @@ _PARTS = {
     "pgctl.upgrade": _ALL_PARTS,
     "pgctl.backup": _ALL_PARTS,
     "pgctl.pair": ("rules.table", "agent.extension", "verdict", "cli.table"),
-    "pgctl.setup": ("agent.extension", "cli.table"),
+    "pgctl.setup": ("agent.extension", "verdict", "cli.table"),
 }
 PACKAGES = tuple(_PARTS)
 ORIGINS = ("pgctl.pair.cli.standby_of", "pgctl.backup.cli.from_backup")

@@ -44,6 +44,16 @@ def proxy_faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iter
     yield from features.load_setup("proxy_faults").faults(postgres, cluster, name)
 
 
+def read_unfinished(context: CommandContext) -> tuple[str, ...]:
+    """Returns the commands whose work is half done on this host, such as `join`."""
+    return tuple(features.load_setup("unfinished_here").read(context))
+
+
+def describe_unfinished(command: str) -> str:
+    """Returns a sentence that says that this command is unfinished, and what to do."""
+    return str(features.load_setup("unfinished_here").describe(command))
+
+
 def read_etcd_members(context: CommandContext) -> tuple[tuple[EtcdStatus, ...], float]:
     """Returns the members of the cluster's own etcd, if any, and the seconds since they were polled."""
     if context.relayed_store is not None:

@@ -122,6 +122,8 @@ class Reading:
     """Only `pgctl doctor` asks the DCS for it."""
     dcs: DcsServers = NOT_REPLICATED
     """The servers of the DCS, or why they are unknown, if there are no `etcd_members`."""
+    unfinished_here: tuple[str, ...] = ()
+    """The commands whose work is half done on this host, such as `join`. Only `pgctl doctor` reads them."""
     is_for_explain: bool = False
     """`pgctl explain` shows the findings, so they must not advise that command."""
 

@@ -64,6 +64,7 @@ def interrupt_joins(member, host):
     assert "begun, and not finished: the join of this host" in host.run(_SIGNAL_JOIN.format(line=line, signal="INT"))
     assert "not finished" not in host.attempt("pgctl list").stdout
     host.run(_SIGNAL_JOIN.format(line=line, signal="KILL"))
+    assert "is unfinished on this host" in host.attempt("pgctl doctor").stdout
     assert f"pgctl forget {host.address}" in member.run("pgctl list")
     member.run(f"pgctl forget --force {host.address}")
     assert "not finished" not in member.run("pgctl list")

@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from pgctl.cli import own_hosts, session
-from pgctl.cli.context import CommandContext, local_user
+from pgctl.cli.context import CommandContext, NoSuchCluster, local_user
 from pgctl.cli.doctor import survey
 from pgctl.cli.session import Session, SqlError
 from pgctl.config import build, check, load, secret_files, table, units
@@ -199,12 +199,15 @@ def read(context: CommandContext, name: str | None) -> Reading:
     # The file is chosen once, because HOME changes if root continues as the agent's user.
     context.options = context.options._replace(config_file=load.ctl_path(context.options.config_file))
     host = read_host(context.options.config_file)
+    names_other_cluster = host is not None and name not in (None, host.scope)
+    unfinished = () if names_other_cluster else own_hosts.read_unfinished(context)
     try:
         scope = context.scope(name)
         host = host if host and host.scope == scope else None  # an agent of another cluster is not checked
-        reading = survey.read(context, scope)
-    except ConfigError:
-        if host is None or not any(fault.error for fault in host.faults):
+        reading = replace(survey.read(context, scope), unfinished_here=unfinished)
+    except (ConfigError, NoSuchCluster) as error:
+        context.warn(*map(own_hosts.describe_unfinished, unfinished))  # it may be why there is no cluster to read
+        if isinstance(error, NoSuchCluster) or host is None or not any(fault.error for fault in host.faults):
             raise
         return Reading(name or host.scope, _now(context), host=host)
     if reading.cluster is None:

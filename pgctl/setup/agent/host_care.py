@@ -18,6 +18,7 @@ from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Backoff, Seconds
 from pgctl.setup import repair
 from pgctl.setup.agent import proxies
+from pgctl.setup.agent.unfinished_commands import UnfinishedCommands
 from pgctl.setup.certificates import admission, renewal
 from pgctl.setup.etcd import etcd_leader
 from pgctl.setup.etcd.etcd_members import EtcdMembers
@@ -67,6 +68,7 @@ def tasks(services: SharedServices) -> Iterator[Task]:
         covered_by=("certificate",),
     )
     yield Task("proxies", care.wake_proxies, _PROXIES_INTERVAL, condition=_version_of_settings)
+    yield UnfinishedCommands(services).task
     # The etcd that `pgctl setup` makes has the same CA as the REST API; another DCS does not.
     has_own_etcd = config.store.options.get("cacert") == config.rest.cafile
     if has_own_etcd:

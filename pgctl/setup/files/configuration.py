@@ -21,6 +21,8 @@ CLIENT_PORT = 2379
 """The port of etcd for its clients."""
 PEER_PORT = 2380
 """The port of etcd for its other members."""
+FORCE_NEW_CLUSTER = "force-new-cluster: true\n"
+"""With this line in its configuration, etcd drops all other members when it starts."""
 ETCD_SETTINGS = {"pre-vote": True, "snapshot-count": 100}
 """The settings of etcd that `repair` also adds on a host that an earlier release has set up.
 
@@ -120,6 +122,11 @@ etcd3:  # it runs on these hosts: {layout.etcd}
 """
     lines = "".join(f"  {inline(name)}: {inline(value)}\n" for name, value in member.store.options.items())
     return f"namespace: {inline(member.store.namespace)}  # in the DCS\n{member.store.kind}:\n{lines}"
+
+
+def last_unit(text: str) -> str:
+    """Returns the unit that `setup` and `join` enable last. A witness has no section `postgresql`, and no agent."""
+    return "pgctl-agent" if section(text, "postgresql") else "pgctl-etcd"
 
 
 def has_own_etcd(text: str, layout: Layout) -> bool:

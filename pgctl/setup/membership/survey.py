@@ -31,8 +31,6 @@ def read(layout: Layout, clock: Clock, etcd: str = "") -> Host:
     `etcd` is the program that --etcd names.
     """
     config_text = host.text_of(layout.configuration)
-    # Of etcd and the agent, a run enables the agent last. A witness has no section `postgresql`, and no agent.
-    last_unit = "pgctl-agent" if configuration.section(config_text or "", "postgresql") else "pgctl-etcd"
     has_owner = _has_user(layout.owner)
     installed = installation.read(layout.owner)
     # The certificate request is the first file of a join, and the configuration the first one of a setup.
@@ -50,7 +48,8 @@ def read(layout: Layout, clock: Clock, etcd: str = "") -> Host:
         has_owner=has_owner,
         has_watchdog=os.path.exists("/dev/watchdog"),
         is_configured=config_text is not None,
-        is_member=config_text is not None and host.succeeds(("systemctl", "is-enabled", last_unit)),
+        is_member=config_text is not None
+        and host.succeeds(("systemctl", "is-enabled", configuration.last_unit(config_text))),
         foreign_files=() if has_begun else tuple(filter(os.path.exists, pgctl_paths)),
         installation_obstacles=tuple(Obstacle(problem, advice=fix) for problem, fix in installation.obstacles(installed)),
         installation_steps=installation.steps(installed),

@@ -27,7 +27,6 @@ RELOAD_UNITS = systemctl("daemon-reload")
 SUPERUSER_OF_ADOPTED = "pgctl"
 _ETCD_LINK = "/usr/local/bin/etcd"
 """A link to the program that --etcd names. It comes before the distribution's etcd in the search path."""
-_FORCE_NEW_CLUSTER = "force-new-cluster: true\n"
 _DISABLED_START_CONF = "# pgctl-agent runs this host's server. To have this one back: auto, on another port.\ndisabled\n"
 _HOLD_FILE_TEXT = """\
 # pgctl-agent runs the server in this unit's data directory. `pgctl leave` removes this file.
@@ -171,7 +170,7 @@ def reset_votes(
     """
     ordinary_file = ordinary_etcd_file(etcd_text, layout)  # a run that was killed may have left force-new-cluster
     return (
-        File(layout.etcd, f"{ordinary_file.text}{_FORCE_NEW_CLUSTER}"),
+        File(layout.etcd, f"{ordinary_file.text}{configuration.FORCE_NEW_CLUSTER}"),
         systemctl("restart", "pgctl-etcd"),
         wait_for_etcd,
         ordinary_file,
@@ -182,7 +181,7 @@ def reset_votes(
 
 def ordinary_etcd_file(etcd_text: str, layout: Layout) -> File:
     """Returns etcd's configuration without force-new-cluster."""
-    return File(layout.etcd, etcd_text.replace(_FORCE_NEW_CLUSTER, ""))
+    return File(layout.etcd, etcd_text.replace(configuration.FORCE_NEW_CLUSTER, ""))
 
 
 def first_host(

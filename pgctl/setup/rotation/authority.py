@@ -37,9 +37,13 @@ def read_anchor(layout: Layout) -> str:
 
 
 def read_progress(layout: Layout) -> Progress:
-    """Returns this host's progress. The rotation is pending while `ca.crt` or the running etcd trusts the old CA."""
-    pending = bool(read_previous_anchors(layout)) or host.text_of(layout.etcd_changed) == _CA_CHANGED
-    return Progress(ca.mark(read_anchor(layout)), pending)
+    return Progress(ca.mark(read_anchor(layout)), is_pending(layout))
+
+
+def is_pending(layout: Layout) -> bool:
+    """Returns whether `ca.crt` or the running etcd still trusts the old CA."""
+    has_rotated = bool(certificates.split(host.required_text(layout.ca_key)))  # the cluster's first CA has no chain
+    return has_rotated and (bool(read_previous_anchors(layout)) or host.text_of(layout.etcd_changed) == _CA_CHANGED)
 
 
 def read_previous_anchors(layout: Layout) -> tuple[str, ...]:

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -23,6 +24,7 @@ class Agent:
         self.host = FirstHost(root)
         self.running, self.clock = self.host.own, self.host.clock
         self.own = OwnConfiguration(lambda: self.running, self._reload)
+        self.tasks = Mock()
 
     def _reload(self):
         path = self.host.layout.configuration
