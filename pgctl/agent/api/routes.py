@@ -297,7 +297,7 @@ def _restart_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Instan
         obstacles = {name: "is unreachable"}
     else:
         obstacles = {}
-    prediction = forecast.of_restart(cluster, (member,) if member else (), obstacles)
+    prediction = forecast.of_restart(cluster, (member,) if member else (), obstacles, answers=[status] if status else ())
     return _json_reply(200, announcement.document(cluster.scope, prediction))
 
 

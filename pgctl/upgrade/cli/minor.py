@@ -15,6 +15,7 @@ from pgctl.model.overview import agent_advice, forecast
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import Picture
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_list, show_version
 from pgctl.upgrade.cli import agents, read
@@ -179,10 +180,12 @@ def describe(cluster: Cluster, installed: InstalledSoftware) -> tuple[str, ...]:
     return (*lines, *agents.describe(installed.agents))
 
 
-def forecast_upgrade(cluster: Cluster, plan: Plan, installed: InstalledSoftware) -> Announcement:
+def forecast_upgrade(
+    cluster: Cluster, plan: Plan, installed: InstalledSoftware, answers: Sequence[PeerStatus]
+) -> Announcement:
     """Returns the forecast of the plan, for --check and the confirmation."""
     # With `moves` the leader restarts by a switchover.
-    restart_forecast = forecast.of_restart(cluster, plan.members, unready={}, moves=True)
+    restart_forecast = forecast.of_restart(cluster, plan.members, unready={}, moves=True, answers=answers)
     agent_hosts = [name for name in plan.names if name in agents.restartable(installed.agents)]
     agent_steps = []
     costs = (*restart_forecast.costs, *(Cost(agents.restart_title(name)) for name in agent_hosts))

@@ -44,6 +44,7 @@ class MinorUpgrade:
         self._dry_run = dry_run
         self._has_reported = False
         self._may_change_proxies = True
+        self._proxy_lines: tuple[str, ...] = ()
 
     def propose(self) -> Proposal[Work]:
         """Returns what is to be done. Raises RequestRefused for a blocker, except in a dry run."""
@@ -63,14 +64,15 @@ class MinorUpgrade:
         if plan.blockers and not self._dry_run:
             hint = "All members must be healthy: `pgctl doctor`."
             raise RequestRefused("nothing was restarted", detail="; ".join(plan.blockers), hint=hint)
-        restarts = minor.forecast_upgrade(cluster, plan, installed)
+        restarts = minor.forecast_upgrade(cluster, plan, installed, member_operations.ask_status(context, plan.members))
         proxy_lines = proxies.describe_changes(proxy_changes)
+        self._proxy_lines = proxy_lines
         other_changes = (*map(etcd.restart_title, etcd_names), *((proxies.CHANGE,) if proxy_changes else ()))
         proxy_question = _PROXY_QUESTION if proxy_changes else ""
         announcement = restarts._replace(
             steps=(*restarts.steps, *etcd.describe_steps(etcd_hosts), *(proxy_lines if self._dry_run else ())),
             question=f"Upgrade {cluster.scope}?" if has_restarts else proxy_question,
-            warnings=() if self._dry_run else proxy_lines,  # as warnings, so that --force does not hide them
+            warnings=(*restarts.warnings, *(() if self._dry_run else proxy_lines)),  # --force does not hide warnings
             costs=(*restarts.costs, *map(Cost, other_changes)),
             changes=(*_restart_titles(work), *other_changes),
             if_unfinished=f"`pgctl upgrade {cluster.scope}` does what is left.",
@@ -81,11 +83,12 @@ class MinorUpgrade:
         """Asks for the restarts, and then for the changes of the proxies. Only the first answer can end the command."""
         if announcement.question != _PROXY_QUESTION:
             context.print_message(*announcement.lines)
+            context.warn(*(warning for warning in announcement.warnings if warning not in self._proxy_lines))
             prompt.confirm(announcement.question)
-        if not announcement.warnings:
+        if not self._proxy_lines:
             return
         context.print_message("This release has changes to the proxies that clients can notice:")
-        context.warn(*announcement.warnings)
+        context.warn(*self._proxy_lines)
         try:
             prompt.confirm(_PROXY_QUESTION)
         except (prompt.Declined, UsageError):
