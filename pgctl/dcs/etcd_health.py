@@ -10,13 +10,14 @@ An open connection is no proof, because etcd 3.5 and later keep one to a lost ho
 """
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing
 from functools import partial
 from typing import NamedTuple
 
 from pgctl.dcs import store
 from pgctl.dcs.etcd_options import EtcdOptions
+from pgctl.model.reports import dcs_servers
 from pgctl.model.reports.dcs_servers import LAGS, Contradiction, DcsServer, DcsServers, Health
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives import threads
@@ -33,6 +34,11 @@ _ACTIVE_PEER_METRIC = r'\netcd_network_active_peers\{[^}]*Remote="(\w+)"[^}]*\} 
 _NUMBER = r"(\d+(?:\.\d+)?(?:e\+\d+)?)"
 _RECEIVED_METRIC = r'\netcd_network_peer_received_bytes_total\{From="(\w+)"\} ' + _NUMBER
 _COMMITTED_METRIC = r"\netcd_server_proposals_committed_total " + _NUMBER
+_STARTED_METRIC = r"\nprocess_start_time_seconds " + _NUMBER
+_JOIN_OR_REMOVE = (
+    "join the servers into one cluster with `etcdctl member add`, "
+    "or remove the wrong address from the configuration of all hosts, or from the load balancer"
+)
 _READ_AGAIN_AFTER_S = (0.05, 0.2, 0.5, 1.0)
 """Counted from the first answers. The last is etcd's default election timeout, which is ten heartbeats."""
 _MIN_REQUEST_S = 0.2
@@ -61,6 +67,8 @@ class MemberMetrics(NamedTuple):
     """Its position in etcd's log."""
     connected: Mapping[str, bool]
     received_bytes: Mapping[str, float]
+    started: float | None = None
+    """When its process was started, in seconds since 1970."""
 
 
 class Samples(NamedTuple):
@@ -132,8 +140,8 @@ def poll(
 
         answers = _ask_all(members, tries_by_url, connect, clock, timeout)
         samples = _follow_progress(members, answers, clock, end)
-    ids_by_url = {url: {metrics.id for route, metrics in answers if route.url == url} for url in options.urls}
-    return judge(members, samples, ids_by_url)
+    answers_by_url = {url: [metrics for route, metrics in answers if route.url == url] for url in options.urls}
+    return judge(members, samples, answers_by_url)
 
 
 def _ask_all(
@@ -196,6 +204,7 @@ def read_metrics(text: str) -> MemberMetrics | None:
     if id_match is None:
         return None
     committed = re.search(_COMMITTED_METRIC, text)
+    started = re.search(_STARTED_METRIC, text)
     return MemberMetrics(
         id=id_match[1],
         has_leader="\netcd_server_has_leader 1" in text,
@@ -205,18 +214,21 @@ def read_metrics(text: str) -> MemberMetrics | None:
         connected={peer: connections != "0" for peer, connections in re.findall(_ACTIVE_PEER_METRIC, text)},
         # etcd counts what keeps an idle connection open under the id 0.
         received_bytes={peer: float(count) for peer, count in re.findall(_RECEIVED_METRIC, text) if peer != "0"},
+        started=float(started[1]) if started else None,
     )
 
 
-def judge(members: Sequence[ListedMember], samples: Samples, ids_by_url: Mapping[str, Collection[str]]) -> DcsServers:
+def judge(
+    members: Sequence[ListedMember], samples: Samples, answers_by_url: Mapping[str, Collection[MemberMetrics]]
+) -> DcsServers:
     """Returns the voting members with their health. Pure.
 
-    `ids_by_url` says which members have answered at each configured address.
+    `answers_by_url` has the first answers from each configured address.
     """
     servers = []
     for member in sorted(_voters(members, samples), key=lambda member: member.name):
         health, why = _judge_member(member, samples)
-        is_silent = member.id not in samples.last and any(url in ids_by_url for url in member.client_urls)
+        is_silent = member.id not in samples.last and any(url in answers_by_url for url in member.client_urls)
         if is_silent and health is Health.UP:
             why = "it does not answer this host in time, and the other members hear from it"
         elif is_silent and health is Health.UNCHECKED and samples.last:
@@ -224,17 +236,30 @@ def judge(members: Sequence[ListedMember], samples: Samples, ids_by_url: Mapping
             why = "it does not answer this host in time"
         urls = (*member.client_urls, *member.peer_urls)
         servers.append(DcsServer(member.name, urls[0] if urls else "", health, why, hosts=_hosts_in_urls(urls)))
-    listed_ids = {member.id for member in members}
-    contradictions = tuple(
-        Contradiction(
-            f"{url} leads to another etcd",
-            f"the member {min(strangers)} answers there, which is none of {show_list([each.name for each in servers])}",
-            "remove that address from the configuration of all hosts, or from the load balancer",
-        )
-        for url, ids in sorted(ids_by_url.items())
-        if (strangers := set(ids) - listed_ids)
-    )
-    return DcsServers(PRODUCT, tuple(servers), contradictions=contradictions)
+    return DcsServers(PRODUCT, tuple(servers), contradictions=tuple(_other_clusters(members, answers_by_url)))
+
+
+def _other_clusters(
+    members: Sequence[ListedMember], answers_by_url: Mapping[str, Collection[MemberMetrics]]
+) -> Iterator[Contradiction]:
+    """Yields the signs that the configured addresses lead to more than one cluster.
+
+    etcd derives the ids of a member and of its cluster from the peer URLs, which are `localhost` by default. So servers
+    that were never joined usually have the same ids, and only their start times show that they are different processes.
+    """
+    names_by_id = {member.id: member.name for member in members}
+    answers = [(url, metrics) for url in sorted(answers_by_url) for metrics in answers_by_url[url]]
+    strangers = {url: metrics.id for url, metrics in answers if metrics.id not in names_by_id}
+    for url, stranger in strangers.items():
+        evidence = f"the member {stranger} answers there, which is none of {show_list(sorted(names_by_id.values()))}"
+        yield dcs_servers.split(f"{url} leads to another etcd cluster", evidence, _JOIN_OR_REMOVE)
+    for member_id in names_by_id:
+        # Each server that runs alone is a leader. A member that has restarted between two answers is none yet.
+        leaders = {metrics.started: url for url, metrics in answers if metrics.id == member_id and metrics.is_leader}
+        if len(leaders) > 1:
+            problem = f"the etcd servers at {show_list(sorted(set(leaders.values())))} are not one cluster"
+            evidence = f"{len(leaders)} processes each say that they are the member {member_id}, and etcd's leader"
+            yield dcs_servers.split(problem, evidence, _JOIN_OR_REMOVE)
 
 
 def _voters(members: Sequence[ListedMember], samples: Samples) -> list[ListedMember]:

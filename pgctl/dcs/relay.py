@@ -105,6 +105,7 @@ def _read_dcs_servers(fields: Mapping[str, object]) -> DcsServers:
         servers=tuple(map(_read_server, json_values.rows(fields.get("servers")))),
         unknown=json_values.text(fields.get("unknown")),
         is_unanswered=json_values.flag(fields.get("is_unanswered")),
+        removed_unknown=json_values.text(fields.get("removed_unknown")),
         removed=tuple(map(_read_server, json_values.rows(fields.get("removed")))),
         contradictions=tuple(
             json_codec.read_stored(Contradiction, row) for row in json_values.rows(fields.get("contradictions"))

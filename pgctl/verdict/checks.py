@@ -334,7 +334,7 @@ def run(checks: Iterable[Check], reading: Reading) -> tuple[Finding, ...]:
 
 def describe_skipped(checks: Collection[Check], reading: Reading) -> list[str]:
     """Returns a sentence for each reason why checks could not be made, with their ids. Such a check has not passed."""
-    sentences = []
+    sentences = list(quorum.describe_unchecked(reading))
     if reading.cluster is None:
         skipped = _list_ids(check for check in checks if isinstance(check.find, _CheckNeedingDcs))
         sentences.append(f"checks that need the DCS were skipped: {skipped}")

@@ -9,13 +9,14 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
 from pgctl.primitives.units import show_bytes, show_duration, show_list
 from pgctl.verdict import accepted
-from pgctl.verdict.finding import Finding
+from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.observation import HOLDS, Observation, fails, not_checked, unknown
 from pgctl.verdict.reading import FRESH_POLL_S, Reading
 
 _ETCD_QUOTA_BYTES = 2 * 1024**3
 """This is etcd's default quota-backend-bytes, beyond which it accepts no writes."""
 _ETCD_WARNING_BYTES = _ETCD_QUOTA_BYTES * 3 // 4
+_RISK_OF_SPLIT = "Each part has a leader lock of its own, so two primaries can accept writes."
 
 
 def survives_loss_of(reading: Reading, *names: str) -> Observation:
@@ -65,7 +66,8 @@ def line(reading: Reading) -> Iterator[tuple[str, str]]:
         for remark, health in (("unknown", Health.IN_DOUBT), ("not checked", Health.UNCHECKED)):
             if servers := dcs.with_health(health):
                 text += f"; {remark} on {', '.join(server.place for server in servers)}"
-        yield dcs.product, f"{text}; {_describe_tolerance(dcs)}"
+        caveat = "; not checked whether a lost one was removed" if dcs.removed_unknown else ""
+        yield dcs.product, f"{text}; {_describe_tolerance(dcs)}{caveat}"
 
 
 def _describe_tolerance(dcs: DcsServers) -> str:
@@ -73,6 +75,15 @@ def _describe_tolerance(dcs: DcsServers) -> str:
     if dcs.tolerated_failures < 1 <= dcs.tolerated_failures_at_best:
         return "not checked whether one may fail"
     return show_tolerated_failures(dcs.tolerated_failures, has_lost_one=bool(dcs.removed or dcs.with_health(Health.DOWN)))
+
+
+def describe_unchecked(reading: Reading) -> Iterator[str]:
+    """Yields a sentence for each thing that the DCS has not shown of its servers, with the reason."""
+    dcs = reading.dcs
+    for why in dict.fromkeys(server.why for server in dcs.with_health(Health.UNCHECKED)):
+        yield f"not checked whether all servers of {dcs.product} work, because {why}"
+    if dcs.removed_unknown:
+        yield f"not checked whether {dcs.product} has removed a lost server, because {dcs.removed_unknown}"
 
 
 def lost_servers(reading: Reading) -> Iterator[Finding]:
@@ -108,7 +119,9 @@ def servers_out_of_reach(reading: Reading) -> Iterator[Finding]:
 
 
 def contradictions(reading: Reading) -> Iterator[Finding]:
-    return (Finding(*contradiction) for contradiction in reading.dcs.contradictions)
+    for each in reading.dcs.contradictions:
+        finding = Finding(each.problem, each.evidence, each.remedy)
+        yield finding._replace(severity=Severity.ERROR, risk=_RISK_OF_SPLIT) if each.is_split else finding
 
 
 def too_few_servers(count: int, cluster: Cluster, reading: Reading) -> Iterator[Finding]:

@@ -13,6 +13,7 @@ from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model.reports.dcs_servers import Health
 from pgctl.primitives.clock import SystemClock
+from pgctl.setup.certificates import ca, x509
 from pgctl.setup.etcd import etcd_members
 from tests.contract import services, services_consul, services_zookeeper
 from tests.contract.hanging_disk import hanging_disk
@@ -120,6 +121,40 @@ def test_an_address_of_another_etcd_is_a_contradiction(etcd_node, tmp_path):
         assert "leads to another etcd" in contradiction.problem
 
 
+@pytest.mark.store("etcd3")
+def test_two_servers_of_etcd_that_were_never_joined_are_told_apart_although_their_ids_are_equal(tmp_path, etcd_program):
+    peer_url = f"http://127.0.0.1:{services.free_ports(1)[0]}"
+    same_ids = ("--enable-v2", "--initial-advertise-peer-urls", peer_url, "--initial-cluster", f"n0={peer_url}")
+    (tmp_path / "other").mkdir()
+    with (
+        services.etcd(tmp_path, 1, *same_ids, program=etcd_program) as (one,),
+        services.etcd(tmp_path / "other", 1, *same_ids, program=etcd_program) as (other,),
+        proxy(one.port) as alias,
+    ):
+        for kind in ("etcd3", "etcd"):
+            assert not poll(kind, {"hosts": [one.url, f"127.0.0.1:{alias.port}"]}).contradictions
+            (contradiction,) = poll(kind, {"hosts": [one.url, other.url]}).contradictions
+            assert "are not one cluster" in contradiction.problem
+
+
+@pytest.mark.store("etcd3")
+@pytest.mark.parametrize("witness", [True, False])
+def test_the_certificate_of_a_member_of_etcd_shows_whether_it_is_a_witness(tmp_path, witness):
+    ca_key, ca_certificate = x509.new_ca(time.time(), days=30)
+    key, request = x509.new_request("n0")
+    certificate = ca.sign(request, ca_certificate, ca_key, name="n0", address="127.0.0.1", now=time.time(), witness=witness)
+    files = {}
+    for name, text in (("cacert", ca_certificate), ("cert", certificate), ("key", key)):
+        (tmp_path / name).write_text(text)
+        files[name] = str(tmp_path / name)
+    with services.etcd(tmp_path, 1, "--cert-file", files["cert"], "--key-file", files["key"], scheme="https") as (node,):
+        options = {"hosts": [node.url], **files}
+        etcd_members.await_quorum(options, SystemClock())
+        with closing(etcd_members.EtcdMembers(options, SystemClock())) as etcd:
+            for _ in ("a new connection", "the same again"):
+                assert [(each.problem, each.expects_server) for each in etcd.poll(10)] == [("", not witness)]
+
+
 @pytest.mark.store("consul")
 def test_consul_counts_only_voters_and_shows_a_slow_a_dark_and_a_killed_one(tmp_path):
     with services_consul.ensemble(tmp_path, 3) as servers:
@@ -156,7 +191,9 @@ def test_consul_counts_only_voters_and_shows_a_slow_a_dark_and_a_killed_one(tmp_
 )
 def test_consul_shows_the_health_only_to_a_token_with_the_right(guarded_consul, rule, health):
     token = services_consul.token(guarded_consul, services_consul.PATRONI_POLICY + rule)
-    (server,) = await_healths("consul", {"url": guarded_consul.url, "token": token}, health).servers
+    dcs = await_healths("consul", {"url": guarded_consul.url, "token": token}, health)
+    assert (dcs.removed_unknown is None) is ("node_prefix" in rule)
+    (server,) = dcs.servers
     assert ("operator" in server.why) is (health is UNCHECKED)
 
 

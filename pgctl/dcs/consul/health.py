@@ -13,13 +13,15 @@ from typing import NamedTuple
 
 from pgctl.dcs.client_errors import Refusal
 from pgctl.dcs.consul.client import ConsulClient
+from pgctl.model.reports import dcs_servers
 from pgctl.model.reports.dcs_servers import Contradiction, DcsServer, DcsServers, Health
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives.errors import StoreUnreachable
-from pgctl.primitives.units import Instant, show_count
+from pgctl.primitives.units import Instant, show_count, show_list
 
 PRODUCT = "Consul"
 _NO_PERMISSION = 'the token may not read the health of the servers, for which its policy needs `operator = "read"`'
+_HIDDEN_NODES = 'the token may not read the servers\' nodes, for which its policy needs `node_prefix "" { policy = "read" }`'
 _ALIVE = 1
 _FAILED = 4
 """These are statuses of a node in `/v1/agent/members`. The others say that it leaves or has left."""
@@ -32,6 +34,8 @@ class _GossipServer(NamedTuple):
     status: int
     expected_servers: int
     is_read_replica: bool
+    elects_itself: bool
+    """It runs with `bootstrap`, or with `bootstrap_expect = 1`."""
 
 
 def poll(client: ConsulClient, end: Instant) -> DcsServers:
@@ -41,18 +45,19 @@ def poll(client: ConsulClient, end: Instant) -> DcsServers:
     with suppress(Refusal):
         report = json_values.fields(client.read_json("/v1/operator/autopilot/health", end=end))
         autopilot_rows = json_values.rows(report.get("Servers"))
-    gossip_rows: Rows = ()
+    gossip_rows: Rows | None = None
     with suppress(StoreUnreachable):  # the list has every node, and may be too long for the time that is left
         gossip_rows = json_values.rows(client.read_json("/v1/agent/members", end=end))
     return judge(peers, autopilot_rows, gossip_rows)
 
 
-def judge(peers: Sequence[str], autopilot_rows: Rows | None, gossip_rows: Rows) -> DcsServers:
-    """Returns the voting servers with their health. `autopilot_rows` is None if the token may not read them. Pure."""
+def judge(peers: Sequence[str], autopilot_rows: Rows | None, gossip_rows: Rows | None) -> DcsServers:
+    """Returns the voting servers with their health. Rows that could not be read are None. Pure."""
     if not peers:
         return DcsServers(PRODUCT, unknown="Consul lists none of its servers")
     reports = {str(row.get("Address")): row for row in autopilot_rows or ()}
-    gossip = _gossip_servers(gossip_rows)
+    gossip = _gossip_servers(gossip_rows or ())
+    removed_unknown = "Consul did not list its nodes" if gossip_rows is None else _why_incomplete(gossip, peers)
     if gossip.keys().isdisjoint(peers):  # the agent is in another datacenter than `consul.dc`
         gossip = {}
     servers = []
@@ -64,7 +69,26 @@ def judge(peers: Sequence[str], autopilot_rows: Rows | None, gossip_rows: Rows) 
         elif node is None or not node.is_read_replica:
             health = _gossip_health(node, may_read_autopilot=autopilot_rows is not None)
             servers.append(_server(node.name if node else address, address, *health))
-    return _with_missing_servers(DcsServers(PRODUCT, tuple(servers)), peers, gossip)
+    dcs = DcsServers(PRODUCT, tuple(servers), contradictions=_other_clusters(gossip, peers), removed_unknown=removed_unknown)
+    return _with_missing_servers(dcs, peers, gossip)
+
+
+def _why_incomplete(gossip: Mapping[str, _GossipServer], peers: Sequence[str]) -> str | None:
+    """Returns why the gossip members lack a server that votes, and so might lack a removed one; None if they have all."""
+    if gossip.keys() >= set(peers):
+        return None
+    return "the Consul agent is in another datacenter" if gossip and gossip.keys().isdisjoint(peers) else _HIDDEN_NODES
+
+
+def _other_clusters(gossip: Mapping[str, _GossipServer], peers: Sequence[str]) -> tuple[Contradiction, ...]:
+    """Finds the servers that have elected themselves. If several do, they gossip, and Consul never joins their data."""
+    founders = {address: node.name for address, node in gossip.items() if node.elects_itself and node.status == _ALIVE}
+    outsiders = sorted(name for address, name in founders.items() if address not in peers)
+    if len(founders) < 2 or not outsiders:
+        return ()
+    evidence = f"several run in bootstrap mode, and `consul operator raft list-peers` lacks {show_list(outsiders)}"
+    fix = "set bootstrap_expect to the number of servers, and let the others join that primary's server without their data"
+    return (dcs_servers.split("the servers of Consul are not one cluster", evidence, fix),)
 
 
 def _with_missing_servers(dcs: DcsServers, peers: Sequence[str], gossip: Mapping[str, _GossipServer]) -> DcsServers:
@@ -88,7 +112,7 @@ def _with_missing_servers(dcs: DcsServers, peers: Sequence[str], gossip: Mapping
         f"its servers have bootstrap_expect = {expected}",
         "compare `consul operator raft list-peers` with your servers. If fewer are intended, lower bootstrap_expect",
     )
-    return dcs._replace(contradictions=(contradiction,))
+    return dcs._replace(contradictions=(*dcs.contradictions, contradiction))
 
 
 def _autopilot_health(report: Mapping[str, object], node: _GossipServer | None) -> tuple[Health, str]:
@@ -123,6 +147,7 @@ def _gossip_servers(rows: Rows) -> Mapping[str, _GossipServer]:
                 status=json_values.number(row.get("Status")),
                 expected_servers=json_values.number(tags.get("expect")),
                 is_read_replica="1" in (tags.get("read_replica"), tags.get("nonvoter")),
+                elects_itself=tags.get("bootstrap") == "1",
             )
     return servers
 

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from pgctl.dcs import placement, store
 from pgctl.dcs.zookeeper.session import ZookeeperSession
+from pgctl.model.reports import dcs_servers
 from pgctl.model.reports.dcs_servers import Contradiction, DcsServer, DcsServers, Health
 from pgctl.model.values import addresses
 from pgctl.primitives import net, threads
@@ -62,10 +63,18 @@ def poll(session: ZookeeperSession, options: Mapping[str, Any], clock: Clock, en
     send_srvr = partial(
         _send_srvr, _tls_settings(options), store.health_check_timeout(end, clock), Seconds(end - clock.now())
     )
-    targets = set(address_by_voter.values())
-    answers = dict(threads.as_completed(send_srvr, targets, "zookeeper server", max_parallel=len(address_by_voter) + 1))
+    targets = set(configured_addresses)
+    answers = dict(threads.as_completed(send_srvr, targets, "zookeeper server", max_parallel=len(targets) + 1))
     answers_by_voter = {voter: (target, answers[target]) for voter, target in address_by_voter.items()}
-    return judge(voters, answers_by_voter)
+    dcs = judge(voters, answers_by_voter)
+    alone = sorted(addresses.join(*address) for address, answer in answers.items() if "Mode: standalone" in answer.text)
+    splits = (_not_one_ensemble(f"{address} runs standalone") for address in alone)
+    return dcs._replace(contradictions=(*dcs.contradictions, *splits))
+
+
+def _not_one_ensemble(evidence: str) -> Contradiction:
+    fix = "list all servers in the zoo.cfg of each, or name only those of one ensemble in zookeeper.hosts"
+    return dcs_servers.split("the servers in zookeeper.hosts are not one ensemble", evidence, fix)
 
 
 def _standalone(configured_addresses: Sequence[Address]) -> DcsServers:
@@ -76,10 +85,8 @@ def _standalone(configured_addresses: Sequence[Address]) -> DcsServers:
     aliases = placement.addresses_of(first_host)
     if all(port == first_port and placement.addresses_of(host) & aliases for host, port in configured_addresses):
         return DcsServers(PRODUCT, (server,))
-    contradiction = Contradiction(
-        "the servers in zookeeper.hosts are not one ensemble",
-        f"it names {show_list([addresses.join(*each) for each in configured_addresses])}, and one of them runs standalone",
-        "list all servers in the zoo.cfg of each, or name only one in zookeeper.hosts",
+    contradiction = _not_one_ensemble(
+        f"it names {show_list([addresses.join(*each) for each in configured_addresses])}, and one of them runs standalone"
     )
     return DcsServers(PRODUCT, (server,), contradictions=(contradiction,))
 

@@ -46,6 +46,14 @@ class Contradiction(NamedTuple):
     problem: str
     evidence: str
     remedy: str
+    is_split: bool = False
+    """The servers are not one cluster, so each part can grant a leader lock of its own."""
+
+
+def split(problem: str, evidence: str, fix: str) -> Contradiction:
+    """Returns the contradiction that the servers are not one cluster. Its remedy first deals with a second primary."""
+    precaution = "run `pgctl list` on each host. If they show different primaries, stop all but one, and save their data"
+    return Contradiction(problem, evidence, f"{precaution}. Then {fix}", is_split=True)
 
 
 class DcsServers(NamedTuple):
@@ -60,6 +68,8 @@ class DcsServers(NamedTuple):
     contradictions: tuple[Contradiction, ...] = ()
     is_unanswered: bool = False
     """The servers are `unknown` because the DCS did not answer in time, which a lost server may be the cause of."""
+    removed_unknown: str | None = None
+    """Why it could not be checked whether the DCS has `removed` a server."""
 
     @property
     def quorum(self) -> int:

@@ -55,8 +55,21 @@ def test_silence_at_a_configured_address_is_never_dropped():
 
 
 def test_a_configured_address_of_another_etcd_is_a_contradiction():
-    (contradiction,) = judged([metrics("a")], answered={"http://lb:2379": ("a", "f00")}).contradictions
-    assert contradiction.problem == "http://lb:2379 leads to another etcd"
+    (contradiction,) = judged([metrics("a")], answered={"http://lb:2379": (metrics("a"), metrics("f00"))}).contradictions
+    assert contradiction.problem == "http://lb:2379 leads to another etcd cluster" and contradiction.is_split
+
+
+@pytest.mark.parametrize(
+    ("second", "is_split"),
+    [
+        (metrics("a", started=1.01), True),
+        (metrics("a", started=1), False),
+        (metrics("a", started=9, is_leader=False), False),
+    ],
+)
+def test_one_id_at_two_addresses_is_a_split_only_if_two_processes_lead(second, is_split):
+    answered = {"http://a:2379": [metrics("a", started=1)], "http://alias:2379": [second]}
+    assert bool(judged([metrics("a")], answered=answered).contradictions) is is_split
 
 
 def test_a_learner_has_no_vote():
@@ -68,7 +81,8 @@ def test_large_counters_of_etcd_are_read_whole():
         '\netcd_server_id{server_id="a1"} 1\netcd_server_proposals_committed_total 1.2345678e+07'
         '\netcd_network_peer_received_bytes_total{From="0"} 9\netcd_network_peer_received_bytes_total{From="b2"} 1e+06\n'
     )
-    found = etcd_health.read_metrics(text)
+    found = etcd_health.read_metrics(text + "process_start_time_seconds 1.79892289612e+09\n")
+    assert found.started == 1798922896.12
     assert (found.committed, found.received_bytes) == (12345678, {"b2": 10**6})
 
 
@@ -89,6 +103,20 @@ def gossip(number, status=1, **tags):
 def test_consul_misses_a_server_that_has_failed_or_that_it_expects(others, removed, is_contradicted):
     dcs = consul_health.judge(["h1:1", "h2:1", "h3:1"], None, others)
     assert ([each.name for each in dcs.removed], bool(dcs.contradictions)) == (removed, is_contradicted)
+
+
+@pytest.mark.parametrize(
+    ("rows", "reason"),
+    [([], "node_prefix"), ([gossip(1)], "node_prefix"), ([gossip(9)], "datacenter"), (None, "did not list")],
+)
+def test_nodes_that_consul_hides_leave_it_unknown_whether_it_has_removed_a_server(rows, reason):
+    assert reason in consul_health.judge(["h1:1", "h2:1"], None, rows).removed_unknown
+
+
+@pytest.mark.parametrize(("peers", "is_split"), [(["h1:1"], True), (["h1:1", "h2:1"], False)])
+def test_servers_of_consul_that_have_each_elected_themselves_are_not_one_cluster(peers, is_split):
+    dcs = consul_health.judge(peers, None, [gossip(1, bootstrap="1"), gossip(2, bootstrap="1")])
+    assert [each.is_split for each in dcs.contradictions] == [True] * is_split
 
 
 def test_without_autopilot_consul_tells_only_who_is_down_or_a_read_replica():
@@ -144,6 +172,8 @@ def test_a_server_is_on_the_host_of_the_members_with_its_address_or_name(hosts_o
 
 def test_an_agent_passes_the_servers_on_and_an_earlier_one_leaves_them_unknown():
     dcs = DcsServers("Consul", (DcsServer("n1", "192.0.2.1:8300", Health.DOWN, "it has failed", ("192.0.2.1",), ("a",)),))
-    dcs = dcs._replace(removed=dcs.servers, contradictions=(Contradiction("a", "b", "c"),), is_unanswered=True)
+    dcs = dcs._replace(
+        removed=dcs.servers, contradictions=(Contradiction("a", "b", "c", True),), is_unanswered=True, removed_unknown="d"
+    )
     assert relay.read(relay.write(relay.RelayedReading("prod", Snapshot({}, 0), dcs=dcs))).dcs == dcs
     assert relay.read('{"scope": "prod", "keys": {}}').dcs.unknown
