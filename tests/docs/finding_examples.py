@@ -346,6 +346,11 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
     "clock": (answering("db3", date=_HALF_A_MINUTE_AHEAD),),
     "restart": (read(member("db3", pending_restart=True, pending_restart_reason=_PENDING)),),
     "reload": (on("db3", needs_reload=True),),
+    "unfinished": (
+        on("db2", unfinished_commands={"rotate passwords": 900}),
+        on("db2", unfinished_commands={"rotate ca": 5}),
+        read(unfinished_here=("join",)),
+    ),
     "memory": (
         read(
             cluster(settings=Settings(postgresql={"parameters": {"shared_buffers": "32GB"}})),
