@@ -35,7 +35,7 @@ restapi:
   # allowlist_include_members:  # also allow the hosts of the cluster's members
   # http_extra_headers:  # headers that are added to each answer
   # https_extra_headers:  # headers that are added to each answer over TLS
-  # request_queue_size:  # how many connections may wait to be accepted
+  # request_queue_size:  # how many connections may wait to be accepted; a value below 128 acts as 128
   # server_tokens:  # how much the Server header reveals, one of Original, Minimal and ProductOnly
   authentication:
     username: pgctl  # the account that may change everything; it must be the same on all members
