@@ -32,6 +32,13 @@ def test_no_link_leaves_the_manual() -> None:
     assert [each for each in targets if not each.is_relative_to(DOCS.resolve())] == []
 
 
+def test_modules_that_pages_name_exist() -> None:
+    """A page may leave out the first folders of a path."""
+    modules = [f"/{each.relative_to(ROOT)}" for top in (*SOURCES, "tests") for each in (ROOT / top).rglob("*.py")]
+    named = {path for page in pages.every() for path in re.findall(r"`(\w+/[\w/]+\.py)`", pages.prose(page))}
+    assert named and [path for path in named if not any(module.endswith(f"/{path}") for module in modules)] == []
+
+
 def test_pages_that_programs_name_exist() -> None:
     files = [each for folder in SOURCES for each in (ROOT / folder).rglob("*") if each.is_file() and each.suffix != ".pyc"]
     texts = (each.read_text(errors="replace") for each in (*files, ROOT / "CHANGES.rst"))
