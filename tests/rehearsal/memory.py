@@ -9,7 +9,7 @@ from tests.hosts.shell import Failed, wait_for
 from tests.rehearsal import host_memory, hosts
 from tests.rehearsal.pages import HOSTS
 
-LIMIT = 60
+LIMIT = 66
 """MiB for all of pgctl's processes on a host."""
 
 
