@@ -36,8 +36,8 @@ def command(path: Path, text: str) -> Path:
 )
 @pytest.mark.needs("ip")
 def test_the_virtual_address_is_where_the_primary_is(tmp_path: Path) -> None:
-    script = write("virtual-address.sh", tmp_path, **{"/usr/bin/arping": "arping"})
-    command(tmp_path / "sudo", '#!/bin/sh\nexec "$@"\n')
+    script = write("virtual-address.sh", tmp_path)
+    command(tmp_path / "sudo", f'#!/bin/sh\necho "$*" >>{tmp_path}/as-root\nname=${{1##*/}}; shift; exec "$name" "$@"\n')
     command(tmp_path / "arping", '#!/bin/sh\necho "$*"\n')
     calls = ("on_start replica", "on_role_change primary", "on_start primary", "on_stop primary", "on_stop demoted",
              "on_start primary", "on_role_change demoted", "on_role_change primary", "on_role_change replica")  # fmt: skip
@@ -51,6 +51,8 @@ def test_the_virtual_address_is_where_the_primary_is(tmp_path: Path) -> None:
     holds = [call for call, _, rest in steps if "192.0.2.10/24" in rest]
     assert [call for call, _, _ in steps] == list(calls)
     assert holds == ["on_role_change primary", "on_start primary", "on_start primary", "on_role_change primary"]
+    allowed_by_sudoers = re.findall(r"NOPASSWD: (.*)", PAGE.read_text())
+    assert set((tmp_path / "as-root").read_text().splitlines()) == set(allowed_by_sudoers)
 
 
 def test_sudo_allows_the_arping_that_the_script_calls() -> None:

@@ -1,11 +1,16 @@
 """Steps of the how-to that can lose data, and that the rehearsal's three hosts cannot play."""
 
+import re
+import shlex
 import signal
 import subprocess
 from pathlib import Path
 
 import pytest
+import yaml
 
+from pgctl.config.table import merge_documents
+from tests.docs import pages
 from tests.e2e.backups import data_dir
 from tests.e2e.editing import edit
 from tests.e2e.writer import Writer
@@ -23,6 +28,40 @@ def run(cluster, *words):
 def stop_agent(cluster, name):
     cluster.signal_agent(name, signal.SIGTERM)
     cluster.agents[name].wait(timeout=60)
+
+
+def run_as_printed(cluster, page, beginning):
+    (line,) = re.findall(rf"pgctl ({beginning}[^>\n]*)", (pages.DOCS / page).read_text())
+    run(cluster, *shlex.split(line), *(["--yes"] if line.startswith("edit-config") else []))
+
+
+def test_a_standby_is_delayed_and_wal_and_clones_are_limited(build):
+    cluster = build(nodes=2, settings=AS_BY_SETUP).start()
+    cluster.wait_settled()
+    server = cluster.server("pg2")
+
+    def wait_for_value(name, value):
+        cluster.wait(f"{name} is {value}", lambda: cluster.query("pg2", f"SHOW {name}") == [(value,)])
+
+    (keys,) = pages.blocks(pages.DOCS / "how-to/delayed-standby.md", "yaml")
+    edit(cluster.plan, "pg2", lambda file: file.update(merge_documents(file, yaml.safe_load(keys))))
+    run(cluster, "reload", "--yes")
+    wait_for_value("recovery_min_apply_delay", "1h")
+    cluster.wait("no commit waits for it", lambda: cluster.query("pg1", "SHOW synchronous_standby_names") == [("",)])
+    edit(cluster.plan, "pg2", lambda file: file["postgresql"].pop("recovery_conf"))
+    run(cluster, "reload", "--yes")
+    wait_for_value("recovery_min_apply_delay", "0")
+
+    run_as_printed(cluster, "how-to/disks.md", "edit-config")
+    wait_for_value("max_slot_wal_keep_size", "50GB")
+    assert cluster.server("pg2") == server
+
+    cluster.query("pg1", "ALTER SYSTEM SET log_replication_commands = on")
+    cluster.query("pg1", "SELECT pg_reload_conf()")
+    run_as_printed(cluster, "how-to/members.md", "edit-config")
+    run(cluster, "reinit", cluster.plan.scope, "pg2", "--wait", "--yes")
+    logs = data_dir(cluster, "pg1").parent.rglob("*.log")
+    assert any("MAX_RATE 51200" in log.read_text() for log in logs)
 
 
 @pytest.mark.parametrize("nodes", [1, pytest.param(2, marks=pytest.mark.slow)])
