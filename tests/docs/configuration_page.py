@@ -1,4 +1,4 @@
-"""The reference of the agent's file, from the table of its keys, the code that reads them, and the comments of the sample."""
+"""The reference of the agent's file, from the table of its keys, the code that reads them, and the sample."""
 
 import re
 from collections.abc import Iterator
@@ -60,7 +60,7 @@ _COMPUTED_DEFAULTS = {
     "postgresql.authentication.pooler.username": "the superuser",
     "bootstrap.dcs": "[those of a new cluster](settings.md#defaults)",
     "watchdog.safety_margin": "`5`, or `4` if `ttl` is below 10",
-    "pgctl.run_dir": "[usually `/run/pgctl`](../internals/files.md)",
+    "pgctl.run_dir": "[usually `/run/pgctl`](interfaces.md#files)",
 }
 """Defaults that depend on other keys or on the host, so that no value in the code states them."""
 _FIELD_NAMES = {
@@ -79,6 +79,9 @@ _OF_A_ROLE = {
 _OF_LIBPQ = f"""\
 Each role in `postgresql.authentication` also takes these options of libpq, with variables such as `PGCTL_SUPERUSER_SSLMODE`:
 `{"`, `".join(table.ROLE_OPTIONS)}`."""
+_OF_THE_DCS = """\
+One of these sections names [the DCS](dcs.md). Its variables have names such as `PGCTL_ETCD3_HOSTS`. The default port is 2379
+for etcd, 8500 for Consul and 2181 for ZooKeeper, each without TLS. [Kubernetes](kubernetes.md#options) has more defaults."""
 _OF_BINARIES = f"""\
 The mapping `postgresql.bin_name` gives other names to these binaries, with variables such as `PGCTL_POSTGRESQL_BIN_INITDB`:
 `{"`, `".join(table.BINARIES)}`."""
@@ -159,7 +162,7 @@ def page() -> str:
         elif name != "citus":
             lines += [f"## `{name}`" if name else "## The member", "", *_rows(keys, known), ""]
             lines += [_OF_LIBPQ, "", _OF_BINARIES, ""] if name == "postgresql" else []
-    tags = (f"| `{place}` | {default_of(place)} | {meaning} |" for place, meaning in known.items() if place.startswith("tags."))
+    tags = (f"| `{key}` | {default_of(key)} | {known[key]} |" for key in known if key.startswith("tags."))
     lines += [
         "## `tags`",
         "",
@@ -170,5 +173,4 @@ def page() -> str:
         *tags,
         "",
     ]
-    about = "One of these sections names [the DCS](dcs.md). Its variables have names such as `PGCTL_ETCD3_HOSTS`."
-    return "\n".join((*lines, "## The DCS", "", about, "", "| section | keys |", "|---|---|", *stores, ""))
+    return "\n".join((*lines, "## The DCS", "", _OF_THE_DCS, "", "| section | keys |", "|---|---|", *stores, ""))

@@ -1,7 +1,7 @@
 """The manual calls a finding what the screen does.
 
-The screen shows `error` or `warning` and a sentence. It shows neither the id of the check nor its impact. So a page for users
-quotes the sentence, as the text of a link to the check: `["could not start again"](messages.md#next-start)`.
+The screen shows `error` or `warning` and a sentence. It shows neither the id of the check nor its impact. So a page for
+users quotes the sentence, as the text of a link to the check: `["could not start again"](messages.md#next-start)`.
 """
 
 import re
