@@ -78,7 +78,8 @@ def _wraparound_fix(reading: Reading, member: str, usage: Wraparound) -> str:
         Holder.SLOT: f"let its consumer catch up, or run `{drop_slot}`",
         Holder.STANDBY: "end the oldest transaction on that standby",
     }
-    vacuum = query("VACUUM", usage.database)  # not FULL, which needs a transaction ID, nor FREEZE, which takes longer
+    # Not FULL, which needs a transaction ID, nor FREEZE, which takes longer. It may run for hours all the same.
+    vacuum = query("VACUUM", usage.database) + " --statement-timeout 0"
     return f"{advice_by_holder[usage.holder]}. Then run `{vacuum}`" if usage.holder in advice_by_holder else vacuum
 
 

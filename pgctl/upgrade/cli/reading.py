@@ -69,5 +69,5 @@ class Reading:
         return shlex.join(("pgctl", name, self.scope, *arguments))
 
     def query_command(self, database: str, sql: str) -> str:
-        """Returns the `pgctl query` command that runs this SQL on the leader."""
-        return self.command("query", "-d", database, "-c", sql)
+        """Returns the `pgctl query` command that runs this SQL on the leader, for as long as a large table needs."""
+        return self.command("query", "--statement-timeout", "0", "-d", database, "-c", sql)

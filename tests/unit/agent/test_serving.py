@@ -96,7 +96,8 @@ def test_a_server_that_has_stopped_for_wraparound_is_good_for_reading() -> None:
     (fact,) = found(checks.wraparound, state)
     assert fact.problem == "a refuses writes to prevent transaction ID wraparound"
     assert fact.evidence.endswith('the prepared transaction "it\'s" holds back VACUUM')
-    assert "-d shop -c 'ROLLBACK PREPARED " in fact.remedy and fact.remedy.endswith("-d app -c VACUUM`")
+    assert "-d shop -c 'ROLLBACK PREPARED " in fact.remedy
+    assert fact.remedy.endswith("-d app -c VACUUM --statement-timeout 0`")
     assert not found(checks.wraparound, after(replace(standby(), wraparound=ages)))
 
 

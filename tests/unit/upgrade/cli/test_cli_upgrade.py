@@ -129,7 +129,7 @@ def test_nothing_is_in_the_way() -> None:
             "collation",
             "warning",
             Method.BOTH,
-            "REINDEX DATABASE",
+            "--statement-timeout 0 -d shop -c 'REINDEX DATABASE",
         ),
         (
             shop("collations", Row('"de-x"', "1 became 2")),
