@@ -30,7 +30,6 @@ class _Plan(NamedTuple):
     """What is true of the cluster afterwards, to follow its name."""
     ordinals: tuple[Ordinal, ...] = ()
     """The repositories that are given up."""
-    patch: Mapping[str, object] | None = None
 
 
 @options.command("disable", formatted=False)
@@ -44,8 +43,9 @@ def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, forc
     stopped using them.
     """
     plan = consent.obtain(context, partial(_propose, context, cluster, ordinal), force=force, ask=consent.ask_with_steps)
-    if plan.patch is not None:
-        settings_operations.change(context, plan.cluster, {"postgresql": plan.patch}, _TITLE)
+    if plan.ordinals:
+        with context.outbox.carrying_out(_TITLE):
+            settings_operations.update(context, plan.cluster, partial(_without_backups, ordinal))
         if membership.is_leading(plan.cluster.leader_member):
             _await_disabled(context, plan)
     return CommandOutput((f"{plan.cluster.scope} {plan.result}",))
@@ -63,11 +63,11 @@ def _propose(context: CommandContext, name: str | None, ordinal: Ordinal) -> Pro
     if ordinal is Ordinal.FIRST:  # disabling the first repository disables the second too
         question = f"What {cluster.scope} writes from now on could not be restored. Stop its backups?"
         result = f"takes no more backups. Those in {' and '.join(locations.values())} stay until you delete them."
-        plan = _Plan(cluster, result, tuple(locations), repository.patch_to_disable(cluster.settings.postgresql))
+        plan = _Plan(cluster, result, tuple(locations))
     else:
         question = f"What {cluster.scope} writes from now on would be in {locations[Ordinal.FIRST]} alone. Continue?"
         result = f"has no second repository any more. The backups in {locations[ordinal]} stay until you delete them."
-        plan = _Plan(cluster, result, (ordinal,), {repository.SETTINGS[ordinal]: None})
+        plan = _Plan(cluster, result, (ordinal,))
     announcement = Announcement(
         "end of the backups",
         question=question,
@@ -77,6 +77,15 @@ def _propose(context: CommandContext, name: str | None, ordinal: Ordinal) -> Pro
         cluster=cluster,
     )
     return Proposal(announcement, plan)
+
+
+def _without_backups(ordinal: Ordinal, cluster: Cluster) -> Mapping[str, object]:
+    """Returns the cluster's settings without that repository."""
+    if ordinal is Ordinal.FIRST:
+        patch = repository.patch_to_disable(cluster.settings.postgresql)
+    else:
+        patch = {repository.SETTINGS[ordinal]: None}
+    return settings_operations.with_patch(cluster, {"postgresql": patch})
 
 
 def _await_disabled(context: CommandContext, plan: _Plan) -> None:

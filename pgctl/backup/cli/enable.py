@@ -12,6 +12,7 @@ Only one cluster, the *owner*, may write to a repository. To *take over* a repos
 import secrets
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
@@ -99,8 +100,9 @@ def enable(
     setup.print_new_passphrase()
     with context.outbox.carrying_out(setup.title):
         earlier_runs = setup.install(latest)
-        patch = _patch_to_enable(latest, ordinal, new_repository.location)
-        settings_operations.store(context, latest, {**retention_patch, "postgresql": patch})
+        settings_operations.update(
+            context, latest, partial(_with_backups, ordinal, new_repository.location, retention_patch)
+        )
     if members := _members_to_restart(latest, checks):
         if not inquiry.permissions.restart:
             command = _restart_command(latest)
@@ -119,11 +121,15 @@ def enable(
     return ExitCode.DONE
 
 
-def _patch_to_enable(cluster: Cluster, ordinal: Ordinal, location: str) -> Mapping[str, object]:
-    """Returns the patch of the section `postgresql` that turns the backups on."""
+def _with_backups(
+    ordinal: Ordinal, location: str, retention_patch: Mapping[str, object], cluster: Cluster
+) -> Mapping[str, object]:
+    """Returns the cluster's settings with the backups turned on."""
     if ordinal is Ordinal.FIRST:
-        return repository.patch_to_enable(location, cluster.settings.postgresql)
-    return {repository.SETTINGS[ordinal]: location}
+        patch = repository.patch_to_enable(location, cluster.settings.postgresql)
+    else:
+        patch = {repository.SETTINGS[ordinal]: location}
+    return settings_operations.with_patch(cluster, {**retention_patch, "postgresql": patch})
 
 
 def _retention_patch(ordinal: Ordinal, text: str | None) -> dict[str, object]:

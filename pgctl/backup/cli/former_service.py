@@ -14,8 +14,8 @@ from pgctl.backup import former, origin, service
 from pgctl.backup.former import Destination, Document
 from pgctl.backup.service import Service
 from pgctl.cli.context import CommandContext
+from pgctl.cli.operations import settings_operations
 from pgctl.config import machine
-from pgctl.dcs.store import Applied
 from pgctl.model.settings import settings_document
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.settings.proxy_setting import Proxy
@@ -159,14 +159,8 @@ class FormerService:
 
         A request to the agent would be refused as a whole for one invalid value, even if the lost cluster ran with it.
         """
-        context = self._context
-        deadline = self._context.deadline()
-        while context.clock.now() < deadline:
-            cluster = context.read_cluster(event_history=False)
-            store = context.store(cluster.scope)
-            if isinstance(store.change_config(cluster, document, Change.RECONCILIATION, budget=context.budget()), Applied):
-                return
-        raise PgctlError("the former settings could not be written", hint="Run the same command again.")
+        cluster = self._context.read_cluster(event_history=False)
+        settings_operations.update(self._context, cluster, lambda _: document, Change.RECONCILIATION)
 
     def _report(self, new_settings: Document, left_out: Sequence[str], config_text: str) -> Sequence[str]:
         """Returns the lines that tell the user what was restored, and what was not."""

@@ -60,7 +60,7 @@ from pgctl.setup.cli.proxies import ProxyOptions
 from pgctl.setup.files import configuration, defaults, yaml_edit
 from pgctl.setup.files.configuration import Member
 from pgctl.setup.system import host
-from pgctl.setup.system.steps import Command, File, Step, systemctl
+from pgctl.setup.system.steps import Command, File, Step, edit_file, systemctl
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -468,9 +468,11 @@ def _remove_bootstrap_method(context: CommandContext, cluster: Cluster, config_t
 
     Otherwise the agent would restore this same backup if the data and the DCS were lost again.
     """
-    config_text = yaml_edit.put(config_text, _METHOD_PATH, None)
-    config_text = yaml_edit.put(config_text, ("bootstrap", "method"), None)
-    hosts.run_steps(context, [File(hosts.LAYOUT.configuration, config_text)])
+
+    def without_method(text: str) -> str:
+        return yaml_edit.put(yaml_edit.put(text, _METHOD_PATH, None), ("bootstrap", "method"), None)
+
+    hosts.run_steps(context, [edit_file(hosts.LAYOUT.configuration, config_text, without_method)])
     member_operations.send(context, cluster.members, core_operations.RELOAD, None)
 
 

@@ -20,6 +20,24 @@ RECOVER = f"recover --to {TO}"
 EXPLAIN = ("GET", "/explain")
 
 
+@pytest.fixture(autouse=True)
+def agents_watch_the_settings(monkeypatch):
+    """The fake agents apply the settings as soon as a command has written them to the DCS."""
+
+    class Context(troubles._Context):
+        def __init__(self, cluster, run):
+            super().__init__(cluster, run)
+            self._prod = cluster
+
+        def _write_anew(self, scope, key, *arguments):
+            result = super()._write_anew(scope, key, *arguments)
+            if key == "config":
+                self._prod.apply_settings()
+            return result
+
+    monkeypatch.setattr(troubles, "_Context", Context)
+
+
 def leader(prod):
     return prod.store.snapshot(budget=BUDGET).items["leader"].value
 
@@ -77,25 +95,23 @@ def takes_backups(prod):
         put_state(prod, repository=location(prod), runs=1, last_attempt=run, last_backup=run, last_test=run)
         return 200, {"runs": 0}
 
-    def patch_settings(body):
-        prod.put("config", merge.patch_settings(prod.get("config"), body)[0])
+    def apply_settings():
         run_all() if location(prod) else put_state(prod)
         for name in "abc" if prod.check.needs_restart else "":
             prod.member(name, "primary" if name == "a" else "replica", pending_restart=True)
-        return 200, {}
 
     def restart(name):
         prod.restarted.append(name)
         prod.member(name, "primary" if name == "a" else "replica")
         return 200, "restarted successfully"
 
+    prod.apply_settings = apply_settings
     prod.check = HostCheck()
     prod.restarted = []
     for name in "abc":
         prod.agent(name).answers |= {
             ("POST", "/backup"): run_all,
             ("POST", "/backup-repository"): lambda _: (200, prod.check._asdict()),
-            ("PATCH", "/config"): patch_settings,
             ("POST", "/restart"): lambda _, name=name: restart(name),
         }
 
@@ -167,6 +183,21 @@ def test_nothing_is_encrypted_with_a_passphrase_that_could_not_be_shown(prod):
     given()(prod)
     run = run_command(prod, "backup enable /backups", Run("output fails", 1))
     assert (run.code, run.requests) == (1, ["write backup"]), run
+
+
+@pytest.mark.parametrize(("words", "prepare"), [("backup enable /backups", given()), ("backup disable", given(is_enabled))])
+def test_a_clone_method_that_is_added_just_before_the_write_is_kept(prod, words, prepare):
+    class Overtaken(Run):
+        def send(self, name, deliver, unanswered):
+            if "config" in name and name not in self.requests:
+                patch = {"postgresql": {"create_replica_methods": ["mine"]}}
+                prod.put("config", merge.patch_settings(prod.get("config"), patch)[0])
+            return super().send(name, deliver, unanswered)
+
+    prepare(prod)
+    run = run_command(prod, words, Overtaken())
+    assert run.code == 0 and bool(location(prod)) == ("enable" in words), run
+    assert "mine" in prod.get("config")["postgresql"]["create_replica_methods"]
 
 
 # --- the world changes at the question ----------------------------------------------------------------------------------
