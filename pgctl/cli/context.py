@@ -27,7 +27,7 @@ from pgctl.config.sections import CtlConfiguration, StoreSection
 from pgctl.dcs import cluster_store, factory, namespace
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Store
-from pgctl.model.overview import pictures
+from pgctl.model.overview import acting_leader, pictures
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import Clock, SystemClock
@@ -228,12 +228,12 @@ class CommandContext:
         return section.options if uses_cluster_ca else None
 
     def read_cluster(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
-        """Reads the cluster, including which standbys stream. Raises ConfigError, StoreUnreachable, NoSuchCluster.
+        """Reads the cluster: who leads, and which standbys stream. Raises ConfigError, StoreUnreachable, NoSuchCluster.
 
         Some versions of the agent do not write into a standby's key whether it streams. Then the members that it may stream
         from are asked: the leader, and the member in its tag `replicatefrom`.
         """
-        cluster = self.read_keys(name, event_history=event_history)
+        cluster = self.with_acting_leader(self.read_keys(name, event_history=event_history))
         upstream_names = {member.tags.replicatefrom for member in cluster.members if membership.omits_stream(member)}
         if not upstream_names:
             return cluster
@@ -242,6 +242,13 @@ class CommandContext:
         ]
         statuses = self.client.status(members_to_ask, budget=self.budget(1.0))
         return pictures.draw(cluster, statuses).cluster  # a picture merges the members' answers into the keys
+
+    def with_acting_leader(self, cluster: Cluster) -> Cluster:
+        """Adds a leader that continues without the DCS. Members are asked only if nobody holds the leader lock."""
+        if candidates := membership.possible_failsafe_leaders(cluster):
+            with suppress(ConfigError):  # this user cannot call the members at all
+                return acting_leader.add(cluster, self.client.status(candidates, budget=self.budget(2.0)))
+        return cluster
 
     def read_keys(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
         """Reads the cluster called `name`, else the configured one, from the DCS alone. `event_history` includes its events.

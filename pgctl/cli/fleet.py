@@ -86,6 +86,8 @@ def read(
                 yield Unread(scope, TIME_IS_UP)
             else:
                 cluster = ClusterStore(store, scope).parse_snapshot(snapshot, event_history=event_history)
+                if cluster.members and not for_verdict:  # nobody is asked in a cluster that was retired
+                    cluster = context.with_acting_leader(cluster)
                 yield Entry(cluster._replace(alarms=alarms), snapshot)
 
 

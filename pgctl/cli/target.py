@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.model.members.member import Member, Role
+from pgctl.model.overview import acting_leader
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
@@ -99,7 +100,7 @@ def _unknown_word_error(word: str, configured_scope: str, members: Sequence[str]
 
 
 def has_role(cluster: Cluster, member: Member, role: str) -> bool:
-    """Whether the member has the role. The leader is the member that the leader key names."""
+    """Whether the member has the role."""
     is_leader = member.name == cluster.leader_name
     match role:
         case "leader":
@@ -152,6 +153,8 @@ def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tu
         raise PgctlError(
             f"the address of {selected[0].name} is not known, as it is unreachable", hint="Check the agent on its host."
         )
+    if not servers and selected and selected[0].name == acting_leader.without_dcs(cluster):
+        raise PgctlError(f"the leader {selected[0].name} cannot reach the DCS, and does not report its server's address")
     if not servers:
         raise PgctlError(f"{cluster.scope} has no {name or role or 'leader'} with a known address")
     return tuple(servers)

@@ -10,7 +10,7 @@ from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model.documents import explanation_document
 from pgctl.model.failover import holdups
 from pgctl.model.members.member import Member
-from pgctl.model.overview import pictures
+from pgctl.model.overview import acting_leader, pictures
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.reports import api_answers
 from pgctl.model.reports.api_answers import ApiAnswer
@@ -183,7 +183,8 @@ def send_to_any(context: CommandContext, cluster: Cluster, operation: Operation[
 
     A request that may have arrived is not sent to the next agent, or the first one could repeat it at any later time.
     """
-    for member in sorted(cluster.members, key=lambda member: member.name != cluster.leader_name):
+    with_dcs = (member for member in cluster.members if member.name != acting_leader.without_dcs(cluster))
+    for member in sorted(with_dcs, key=lambda member: member.name != cluster.leader_name):
         api_call = ApiCall.for_operation(member, operation, request)
         (answer,) = context.client.call_all((api_call,), budget=context.budget(5.0))
         if answer.access_problem is AccessProblem.AGENT_CERTIFICATE:

@@ -42,6 +42,8 @@ class Leader(NamedTuple):
     name: MemberName
     revision: Revision
     mine: bool = False
+    has_lock: bool = True
+    """It is False for a leader that only its own answer shows (`overview.acting_leader`)."""
 
 
 class Alarm(NamedTuple):

@@ -15,6 +15,7 @@ from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.procedures import consent, member_operations, outcome, permission
 from pgctl.cli.session import Login
+from pgctl.model.overview import acting_leader
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, UsageError
 from pgctl.primitives.units import show_count
@@ -92,6 +93,7 @@ def upgrade(
     current = context.read_cluster(cluster)
     read_only = check or dry_run
     context.require_dcs()
+    acting_leader.require_dcs(current)
     if dry_run:
         permission.check_leader(context, current, schema.RESTART if is_minor else operations.UPGRADE.path)
     scope = current.scope

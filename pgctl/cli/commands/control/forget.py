@@ -16,7 +16,7 @@ from pgctl.cli.procedures.procedure import TimeUp
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.documents import report_document
 from pgctl.model.members.member import slot_name
-from pgctl.model.overview import agent_advice
+from pgctl.model.overview import acting_leader, agent_advice
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored import membership
@@ -157,6 +157,7 @@ def check_names(cluster: Cluster, names: Sequence[str]) -> None:
         )
     if cluster.leader_name in names:
         raise RequestRefused(f"{cluster.leader_name} is the leader", hint="Use `pgctl switchover` first, and then stop it.")
+    acting_leader.require_dcs(cluster)
     if cluster.leader_member is None:
         raise _no_leader_error(cluster)
     if cluster.settings.pause:

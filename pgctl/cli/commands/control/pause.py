@@ -7,7 +7,9 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.procedures.runner import Runner
+from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError
 
@@ -51,7 +53,12 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
         detail = settings_operations.change(context, cluster, {"pause": True if paused else None}, title)
     late_members = _await_agents(context, cluster, paused) if wait else ()
     sentence = _describe(cluster.scope, paused=paused, is_already_so=is_already_so, remark=detail)
-    if not wait and not is_already_so:
+    is_leader_unaware = acting_leader.without_dcs(cluster) in acting_leader.yet_to_apply_pause(cluster, paused=paused)
+    if late_members or (is_leader_unaware and not wait):
+        sentence = f"Maintenance mode of {cluster.scope} is {'on' if paused else 'off'} in the DCS, but not on every member."
+        if is_leader_unaware:
+            context.warn(f"the leader {cluster.leader_name} cannot reach the DCS, and applies this only once it does")
+    elif not wait and not is_already_so:
         sentence += " The agents are applying that now, and --wait waits for them."
     return render(cluster.scope, sentence, "paused" if paused else "resumed", detail, late_members)
 
@@ -65,11 +72,13 @@ def _await_agents(context: CommandContext, cluster: Cluster, paused: bool) -> tu
         nonlocal late_members
         if latest.settings.pause is not paused:
             raise PgctlError("another user has changed the mode back meanwhile")
-        late_members = tuple(member.name for member in latest.members if member.pause is not paused)
+        late_members = acting_leader.yet_to_apply_pause(latest, paused=paused)
         return f"{', '.join(late_members)} has not applied it" if late_members else None
 
     # An agent applies the mode in its next cycle, and a cycle begins every `loop_wait` seconds.
     Runner(context, cluster).wait_until(why_not_applied, 2 * cluster.settings.loop_wait + 5)
+    if unreachable := sorted(membership.silent_members(cluster).keys() - late_members):
+        context.warn(f"these members have no key in the DCS, and were not waited for: {', '.join(unreachable)}")
     return late_members
 
 

@@ -23,6 +23,7 @@ from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sou
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.members.member import Member, State, is_failed_start, state_phrase
+from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Cost
 from pgctl.model.overview.forecast import of_reinit, reinit_step, silent_leader
 from pgctl.model.reports.api_answers import ApiAnswer
@@ -148,6 +149,7 @@ def _propose(
     """Asks the members for their plans, and returns what happens to the data of each. Raises PgctlError."""
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, names)
+    acting_leader.require_dcs(cluster)
     plans = _ask_for_plans(context, members, body)
     unready = {name: f"cannot be cloned: {reason}" for name, reason in plans.refusals.items()}
     if is_dry_run:

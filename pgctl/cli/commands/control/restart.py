@@ -25,7 +25,7 @@ from pgctl.cli.procedures import consent, member_operations, outcome, permission
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.procedure import Detail, Observation, Wait
 from pgctl.cli.procedures.runner import Runner
-from pgctl.model.overview import restarts
+from pgctl.model.overview import acting_leader, restarts
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
@@ -156,6 +156,8 @@ def _plan_restart(
         raise seen.store_error
     chosen_members = [member for member in target.select_members(current_cluster(seen)) if member.name in chosen_names]
     plan = RollingRestart.of(seen, chosen_members, restart_options)
+    if plan.before.leader_member in plan.members:
+        acting_leader.require_dcs(seen.keys, seen.reading.answers)
     rolling_restart.check_no_failure(plan.before, plan.members, restart_options)
     # A server reports no pending restart while it starts. So "nothing is pending" counts only once the restarts that others
     # have requested are over. The obstacle is a `Wait` while one goes on, and a sentence if a server has stayed down.

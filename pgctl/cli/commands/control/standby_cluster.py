@@ -23,6 +23,7 @@ from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.procedure import Observation, TimeUp
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, Role, State, state_phrase
+from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement, Cost, leader_premise
 from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster
@@ -205,6 +206,7 @@ def check_possible(cluster: Cluster, change: RoleChange) -> None:
             detail=f"it is a standby cluster already, with {listed}",
             hint="Change its standby_cluster with `pgctl edit-config`.",
         )
+    acting_leader.require_dcs(cluster)
     if cluster.leader is None:
         raise RequestRefused(refusal, detail="it has no leader", hint="`pgctl explain` says why.")
     if cluster.settings.pause:

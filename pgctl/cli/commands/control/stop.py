@@ -16,7 +16,7 @@ from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import State
-from pgctl.model.overview import pictures
+from pgctl.model.overview import acting_leader, pictures
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored import membership
@@ -134,7 +134,9 @@ def _check_can_stop(context: CommandContext, cluster: Cluster) -> None:
     """Raises RequestRefused unless every agent can stop its server now."""
     if cluster.upgrade.open:
         raise RequestRefused("an upgrade is under way", hint="Finish or cancel it first: pgctl upgrade.")
-    stop_and_start.refuse_if_primary_is_out_of_reach(member_operations.read_picture(context, cluster))
+    statuses = member_operations.ask_status(context, cluster.members)
+    acting_leader.require_dcs(cluster, statuses)
+    stop_and_start.refuse_if_primary_is_out_of_reach(pictures.draw(cluster, statuses))
     if unready := permission.find_unready_members(context, cluster.members):
         raise RequestRefused("nothing was stopped", detail="; ".join(f"{name} {why}" for name, why in unready.items()))
     answers = member_operations.send(context, cluster.members, operations.STOP, DryRun(dry_run=True), timeout=10.0)

@@ -86,7 +86,7 @@ def switchover(
         wait = not flags["no_wait"]
         return other_site.roles().switch(
             context,
-            switchover_operations.read_cluster(context, cluster),
+            context.read_cluster(cluster),
             to_cluster,
             allow_hazard=allow_hazard,
             dry_run=flags["dry_run"],
@@ -161,7 +161,7 @@ def _propose(
     context: CommandContext, scope: str | None, wish: FailoverRequest, action: str, *, is_dry_run: bool
 ) -> Proposal[_Plan]:
     """Reads the cluster, and returns what the request would do now. Raises PgctlError if it is refused."""
-    cluster = switchover_operations.read_cluster(context, scope)
+    cluster = context.read_cluster(scope)
     # A request that names the present leader is a switchover, and one that names no leader is a failover.
     request = wish._replace(leader=wish.leader or cluster.leader_name) if action == "switchover" else wish
     if is_dry_run:

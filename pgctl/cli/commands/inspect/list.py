@@ -91,12 +91,12 @@ def show(
 
         scope = context.scope(names[0] if names else None)
         return without_store.show(context, scope, render, error), None
-    context.print_output(render([pictures.draw(cluster) for cluster in clusters]))
+    context.print_output(render([pictures.draw(context.with_acting_leader(cluster)) for cluster in clusters]))
     if context.output_format is Format.PRETTY and (etcd_options := context.own_etcd):
         from pgctl.cli import own_hosts
 
         context.print_text(own_hosts.etcd_hosts().line(context, etcd_options))
-    # Only now are the members asked: the table needs the DCS alone, and so does a script that reads it.
+    # Only now are all members asked, so that a lost host delays neither the table nor a script that reads it.
     return _print_health(context, clusters, for_people=for_people, check=check, is_watching=interval is not None), clusters[
         0
     ]

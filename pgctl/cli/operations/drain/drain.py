@@ -21,6 +21,7 @@ from pgctl.cli.operations.drain.drain_steps import Departure, DrainOptions, Drai
 from pgctl.cli.procedures import member_operations, procedure
 from pgctl.cli.procedures.procedure import Detail, Observation, Step
 from pgctl.cli.procedures.runner import Runner
+from pgctl.model.overview import acting_leader
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.drains import Drain
 from pgctl.primitives.errors import PgctlError, RequestRefused
@@ -92,6 +93,7 @@ def preview(context: CommandContext, scope: str, options: DrainOptions, planned:
     reading = survey.read(context, scope)
     if reading.store_error is not None:
         raise reading.store_error
+    acting_leader.require_dcs(acting_leader.add(reading.picture.cluster, reading.answers), reading.answers)
     _require_drain_support(context, reading, options.name)
     cluster = reading.picture.cluster
     cluster_with_planned_drains = cluster._replace(drains={**dict.fromkeys(planned, Drain()), **cluster.drains})

@@ -7,7 +7,7 @@ from pgctl.cli.procedures import member_operations
 from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.procedures.procedure import Again, Observation, Wait
 from pgctl.dcs.store import Rejected
-from pgctl.model.overview import agent_advice
+from pgctl.model.overview import acting_leader, agent_advice
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import OutcomeUnknown, RequestRefused
 from pgctl.rest import operations
@@ -21,7 +21,8 @@ _CONTENTION_TIMEOUT = 15.0
 def send(context: CommandContext, cluster: Cluster, name: str, operation: Operation[Q, Any], request: Q) -> MemberResult:
     """Sends the request to the agent of member `name`, or else to the first other agent that answers and supports drains."""
     failure = MemberResult(name, RequestOutcome.UNREACHABLE, "no agent answers that knows drains")
-    for member in sorted(cluster.members, key=lambda candidate: candidate.name != name):
+    with_dcs = (member for member in cluster.members if member.name != acting_leader.without_dcs(cluster))
+    for member in sorted(with_dcs, key=lambda candidate: candidate.name != name):
         result = member_operations.call(context, member, operation, request)
         if result.status == 401:  # Patroni does not know pgctl's access files, so another agent may accept the login
             failure = result

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from itertools import chain
 
 from pgctl.model.members.member import Member, PendingParameter, State, state_phrase
-from pgctl.model.overview import agent_advice, restarts
+from pgctl.model.overview import acting_leader, agent_advice, restarts
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
@@ -30,6 +30,8 @@ def outage(cluster: Cluster) -> str | None:
         return f"there is no leader, and no member. If it is retired, `{remove_command}` deletes its keys"
     if leader is None:
         return f"{cluster.leader_name} is unreachable" if cluster.leader_name else "there is no leader"
+    if acting_leader.without_dcs(cluster):
+        return f"its leader {leader.name} cannot reach the DCS"
     if membership.is_leading(leader) or leader.state == State.RESTARTING:
         return None
     state = "read-only" if leader.state == State.RUNNING else leader.state

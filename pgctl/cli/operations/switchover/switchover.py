@@ -2,12 +2,10 @@
 
 The request goes to an agent that has just answered: the leader's, else the candidate's, else any. If none has, it is written
 to the DCS itself. A request that got no answer is never sent again.
-
-In *failsafe mode*, a leader that cannot reach the DCS stays the primary for as long as all other members answer it.
 """
 
 from abc import abstractmethod
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -25,7 +23,7 @@ from pgctl.cli.procedures.procedure import Detail, Observation, R, SentRequest, 
 from pgctl.cli.procedures.runner import Runner
 from pgctl.dcs.store import Rejected
 from pgctl.model.failover import election, failover_checks
-from pgctl.model.members.member import Member, Role, State
+from pgctl.model.members.member import Member
 from pgctl.model.overview import forecast
 from pgctl.model.reports import api_answers
 from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
@@ -42,26 +40,6 @@ from pgctl.rest.operation import Operation
 
 _ARRIVAL_POLL_INTERVAL = Seconds(0.1)
 """Seconds between two polls for whether a request has arrived."""
-
-
-def read_cluster(context: CommandContext, scope: str | None) -> Cluster:
-    """Reads the cluster. It adds a leader that continues in failsafe mode after its lock and key have expired."""
-    cluster = context.read_cluster(scope)
-    possible_leaders = membership.possible_failsafe_leaders(cluster)
-    return _with_failsafe_leader(
-        cluster, member_operations.ask_status(context, possible_leaders) if possible_leaders else ()
-    )
-
-
-def _with_failsafe_leader(cluster: Cluster, answers: Iterable[PeerStatus]) -> Cluster:
-    """Returns the cluster with the leader that the answers show in failsafe mode. One without a key is added as a member."""
-    possible_leaders = {member.name: member for member in membership.possible_failsafe_leaders(cluster)}
-    cluster = election.with_failsafe_leader(cluster, (answer for answer in answers if answer.name in possible_leaders))
-    leader_name = cluster.leader_name
-    if leader_name is None or leader_name not in possible_leaders or cluster.leader_member is not None:
-        return cluster
-    leader = possible_leaders[leader_name]._replace(role=Role.PRIMARY, state=State.RUNNING)
-    return cluster._replace(members=(*cluster.members, leader))
 
 
 def check_request(
@@ -112,9 +90,7 @@ def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest
     def await_acceptance(seen: Observation) -> Wait | None:
         statuses = seen.reading.answer_by_name
         try:
-            check_request(
-                _with_failsafe_leader(seen.keys, statuses.values()), request, statuses, seen.reading.now, action, final=True
-            )
+            check_request(seen.keys, request, statuses, seen.reading.now, action, final=True)
         except RequestRefused as refusal:
             if isinstance(wait := seen.wait("candidate", refusal.detail, election.CATCH_UP_WITHIN), Wait):
                 return wait
@@ -292,7 +268,7 @@ def _post(context: CommandContext, cluster: Cluster, request: FailoverRequest, c
     deadline = context.clock.now() + context.budget(timeout)
     while (answer := pending.answer(_ARRIVAL_POLL_INTERVAL)) is None and context.clock.now() < deadline:
         with suppress(StoreUnreachable):  # the agent's answer will say so
-            if course.has_arrived(request, cluster, context.read_cluster(cluster.scope)):
+            if course.has_arrived(request, cluster, context.read_keys(cluster.scope)):
                 break
     return pending if answer is None else member_operations.read_answer(answer)
 

@@ -16,7 +16,7 @@ from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, Req
 from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Wait
 from pgctl.model.event_history.events import LEADER_CHANGES, Event, EventKind
 from pgctl.model.failover import holdups
-from pgctl.model.overview import forecast
+from pgctl.model.overview import acting_leader, forecast
 from pgctl.model.overview.announcement import lossy_failover
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import NO_EXPLANATION
@@ -70,9 +70,7 @@ def leader_without_dcs(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> 
     leader = statuses.get(cluster.leader_name or "")
     if leader is None or not leader.primary or not leader.knows_failsafe_handover:
         return None
-    # It is about to if it knows of no leader lock, and has not read the DCS for more than a cycle.
-    fails_to_read = leader.report.cluster_unlocked and leader.dcs_unseen_for > cluster.settings.loop_wait
-    return leader.name if leader.failsafe is True or fails_to_read else None
+    return leader.name if leader.failsafe is True else acting_leader.without_dcs(cluster, (leader,))
 
 
 def await_replay_under_patroni(request: FailoverRequest, seen: Observation) -> Wait | SwitchoverResult | None:

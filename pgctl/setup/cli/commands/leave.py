@@ -24,6 +24,7 @@ from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.config import distribution
 from pgctl.model.features.backups import READ_ONLY_MARK, Ordinal
+from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.overview.pictures import Source
 from pgctl.model.stored import membership
@@ -291,6 +292,7 @@ def _check_can_leave(context: CommandContext, cluster: Cluster, name: str) -> No
     """Raises RequestRefused unless the cluster can do without this member."""
     if cluster.settings.pause:
         raise RequestRefused("no host leaves in maintenance mode", hint="Use `pgctl resume` or `pgctl start` first.")
+    acting_leader.require_dcs(cluster)
     if cluster.leader_member is None:
         raise RequestRefused(f"{cluster.scope} has no leader", hint=f"`pgctl explain` says why. {_LOCAL_HINT}")
     leader = member_operations.read_picture(context, cluster).members[cluster.leader_member.name]

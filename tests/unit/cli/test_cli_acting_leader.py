@@ -1,0 +1,72 @@
+"""The commands while the leader alone has lost the DCS: it serves in failsafe mode, without its lock and its key."""
+
+import pytest
+
+from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
+
+
+@pytest.fixture
+def report(cluster: FakeCluster) -> dict:
+    """Takes the DCS from a, and returns what a answers."""
+    cluster.create({"failsafe_mode": True})
+    cluster.put("failsafe", {name: cluster.agent(name).url for name in "abc"})
+    for key in ("leader", "members/a"):
+        cluster.store.delete(key, budget=BUDGET)
+    _, body = cluster.agent("a").answers["GET", "/patroni"]
+    body.update(failsafe_mode_is_active=True, cluster_unlocked=True, pending_restart=True)
+    return body
+
+
+def test_a_piped_list_shows_it_as_the_leader(cluster: FakeCluster, report: dict) -> None:
+    assert [(row["Member"], row["Role"], row["State"]) for row in cluster.rows("list")][0] == ("a", "Leader", "running")
+    assert "cannot reach the DCS" in cluster.run("list", "--all").stdout
+
+
+def test_a_primary_that_is_neither_in_failsafe_mode_nor_paused_is_no_leader(cluster: FakeCluster, report: dict) -> None:
+    del report["failsafe_mode_is_active"]
+    assert cluster.rows("list")[0]["Role"] == "Replica"
+    report["pause"] = True
+    assert cluster.rows("list")[0]["Role"] == "Leader"
+
+
+def test_dsn_names_its_server_if_it_reports_that(cluster: FakeCluster, report: dict) -> None:
+    assert "does not report its server's address" in cluster.run("dsn").stderr
+    report["pgctl"] = {"conn_url": "postgres://a.example:5433/postgres"}
+    assert cluster.run("dsn").stdout == "host=a.example port=5433\n"
+    assert cluster.run("dsn", "-r", "replica").stdout == "host=b.example port=5432\n"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "restart --pending --force",
+        "restart --pending --dry-run",
+        "restart --pending --all --force",
+        "reinit b --force",
+        "reinit b --dry-run",
+        "drain c",
+        "forget c --force",
+        "stop --force",
+        "upgrade --force",
+        "demote-cluster --host x.example --force",
+    ],
+)
+def test_a_command_that_needs_it_in_the_dcs_is_refused(cluster: FakeCluster, report: dict, line: str) -> None:
+    result = cluster.run(*line.split())
+    assert result.exit_code == 1 and "leader a cannot reach the DCS" in result.output
+    assert not any(agent.changes() for agent in cluster.agents.values())
+
+
+@pytest.mark.parametrize("answers", [True, False])
+def test_a_pause_is_not_confirmed_without_it(cluster: FakeCluster, report: dict, answers: bool) -> None:
+    cluster.put("config", {"failsafe_mode": True, "pause": True})
+    for name in "bc":
+        cluster.member(name, pause=True)
+    if not answers:
+        del cluster.agent("a").answers["GET", "/patroni"]
+    result = cluster.run("--timeout", "1", "pause", "--wait")
+    assert result.exit_code == 3 and "not applied that yet: a" in result.stderr and "is paused" not in result.output
+
+
+def test_remove_asks_for_its_name(cluster: FakeCluster, report: dict) -> None:
+    assert "it has a leader" in cluster.run("remove", "prod", "--yes").stderr
