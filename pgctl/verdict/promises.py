@@ -83,6 +83,11 @@ def _observe_dcs(reading: Reading) -> Observation:
     knows_no_leader = [answer.report.cluster_unlocked for answer in reading.answers if answer.answered]
     has_unasked_agent = bool(reading.listening)
     is_outage = bool(knows_no_leader) and all(knows_no_leader) and not (reading.members_that_read_dcs or has_unasked_agent)
+    if not any(answer.primary for answer in reading.answers):
+        # Without a primary, an agent that reads the DCS knows of no leader either. Only the age of its last read tells.
+        now = reading.now.timestamp()
+        ages = (answer.dcs_unseen_for or now - (answer.report.dcs_last_seen or 0) for answer in reading.answers)
+        is_outage = is_outage and min(ages) > reading.picture.cluster.settings.loop_wait + 1
     return fails(f"the DCS {reading.dcs_trouble}") if is_outage else unknown("this host cannot read the DCS")
 
 

@@ -194,3 +194,9 @@ def test_a_restart_is_advised_for_pg_rewind_only_if_one_is_pending():
     cluster = healthy(settings=Settings(postgresql={"use_pg_rewind": True}))
     (finding,) = members.unusable_rewind(reporting(read(cluster), "b", can_rewind=False))
     assert finding.remedy.endswith("If wal_log_hints waits for a restart, run `pgctl restart prod --pending`")
+
+
+@pytest.mark.parametrize(("unseen_for", "text"), [(2, "unknown: this host cannot"), (60, "not possible while the DCS")])
+def test_agents_that_know_no_leader_during_an_election_prove_no_outage_of_the_dcs(unseen_for, text):
+    reading = reporting(without_dcs(WITHOUT_A), "bc", cluster_unlocked=True, unseen_for=unseen_for)
+    assert text in failover_forecast.failover(reading).text
