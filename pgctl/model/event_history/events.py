@@ -297,6 +297,8 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
         return None
     texts: dict[str, Any] = {name: json_values.text(document.get(key)) or "" for name, key in _TEXT_KEYS.items()}
     flags: dict[str, Any] = {name: document.get(name) is True for name in _FLAG_FIELDS}
+    if texts["restored_to"]:  # an earlier release has stored the flag with a point-in-time recovery too
+        flags["synchronous"] = False
     requested_kind = texts.pop("request")
     return Event(
         at=at,

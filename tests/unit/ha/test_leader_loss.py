@@ -11,6 +11,7 @@ from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState
+from pgctl.model.event_history import events, leader_change
 from pgctl.model.event_history.events import EventHistory
 from pgctl.model.members.member import Member
 from pgctl.model.server.server_state import Phase, ReplacedData, ServerState, WalEnd
@@ -106,3 +107,9 @@ def test_without_proof_the_former_leader_may_have_acknowledged_more(unproven):
 
 def test_a_clone_that_lacks_wal_of_the_data_before_it_does_not_vouch_for_every_commit():
     assert not failover(replaced=ReplacedData("/data.replaced", WalEnd(2, 900))).synchronous
+
+
+def test_a_point_in_time_recovery_of_the_synchronous_standby_does_not_keep_all_commits():
+    event = failover(failover_request=FailoverRequest(None, "b", restored_to="2023-11-14T22:00:00+00:00"))
+    of_earlier_release = events.from_mapping(events.to_mapping(event) | {"synchronous": True})
+    assert leader_change.show_loss(event) == leader_change.show_loss(of_earlier_release) == "unknown"
