@@ -21,7 +21,7 @@ from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model.failover import data_assessment
 from pgctl.model.stored.cluster import Cluster
-from pgctl.postgresql import files, programs, version
+from pgctl.postgresql import data_check, files, programs, version
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.server import Server
@@ -54,7 +54,7 @@ def problems(configuration: Configuration, environment: Mapping[str, str], *, is
         "pgctl.run_dir": partial(
             run_directory.check, configuration.agent.run_dir, in_pod="KUBERNETES_SERVICE_HOST" in environment
         ),
-        "postgresql.data_dir": partial(_check_version_of_data, server.instance),
+        "postgresql.data_dir": partial(_check_data, server.instance),
         "postgresql.bin_dir": partial(_check_version_of_binaries, server.instance),
     }
     for key_path, step in steps.items():
@@ -85,7 +85,8 @@ def _listen_on_any_port(section: RestSection) -> None:
         raise ConfigError(f'cannot listen on "{section.listen_host}"', detail=error.detail, hint=error.hint) from error
 
 
-def _check_version_of_data(instance: Instance) -> None:
+def _check_data(instance: Instance) -> None:
+    data_check.require_access(instance.data_dir)
     if (text := files.major_version(instance.data_dir)) is not None:
         version.parse_major(text)
 

@@ -5,7 +5,9 @@ server's user, so it may read and write the same files as the server.
 """
 
 import os
+import pwd
 import re
+import shlex
 import struct
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -14,7 +16,9 @@ from pathlib import Path
 
 from pgctl.model.server.observations import Obstacle, Page, Volume
 from pgctl.postgresql.instance import Instance
+from pgctl.primitives.errors import ServerError
 
+_ESSENTIAL_PATHS = (".", "global", "global/pg_control", "PG_VERSION", "base", "pg_wal")
 _NOT_COPIED = frozenset({
     "pg_dynshmem", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots", "pg_stat_tmp", "pg_subtrans", "pgsql_tmp",
 })  # fmt: skip
@@ -45,6 +49,34 @@ _FNV_OFFSETS = (
     0x783125BB, 0x6CA8EAA2, 0xE407EAC6, 0x4B5CFC3E, 0x9FBF8C76, 0x15CA20BE, 0xF2CA9FD3, 0x959BD756,
 )  # fmt: skip
 """The initial values of the page checksum are a part of the format on disk. Source: PostgreSQL 15, checksum_impl.h."""
+
+
+def require_access(data_dir: Path) -> None:
+    """Raises ServerError if this user may not read the data directory, as after root has copied it. It may be missing."""
+    user = _user_name(os.getuid())
+    for parent in reversed(data_dir.parents):
+        if os.path.isdir(parent) and not os.access(parent, os.X_OK):
+            raise ServerError(
+                f'"{data_dir}" cannot be read',
+                detail=f'{user} has no permission to enter "{parent}"',
+                hint=f"Run `chmod a+x {shlex.quote(str(parent))}` as root.",
+            )
+    for path in (data_dir / name for name in _ESSENTIAL_PATHS):
+        needed_access = os.R_OK | os.X_OK if os.path.isdir(path) else os.R_OK
+        with suppress(OSError):
+            owner = path.stat().st_uid
+            if not os.access(path, needed_access):
+                top = shlex.quote(os.path.realpath(path if path.is_symlink() else data_dir))
+                fix = f"chmod -R u+rwX {top}" if owner == os.getuid() else f"chown -R {user} {top}"
+                detail = f"it belongs to {_user_name(owner)}, and its permissions keep {user} out"
+                raise ServerError(f'"{path}" cannot be read', detail=detail, hint=f"Run `{fix}` as root.")
+
+
+def _user_name(uid: int) -> str:
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return str(uid)
 
 
 def obstacles(data_dir: Path) -> tuple[Obstacle, ...]:

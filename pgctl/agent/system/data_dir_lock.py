@@ -28,7 +28,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from pgctl.dcs import retry
-from pgctl.postgresql import files
+from pgctl.postgresql import data_check, files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import server_lock
 from pgctl.primitives.errors import ConfigError, ServerError
@@ -44,7 +44,11 @@ _LOCK_WAIT = Seconds(3.0)
 
 @contextmanager
 def held(instance: Instance, patience: Seconds = _LOCK_WAIT) -> Iterator[None]:
-    """Holds the locks. Raises ConfigError if another agent does, ServerError if a server in another container does."""
+    """Holds the locks. Raises ConfigError if another agent does.
+
+    Raises ServerError if a server in another container does, or if this user may not read the data directory.
+    """
+    data_check.require_access(instance.data_dir)
     with _bind_socket(instance.section.data_dir), _wait_for_locks(instance, patience):
         # A running server gets a lock of its own, which outlives this agent.
         server_lock.keep_for_running_server(instance)

@@ -19,7 +19,7 @@ from typing import Any
 
 from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Postmaster, ServerState, WalEnd
 from pgctl.model.wal.lsns import Lsn
-from pgctl.postgresql import files, pg_options
+from pgctl.postgresql import data_check, files, pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import (
     controldata,
@@ -168,7 +168,10 @@ class Probe:
         """Returns why the data directory cannot be used, for people."""
         data_dir = self._instance.data_dir
         try:
+            data_check.require_access(data_dir)
             files.is_empty(data_dir)
+        except ServerError as error:
+            return error.with_hint
         except OSError as error:
             return f'"{data_dir}" cannot be read: {error.strerror}'
         if rewinding.was_interrupted(data_dir):  # pg_rewind 13 empties pg_control first
