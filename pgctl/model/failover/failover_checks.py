@@ -8,12 +8,12 @@ members. A scheduled request gets only the first round until it is due. `/sync` 
 standbys.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from pgctl.model.failover import election, hazards, request_conflicts, sites, sync_candidate, sync_eligibility
-from pgctl.model.failover.election import Assume
+from pgctl.model.failover import election, hazards, request_conflicts, sites, sync_candidate, sync_eligibility, ways_out
+from pgctl.model.failover.election import Assume, Election, Reason
 from pgctl.model.members.member import Member
 from pgctl.model.reports import agent_links
 from pgctl.model.reports.peer_status import PeerStatus
@@ -21,6 +21,7 @@ from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.primitives.units import show_list
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,8 +155,23 @@ def _rejections_by_trial_election(
     if not election.eligible(trial_election, members, assume):
         reasons = election.explain(trial_election, members, assume) or (f"{facts.request.candidate} is the leader already",)
         text = f"{facts.action} is not possible: no good candidates have been found"
-        hint = " ".join(f"{reason}." for reason in reasons)
-        yield Rejection(412, text, hint, "no standby is eligible", rests_on_answers=True)
+        candidate = facts.request.candidate
+        hint = " ".join(f"{sentence}." for sentence in (*reasons, *_ways_around(trial_election, members)))
+        own_text = f"{candidate} is not eligible" if candidate else "no standby is eligible"
+        yield Rejection(412, text, hint, own_text, rests_on_answers=True)
+
+
+def _ways_around(trial_election: Election, members: Collection[PeerStatus]) -> Iterator[str]:
+    """Yields a sentence on the members that are eligible instead of the candidate, and one on how to lift its tag."""
+    assert trial_election.request is not None
+    open_election = trial_election._replace(request=trial_election.request._replace(candidate=None), made_synchronous=False)
+    if others := election.eligible(open_election, members):
+        yield f"{show_list(others)} {'is' if len(others) == 1 else 'are'} eligible"
+    for member in election.ranked(trial_election, members):
+        blocker = election.blocker(trial_election, member)
+        if blocker is not None and blocker.reason is Reason.NOFAILOVER:
+            yield f"If {member.name} is to take over, first {ways_out.allow_promotion(trial_election.cluster, member.name)}"
+            return
 
 
 def _shows_pgctl_agent(statuses: Mapping[str, PeerStatus]) -> bool:

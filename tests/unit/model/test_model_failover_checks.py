@@ -156,9 +156,10 @@ def test_every_objection_is_listed() -> None:
 def test_a_named_candidate_that_is_not_healthy_is_refused_with_the_reason(answer: PeerStatus | None, hint: str) -> None:
     asked = {"c": PeerStatus("c", True, lsn=THREE.status.optime)} | ({} if answer is None else {"b": answer})
     found = failover_checks.rejections(THREE, FailoverRequest("a", "b"), now=NOW, statuses=asked)
-    assert [(objection.text, objection.hint) for objection in found] == [
-        ("switchover is not possible: no good candidates have been found", hint)
-    ]
+    (objection,) = found
+    assert objection.text == "switchover is not possible: no good candidates have been found"
+    assert objection.own_text == "b is not eligible" and objection.hint.startswith(f"{hint} c is eligible.")
+    assert ("`pgctl reload prod b`" in objection.hint) == ("nofailover" in hint)
     assert failover_checks.rejections(THREE, FailoverRequest("a"), now=NOW, statuses=asked) == ()
 
 
@@ -214,4 +215,4 @@ def test_a_candidate_that_stays_asynchronous_is_refused_with_the_reason() -> Non
     assert "the leader runs Patroni" in why(SYNC, {"a": PeerStatus("a", True, patroni=True), "c": standby})[0]
     assert why(SYNC, {"a": PeerStatus("a", True, live=False), "c": standby}) == []
     assert why(SYNC, {"a": PeerStatus("a", True, live=True), "c": standby}) == []  # as the page has asked it
-    assert why(SYNC, {"a": PeerStatus("a", True, live=False)}) == ["no standby is eligible"]
+    assert why(SYNC, {"a": PeerStatus("a", True, live=False)}) == ["c is not eligible"]

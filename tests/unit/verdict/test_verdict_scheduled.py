@@ -19,7 +19,7 @@ def test_a_scheduled_switchover_is_shown_and_judged_as_if_it_were_due():
     assert line.startswith("a switchover from a to b at 20") and warnings == []
     assert verdict_with(next_week, lost=("b",)) == (
         line,
-        ["the scheduled switchover would fail now: no standby is eligible"],
+        ["the scheduled switchover would fail now: b is not eligible"],
     )
     assert verdict_with(next_week._replace(leader="c"))[1] == [
         "the scheduled switchover would fail now: c is not the leader"

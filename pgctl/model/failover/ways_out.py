@@ -1,0 +1,32 @@
+"""Words the ways out of a dead end that the agent, a refusal and the verdict have in common, each with its cost. Pure."""
+
+import shlex
+
+from pgctl.model.stored.cluster import Cluster
+
+
+def command(scope: str, name: str, *words: str) -> str:
+    """Returns a command for that cluster, quoted for a shell."""
+    return shlex.join(("pgctl", name, scope, *words))
+
+
+def reinitialize(scope: str, name: str) -> str:
+    return f"run `{command(scope, 'reinit', name)}`, which replaces its data by a new clone"
+
+
+def allow_promotion(cluster: Cluster, name: str) -> str:
+    """Returns how a member loses the tag nofailover, which not even a manual failover overrides."""
+    reload = command(cluster.scope, "reload", name)
+    remove_tag = f"remove the tag nofailover, or a failover_priority of 0, from the file of {name}, and run `{reload}`"
+    if not cluster.is_drained(name):
+        return remove_tag
+    undrain = f"run `{command(cluster.scope, 'undrain', name)}`"
+    return f"{undrain}; also {remove_tag}" if cluster.drains[name].nofailover else undrain
+
+
+def give_up_leader(scope: str, name: str) -> str:
+    """Returns sentences for a leader whose server does not come up. It keeps the leader lock if no standby is eligible."""
+    return (
+        f"If {name} cannot be repaired, stop its agent. Unless a standby takes over then, `{command(scope, 'status')}` says "
+        "how to promote one. It loses the commits that it has not received"
+    )
