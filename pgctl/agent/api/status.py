@@ -6,6 +6,7 @@ In failsafe mode, a leader that cannot reach the DCS stays the primary on each m
 """
 
 import pgctl
+from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha import irreversible
 from pgctl.ha.failover import awaited, candidates, failsafe, failsafe_handover, serving
@@ -19,6 +20,7 @@ from pgctl.model.members.member import Role
 from pgctl.model.reports import partner
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.reports.waits import RuleWait
 from pgctl.model.server.observations import DiskSpace, JobProgress, KeptWal, ProbeTrouble, Replication, Sender, WalPositions
 from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.settings.settings_table import SyncMode
@@ -216,7 +218,21 @@ def _with_details(report: MemberReport, snapshot: AgentSnapshot, now: Instant) -
         overrides=server.overrides if view.host.memory else None,
         wal_kept=_wal_retained_by_slots(server),
         last_backup=None if backup is None or backup.fault else backup.ended,
+        wait=_wait(snapshot, now),
     )
+
+
+def _wait(snapshot: AgentSnapshot, now: Instant) -> RuleWait | None:
+    """Returns what the rule of the last cycle waits for, if it waits. The time that is left counts from `now`."""
+    view = snapshot.decided_view
+    decision = snapshot.decision
+    if view is None or decision is None:
+        return None
+    rule = RULES.by_id[decision.rule]
+    wait = rule.wait(view) if rule.wait is not None and rule.applies(view) else None
+    if wait is None or wait.ends_in_s is None:
+        return wait
+    return wait._replace(ends_in_s=round(max(0.0, view.now + wait.ends_in_s - now), 3))
 
 
 def _wal_retained_by_slots(server: ServerState) -> KeptWal | None:

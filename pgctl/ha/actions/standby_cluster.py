@@ -60,7 +60,7 @@ def stop_superseded(view: View) -> Plan:
     A partner that still streams gets all WAL, as far as it can be sent within the fence's margin.
     """
     stop = Stop(mode=StopMode.FAST, timeout=view.margin)
-    return Plan((*reconcile.arm_fence(view), StartJob(stop)), reason="the cluster at the other site was promoted")
+    return Plan((*reconcile.arm_fence(view), StartJob(stop)), reason="the other cluster of the pair was promoted")
 
 
 def keep_closed(view: View, withheld_plan: Plan, objection: str) -> Plan:

@@ -67,7 +67,7 @@ def meant_to_lead(view: ReadView) -> bool:
     is_only_member = (
         not _members_that_go_first(view) and others_unready_at(view) is None and view.cluster.known_identifier is not None
     )
-    return _has_target(view) or is_requested_candidate or is_only_member or _takeover_overdue_by(view) > 0
+    return _has_target(view) or is_requested_candidate or is_only_member or takeover_overdue_by(view) > 0
 
 
 @fact(
@@ -80,13 +80,13 @@ def outlived(view: ReadView) -> bool:
     The members in `/sync` have the first turn to take over. If none does, the substitutes get two ttl. Only after that is
     the backup recovered.
     """
-    is_substitutes_turn = 0 < _takeover_overdue_by(view) <= 2 * view.settings.ttl
+    is_substitutes_turn = 0 < takeover_overdue_by(view) <= 2 * view.settings.ttl
     if not is_substitutes_turn or _has_target(view) or not view.cluster.synchronous:
         return False
     return bool(takeover.substitutes_for_backup(view))
 
 
-def _takeover_overdue_by(view: ReadView) -> float:
+def takeover_overdue_by(view: ReadView) -> float:
     """Returns the seconds since another member should have taken over. They are negative while it still has time.
 
     A member has two ttl from the moment at which it could take over. One that `/sync` lists may still be booting, and gets

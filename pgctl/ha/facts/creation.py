@@ -11,6 +11,8 @@ from pgctl.ha.facts import server as server_facts
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.members.member import Member, Role, State, state_phrase
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Instant, show_duration
 
 BOOTSTRAP_STATES = (
@@ -27,7 +29,7 @@ class Creation(NamedTuple):
     """Remembers what this agent has seen of the key `initialize`, which serves as the lock for the bootstrap."""
 
     initialized_at: Instant | None = None
-    """This is when the DCS last knew the cluster's system identifier."""
+    """This is when the DCS last knew the cluster's system identifier. It is None if no member had data then."""
     bootstrapping: bool = False
     """This member holds `initialize`, and has not yet written an identifier into it."""
     bootstrap_lock_seen: tuple[int, Instant] | None = None
@@ -41,7 +43,8 @@ def observe(view: View) -> Creation:
     if cluster is None:
         return creation
     if cluster.known_identifier is not None:
-        return Creation(initialized_at=view.now, bootstrapping=creation.bootstrapping and cluster.leader is None)
+        initialized_at = None if _is_all_data_gone(cluster) else view.now
+        return Creation(initialized_at, bootstrapping=creation.bootstrapping and cluster.leader is None)
     if cluster.initialize != "":  # only an empty value is the bootstrap lock
         return creation._replace(bootstrap_lock_seen=None)
     revision = cluster.revision("initialize")
@@ -53,6 +56,17 @@ def observe(view: View) -> Creation:
     # The lock has a new revision. If this member had seen an earlier one, the lock is another member's now.
     still_holds_lock = creation.bootstrapping and seen is None
     return creation._replace(bootstrap_lock_seen=(revision, view.now), bootstrapping=still_holds_lock)
+
+
+def _is_all_data_gone(cluster: Cluster) -> bool:
+    """Returns whether every member that the DCS knows of reports an empty data directory, including the last leader.
+
+    If the keys are removed then, as for a fresh start, no member is left that could return and record the cluster.
+    """
+    are_empty = all(member.role == Role.UNINITIALIZED and member.timeline is None for member in cluster.members)
+    if not are_empty or membership.silent_members(cluster):
+        return False
+    return cluster.member(membership.last_leader(cluster)) is not None
 
 
 def _show_initialize(view: View) -> str:
@@ -72,12 +86,12 @@ def why_no_bootstrap(view: ReadView) -> str | None:
         return "it is tagged nofailover"
     if data_elsewhere(view):
         return _show_members_with_data(view)
-    if remaining_s := _seconds_to_await_record(view):
+    if remaining_s := seconds_to_await_record(view):
         return f"the DCS has lost this cluster, and a member may still record it: for {show_duration(remaining_s)} more"
     return None
 
 
-def _seconds_to_await_record(view: View) -> float:
+def seconds_to_await_record(view: View) -> float:
     """Returns the seconds left in which a member whose host is down may return and record a cluster that the DCS lost."""
     initialized_at = view.recall(Creation).initialized_at
     if initialized_at is None:
@@ -152,12 +166,17 @@ def bootstrap_failed(view: ReadView) -> bool:
 )
 def bootstrap_abandoned(view: ReadView) -> bool:
     """`initialize` has no lease. It counts as abandoned when no member has worked on it for two ttl."""
+    seconds = seconds_until_abandoned(view)
+    return seconds is not None and seconds < 0
+
+
+def seconds_until_abandoned(view: ReadView) -> float | None:
+    """Returns when the bootstrap lock counts as abandoned, or None if there is none or a member works on it."""
     lock_seen = view.recall(Creation).bootstrap_lock_seen
-    if lock_seen is None:
-        return False
+    if lock_seen is None or not bootstrap_under_way(view) or _bootstrapping_members(view):
+        return None
     _, first_seen_at = lock_seen
-    wait_is_over = view.now - first_seen_at > 2 * view.settings.ttl
-    return bootstrap_under_way(view) and wait_is_over and not _bootstrapping_members(view)
+    return 2 * view.settings.ttl - view.since(first_seen_at)
 
 
 def _bootstrapping_members(view: ReadView) -> list[Member]:

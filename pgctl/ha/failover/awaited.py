@@ -155,11 +155,15 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
     return slot_is_ahead or _is_sync_standby_without_position(view, peer)
 
 
+def longest_wait(view: ReadView) -> float:
+    """Returns the seconds after which this member no longer waits for any peer."""
+    return max((_time_left(view, peer) for peer in members(view)), default=0)
+
+
 def describe(view: ReadView) -> str:
     """Returns a message that says which members this one waits for, why, and until when."""
     peers = members(view)
-    longest_wait = max((_time_left(view, peer) for peer in peers), default=0)
-    until = datetime.fromtimestamp(view.wall + longest_wait, UTC)
+    until = datetime.fromtimestamp(view.wall + longest_wait(view), UTC)
     peer_positions = (_describe_position(peer) for peer in peers)
     local_end = own_data.wal_end(view)
     local_position = lsns.show(local_end.lsn) if local_end is not None else "an unknown position"

@@ -101,6 +101,13 @@ def is_candidate_catching_up(view: ReadView, request: FailoverRequest) -> bool:
     return bool(election.eligible(election_after_waiting, view.peers or (), Assume.CATCHES_UP))
 
 
+def catch_up_left(view: ReadView) -> float:
+    """Returns the seconds for which the leader still waits for the candidate of the open request."""
+    request = view.cluster.failover_request or FailoverRequest()
+    timeout = _catch_up_timeout(view, request, election.after_waiting(_election(view, request)))
+    return timeout - view.since(view.recall(DueRequest).since)
+
+
 def _catch_up_timeout(view: ReadView, request: FailoverRequest, election_after_waiting: Election) -> float:
     """Returns the seconds for which the leader waits for a candidate.
 

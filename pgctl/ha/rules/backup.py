@@ -13,7 +13,7 @@ from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import leadership, server
 from pgctl.ha.failover import takeover
 from pgctl.ha.replication import upstreams
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, waits
 from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import RecoverBackup
 from pgctl.ha.types.rule import Plan, rule
@@ -68,6 +68,7 @@ BACKUP = (
         "no member that `/sync` names has come up, and another has newer data than the backup: let it take over",
         [backup_facts.outlived],
         yield_to_others,
+        waits.for_newer_data,
     ),
     # The backup becomes the cluster's data if an operator wants that, if this is the only member, or if no other took over.
     rule(
@@ -89,6 +90,7 @@ BACKUP = (
         "the lease is about to end: wait until it is renewed or lost",
         [server.holds_lock, server.lease_nearly_out],
         waiting.wait_soon,
+        waits.for_lease,
     ),
     rule(
         "backup.40",
@@ -101,5 +103,6 @@ BACKUP = (
         "a backup was restored here: wait until it is recovered, or another member is the leader",
         [],
         wait,
+        waits.for_newer_data,
     ),
 )

@@ -2,23 +2,30 @@
 
 from pgctl.ha.actions import bootstrap, data, lead, server_jobs, switchover, sync, waiting
 from pgctl.ha.facts import backup, cluster, creation, jobs, leadership, server
+from pgctl.ha.rules import waits
 from pgctl.ha.types.rule import Rule, local_rule, rule
 
 
 def wait_after_failure(id: str) -> Rule:
-    return local_rule(id, "the last attempt just failed: wait", [server.failed_recently], waiting.wait_for_retry)
+    return local_rule(
+        id, "the last attempt just failed: wait", [server.failed_recently], waiting.wait_for_retry, waits.for_retry
+    )
 
 
 def release_from_commits(id: str) -> Rule:
     """The leader *releases* a synchronous standby by removing it from `/sync`, so that commits no longer wait for it."""
     sentence = "commits wait for this standby, which must stop: ask the leader to release it first"
-    return rule(id, sentence, [server.about_to_stop, server.needed_for_commits], sync.request_sync_release)
+    return rule(
+        id, sentence, [server.about_to_stop, server.needed_for_commits], sync.request_sync_release, waits.for_sync_release
+    )
 
 
 def release_backup(id: str) -> Rule:
     """A restored backup lacks recent commits, so this member must leave `/sync` before it could win an election."""
     sentence = "a backup was restored here, and `/sync` says that this member has every commit: wait until it does not"
-    return rule(id, sentence, [backup.restored, server.needed_for_commits], sync.request_sync_release)
+    return rule(
+        id, sentence, [backup.restored, server.needed_for_commits], sync.request_sync_release, waits.for_sync_release
+    )
 
 
 def reinitialize(id: str) -> Rule:
@@ -40,7 +47,11 @@ def finish_bootstrap(id: str) -> Rule:
 def hand_over(id: str) -> Rule:
     sentence = "the server was stopped to hand over: release the leader lock once another member has all WAL"
     return rule(
-        id, sentence, [server.handing_over, server.cleanly_stopped, leadership.candidate_expected], switchover.hand_over
+        id,
+        sentence,
+        [server.handing_over, server.cleanly_stopped, leadership.candidate_expected],
+        switchover.hand_over,
+        waits.for_last_wal,
     )
 
 

@@ -6,6 +6,7 @@ unless `failsafe_mode` lets it continue. Standbys stay up for reading.
 
 from pgctl.ha.actions import failsafe, pause, server_jobs, standby, waiting
 from pgctl.ha.facts import backup, cluster, failsafe_handover, jobs, leadership, server
+from pgctl.ha.rules import waits
 from pgctl.ha.types.rule import local_rule
 
 CUT = (
@@ -47,6 +48,7 @@ CUT = (
         "the cluster was paused when the DCS was last read: leave everything as it is",
         [cluster.paused],
         waiting.wait_soon,
+        waits.for_dcs,
     ),
     # `members_agree` means that the other members have just promised not to take over (failsafe mode). The next four rules
     # extend the lease by those promises, so they come before cut.30, which does not.
@@ -67,6 +69,7 @@ CUT = (
         "failsafe mode allows this member to stay the leader, and its server is not ready: wait",
         [server.members_agree, server.start_pending],
         failsafe.stay_primary_and_wait,
+        waits.for_dcs,
     ),
     local_rule(
         "cut.16",
@@ -79,12 +82,14 @@ CUT = (
         "the lease of this primary still lasts: continue, and soon read the DCS again",
         [server.primary],
         failsafe.report_refusals,
+        waits.for_dcs,
     ),
     local_rule(
         "cut.40",
         "the last attempt just failed: wait",
         [server.stopped, server.failed_recently],
         waiting.wait_for_retry,
+        waits.for_retry,
     ),
     # Another member may be the primary by now, so even a former primary comes up read-only.
     local_rule(
@@ -98,12 +103,14 @@ CUT = (
         "another member reports an election that needs the vote of this one: stop receiving from the former primary",
         [leadership.vote_needed],
         standby.detach,
+        waits.for_dcs,
     ),
     local_rule(
         "cut.60",
         "the leader continues in failsafe mode: advance the slots here as it reports",
         [server.standby, server.bound_by_promise],
         failsafe.advance_slots,
+        waits.for_dcs,
     ),
-    local_rule("cut.90", "nothing to do until the DCS can be read", [], waiting.wait_soon),
+    local_rule("cut.90", "nothing to do until the DCS can be read", [], waiting.wait_soon, waits.for_dcs),
 )

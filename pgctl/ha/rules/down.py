@@ -7,7 +7,7 @@ log say why it failed.
 
 from pgctl.ha.actions import data, reconcile, server_jobs, waiting
 from pgctl.ha.facts import backup, cluster, server
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, waits
 from pgctl.ha.types.rule import Plan, rule
 from pgctl.ha.types.view import View
 
@@ -35,6 +35,7 @@ DOWN = (
         "this member has just handed over: wait for the new leader",
         [server.handed_over_recently],
         waiting.wait_soon,
+        waits.for_candidate,
     ),
     # The cheapest repair is tried first: a rewind, then a start that shows whether any repair is needed, then a new clone.
     common.rewind("down.50"),
@@ -56,6 +57,7 @@ DOWN = (
         "the data has diverged from the leader's: an operator must reinitialize this member",
         [cluster.diverged_from_leader, ~backup.readable_after_reset],
         data.wait_for_operator,
+        waits.for_reinit,
     ),
     common.release_backup("down.66"),
     rule(
@@ -65,5 +67,5 @@ DOWN = (
         server_jobs.start_standby,
     ),
     rule("down.70", "the server is down: start it as a standby", [server.server_down], server_jobs.start_standby),
-    rule("down.90", "the data directory cannot be used: wait for an operator", [], quiet),
+    rule("down.90", "the data directory cannot be used: wait for an operator", [], quiet, waits.for_usable_directory),
 )

@@ -6,7 +6,7 @@ the data may be on a member whose agent does not run: start that one first.
 
 from pgctl.ha.actions import bootstrap, data, waiting
 from pgctl.ha.facts import cluster, creation, server
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, waits
 from pgctl.ha.types.rule import rule
 
 EMPTY = (
@@ -48,6 +48,7 @@ EMPTY = (
         "another member is creating this cluster: wait for a leader",
         [creation.bootstrap_under_way],
         waiting.wait_soon,
+        waits.for_bootstrap,
     ),
     rule(
         "empty.55",
@@ -66,6 +67,7 @@ EMPTY = (
         "the leader cannot be cloned yet: wait for it",
         [server.another_leads],
         waiting.wait_soon,
+        waits.for_leader,
     ),
-    rule("empty.90", "there is nothing to clone: wait for a leader", [], bootstrap.wait_for_source),
+    rule("empty.90", "there is nothing to clone: wait for a leader", [], bootstrap.wait_for_source, waits.for_source),
 )

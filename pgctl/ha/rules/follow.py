@@ -6,7 +6,7 @@ reinitialization. It rewinds or replaces data that can no longer follow. An oper
 
 from pgctl.ha.actions import data, server_jobs, standby
 from pgctl.ha.facts import cluster, leadership, server
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, waits
 from pgctl.ha.types.rule import rule
 
 FOLLOW = (
@@ -29,6 +29,7 @@ FOLLOW = (
         "the data can no longer follow the leader: an operator must reinitialize this member",
         [cluster.cannot_follow],
         data.wait_for_operator,
+        waits.for_reinit,
     ),
     rule(
         "follow.70",

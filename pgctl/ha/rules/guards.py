@@ -13,7 +13,7 @@ from pgctl.ha.actions import lead, reconcile, server_jobs, standby_cluster, sync
 from pgctl.ha.facts import backup, cluster, jobs, leadership, server
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.retries import MAX_LOCK_REFUSALS, LockRefusals, Retries
-from pgctl.ha.rules import resigning, serving
+from pgctl.ha.rules import resigning, serving, waits
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.types.jobs import Stop
@@ -184,6 +184,7 @@ GUARDS = (
         "the leader lock is this member's, but not on its present lease: reclaim it",
         [lock_to_reclaim],
         keep_lock,
+        waits.for_lease,
     ),
     # If there is no leader, race.20 applies instead, because a primary that acquires the lock need not stop.
     local_rule(

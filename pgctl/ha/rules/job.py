@@ -13,6 +13,7 @@ then it is held back (`job.45`), and `pgctl status` says what it waits for.
 
 from pgctl.ha.actions import failsafe, lead, server_jobs, standby, switchover, waiting
 from pgctl.ha.facts import creation, jobs, leadership, server
+from pgctl.ha.rules import waits
 from pgctl.ha.types.rule import local_rule, rule
 
 JOB = (
@@ -70,6 +71,7 @@ JOB = (
             leadership.candidate_expected,
         ],
         switchover.hand_over,
+        waits.for_last_wal,
     ),
     local_rule(
         "job.30",
@@ -110,10 +112,15 @@ WITHHOLDING = local_rule(
     "another rule would give up data that no other member is known to have: wait for evidence",
     [],
     waiting.wait_soon,
+    waits.for_evidence,
 )
 """`decide` uses this in place of a rule that the gate `ha.irreversible` holds back. The gate's objection is the reason."""
 
 KEEPING_CLOSED = local_rule(
-    "job.47", "another rule would open the server for writes, and the partner may accept them: wait", [], waiting.wait_soon
+    "job.47",
+    "another rule would open the server for writes, and the partner may accept them: wait",
+    [],
+    waiting.wait_soon,
+    waits.for_partner,
 )
 """`decide` uses this in place of a rule that the gate `ha.superseded` holds back, so that only one site accepts writes."""

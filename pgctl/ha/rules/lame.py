@@ -7,7 +7,7 @@ goes to a member that has all WAL. Before that, a guard releases the leader lock
 
 from pgctl.ha.actions import data, lead, server_jobs, standby_cluster, waiting
 from pgctl.ha.facts import cluster, leadership, server
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, waits
 from pgctl.ha.types.rule import rule
 
 LAME = (
@@ -58,6 +58,7 @@ LAME = (
         "the lease is about to end: wait until it is renewed or lost",
         [server.lease_nearly_out],
         waiting.wait_soon,
+        waits.for_lease,
     ),
     rule("lame.90", "this member holds the leader lock, and its server is down: start it", [], server_jobs.restart_in_place),
 )

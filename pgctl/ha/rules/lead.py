@@ -6,7 +6,7 @@ request. If it cannot renew the lease, a guard shuts the primary down.
 
 from pgctl.ha.actions import lead, server_jobs, switchover, sync, waiting
 from pgctl.ha.facts import jobs, leadership, server
-from pgctl.ha.rules import common, serving
+from pgctl.ha.rules import common, serving, waits
 from pgctl.ha.types.rule import rule
 
 LEAD = (
@@ -41,6 +41,7 @@ LEAD = (
         "the server is not ready, or the last attempt just failed: wait",
         [~server.primary],
         waiting.wait_for_server,
+        waits.for_server,
     ),
     common.name_candidate("lead.53"),
     # Before the handover, so that the primary stops only for a request that can be fulfilled.
@@ -50,6 +51,7 @@ LEAD = (
         "another leader is requested, and a standby is still catching up: wait a moment",
         [leadership.candidate_catching_up],
         lead.lead_soon,
+        waits.for_catch_up,
     ),
     rule(
         "lead.70",

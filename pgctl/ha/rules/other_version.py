@@ -6,6 +6,11 @@ here but the last come from `pgctl.upgrade`.
 """
 
 from pgctl.ha.actions import waiting
+from pgctl.ha.rules import waits
 from pgctl.ha.types.rule import rule
 
-UPGRADE = (rule("upgrade.90", "the cluster has data of another version: wait for its leader", [], waiting.wait_soon),)
+UPGRADE = (
+    rule(
+        "upgrade.90", "the cluster has data of another version: wait for its leader", [], waiting.wait_soon, waits.for_leader
+    ),
+)

@@ -6,7 +6,7 @@ requests: a restart, or a switchover to a named member.
 
 from pgctl.ha.actions import pause, standby_cluster, switchover, sync
 from pgctl.ha.facts import cluster, jobs, leadership, server
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, waits
 from pgctl.ha.types.rule import rule
 
 PAUSED = (
@@ -23,6 +23,7 @@ PAUSED = (
         "another leader is requested, and a standby is still catching up: wait a moment",
         [leadership.candidate_catching_up],
         pause.leave_soon,
+        waits.for_catch_up,
     ),
     rule(
         "paused.60",
@@ -63,5 +64,5 @@ PAUSED = (
         pause.release,
     ),
     common.restart("paused.75"),
-    rule("paused.90", "paused: leave the server as it is", [], pause.leave),
+    rule("paused.90", "paused: leave the server as it is", [], pause.leave, waits.for_resume),
 )

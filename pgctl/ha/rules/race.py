@@ -7,6 +7,7 @@ loss of what it lacks. If the server here is still a primary, the guards decide.
 
 from pgctl.ha.actions import failsafe, lead, standby
 from pgctl.ha.facts import leadership, server
+from pgctl.ha.rules import waits
 from pgctl.ha.types.rule import rule
 
 RACE = (
@@ -16,18 +17,21 @@ RACE = (
         "a member has promised a leader in failsafe mode not to take over: wait",
         [server.standby, leadership.led_in_failsafe_mode],
         failsafe.report_promise,
+        waits.for_promise,
     ),
     rule(
         "race.27",
         "the DCS has lost the leader lock early, and the former leader may still accept writes: wait until its lease ends",
         [leadership.former_leader_may_accept_writes],
         standby.follow_soon,
+        waits.for_former_lease,
     ),
     rule(
         "race.30",
         "another member is asked to take over, and still has time: wait",
         [leadership.another_asked_to_lead],
         standby.follow_soon,
+        waits.for_candidate,
     ),
     # Before the automatic election: a request has its own conditions, and names the winner.
     rule(
@@ -42,6 +46,7 @@ RACE = (
         "a member that may not be promoted has more WAL than any candidate: stream from it first",
         [leadership.wal_to_fetch],
         standby.fetch_wal,
+        waits.for_fetched_wal,
     ),
     # The acceptance suite looks for the words "may not take" in the log.
     rule(
@@ -49,12 +54,14 @@ RACE = (
         "this member is not eligible, so it may not take the leader lock: wait",
         [server.standby, ~leadership.eligible],
         standby.wait_ineligible,
+        waits.for_eligibility,
     ),
     rule(
         "race.60",
         "another primary still answers: wait for it to stop",
         [server.standby, leadership.another_primary_answers],
         standby.follow_soon,
+        waits.for_other_primary,
     ),
     # Such a member may still receive WAL, so the position that it has reported does not show who is ahead.
     rule(
@@ -62,24 +69,28 @@ RACE = (
         "a member has not yet noticed that the leader is gone: ask again",
         [server.standby, leadership.members_unaware],
         standby.ask_again,
+        waits.for_unaware_members,
     ),
     rule(
         "race.75",
         "a member that is not up yet may have more WAL: wait for it",
         [server.standby, leadership.recovering_member_awaited],
         standby.wait_for_recovering,
+        waits.for_recovering_members,
     ),
     rule(
         "race.77",
         "the data here is stale, and a member that `/sync` does not name has more WAL: let it take over",
         [leadership.substitute_unlisted],
         standby.yield_to_substitutes,
+        waits.for_leader,
     ),
     rule(
         "race.80",
         "another member is ahead, or votes are missing: wait",
         [server.standby, leadership.outvoted],
         standby.wait_for_rivals,
+        waits.for_votes,
     ),
     rule(
         "race.85",
@@ -87,5 +98,5 @@ RACE = (
         [server.standby],
         lead.take_over,
     ),
-    rule("race.90", "the server is not ready: wait", [], standby.follow_soon),
+    rule("race.90", "the server is not ready: wait", [], standby.follow_soon, waits.for_server),
 )

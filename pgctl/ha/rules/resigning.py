@@ -6,6 +6,7 @@ then it goes on asking for promises, so that it can start its server again.
 
 from pgctl.ha.actions import failsafe
 from pgctl.ha.facts import failsafe_handover, server
+from pgctl.ha.rules import waits
 from pgctl.ha.types.rule import local_rule, rule
 
 RESIGNING = (
@@ -20,6 +21,7 @@ RESIGNING = (
         "the candidate has not reported all WAL yet: wait",
         [server.members_agree, failsafe_handover.last_wal_awaited],
         failsafe.await_last_wal,
+        waits.for_last_wal,
     ),
     local_rule(
         "resigning.30",
@@ -27,7 +29,7 @@ RESIGNING = (
         [server.members_agree],
         failsafe.restart_primary,
     ),
-    local_rule("resigning.90", "not every member has promised: ask again", [], failsafe.report_refusals),
+    local_rule("resigning.90", "not every member has promised: ask again", [], failsafe.report_refusals, waits.for_lease),
 )
 
 GUARDS = (

@@ -8,7 +8,7 @@ Data that has diverged is not rewound, not even for a restart. A pause is how an
 
 from pgctl.ha.actions import lead, pause, server_jobs
 from pgctl.ha.facts import cluster, jobs, leadership, server
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, waits
 from pgctl.ha.types.rule import rule
 
 RESTING = (
@@ -82,6 +82,7 @@ RESTING = (
         "this member is asked to take over, and is not eligible yet: ask again",
         [server.leaderless, leadership.asked_to_lead, server.standby],
         pause.wait_ineligible,
+        waits.for_leader,
     ),
-    rule("resting.90", "paused: leave the server as it is", [], pause.leave),
+    rule("resting.90", "paused: leave the server as it is", [], pause.leave, waits.for_resume),
 )

@@ -10,7 +10,7 @@ from dataclasses import replace
 from pgctl.ha.actions import reconcile, server_jobs
 from pgctl.ha.facts import server
 from pgctl.ha.replication import upstreams
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, waits
 from pgctl.ha.types.jobs import StartStandby
 from pgctl.ha.types.rule import Plan, local_rule
 from pgctl.ha.types.view import View
@@ -46,5 +46,7 @@ RESTORED = (
     common.wait_after_failure("restored.50"),
     common.restart("restored.60"),
     local_rule("restored.70", "the server is down: start it", [server.server_down], start),
-    local_rule("restored.90", "the data is at a recovery target: leave the server there for reading", [], keep),
+    local_rule(
+        "restored.90", "the data is at a recovery target: leave the server there for reading", [], keep, waits.for_reinit
+    ),
 )

@@ -11,6 +11,7 @@ from pgctl.ha.facts import cluster, jobs, leadership, server
 from pgctl.ha.failover import serving
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.serving import Serving
+from pgctl.ha.rules import waits
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import KillServer
 from pgctl.ha.types.jobs import Stop
@@ -115,4 +116,10 @@ GUARDS = (
     ),
 )
 
-REPORT = rule("lead.83", "the primary runs, and does not serve: continue, and report it", [not_serving], lead_and_report)
+REPORT = rule(
+    "lead.83",
+    "the primary runs, and does not serve: continue, and report it",
+    [not_serving],
+    lead_and_report,
+    waits.for_probe,
+)

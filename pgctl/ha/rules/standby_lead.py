@@ -5,7 +5,7 @@ The cluster's other members follow this one. If the remote primary sends nothing
 
 from pgctl.ha.actions import data, server_jobs, standby_cluster, waiting
 from pgctl.ha.facts import cluster, jobs, leadership, server
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, waits
 from pgctl.ha.types.rule import rule
 
 STANDBY_LEAD = (
@@ -21,6 +21,7 @@ STANDBY_LEAD = (
         "the last attempt just failed: wait",
         [server.standby, server.failed_recently],
         waiting.wait_for_retry,
+        waits.for_retry,
     ),
     rule(
         "standby_lead.40",
@@ -35,7 +36,13 @@ STANDBY_LEAD = (
         standby_cluster.clone_remote,
     ),
     # Every rule below needs a running standby.
-    rule("standby_lead.50", "the server is not ready: wait", [~server.standby], standby_cluster.wait_for_server),
+    rule(
+        "standby_lead.50",
+        "the server is not ready: wait",
+        [~server.standby],
+        standby_cluster.wait_for_server,
+        waits.for_server,
+    ),
     common.name_candidate("standby_lead.55"),
     rule(
         "standby_lead.60",
@@ -61,6 +68,7 @@ STANDBY_LEAD = (
         "the remote primary sends no WAL: stay up, and wait for it",
         [cluster.remote_stream_lost],
         standby_cluster.wait_for_remote,
+        waits.for_remote_primary,
     ),
     rule("standby_lead.90", "all is well: this standby follows the remote primary", [], standby_cluster.keep),
 )

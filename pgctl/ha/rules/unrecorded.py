@@ -8,7 +8,7 @@ and its synchronous standbys.
 
 from pgctl.ha.actions import bootstrap, lead
 from pgctl.ha.facts import cluster, creation, leadership, server
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, waits
 from pgctl.ha.types.rule import rule
 
 UNRECORDED = (
@@ -35,5 +35,6 @@ UNRECORDED = (
         "the DCS does not know the cluster: wait for its primary to record it",
         [],
         bootstrap.await_record,
+        waits.for_record,
     ),
 )

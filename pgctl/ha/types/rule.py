@@ -4,6 +4,7 @@ A table is a tuple of rules. The first whose facts all hold decides; the last ne
 a feature's rule can stand between two, and are never reused: they are in logs, in metrics and in the stored event history.
 
 A rule is tried only in a cycle that has read the DCS, unless it is a `local_rule`, whose facts and action do without.
+A rule that waits also says how that wait ends (`rules.waits`).
 """
 
 from collections.abc import Callable
@@ -13,11 +14,15 @@ from typing import Any, Generic, TypeVar, cast, overload
 from pgctl.ha.types.effects import Answer, Request
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.model.reports.waits import RuleWait
 
 AnyView = TypeVar("AnyView", bound=View, contravariant=True)
 
 Details = Callable[[AnyView], str | None]
 """Such a function returns the values behind a fact as the end of a sentence, or None if it has nothing to add."""
+
+DescribeWait = Callable[[AnyView], RuleWait | None]
+"""Such a function says what a rule waits for in a view, and how that ends. It returns None if the rule does not wait."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +103,7 @@ class Rule:
     then: Callable[[View], Plan]
     needs_dcs: bool = False
     """The rule's facts and action take a `ReadView`, so they may be called only if the rule `applies`."""
+    wait: DescribeWait[View] | None = None
 
     @property
     def id(self) -> str:
@@ -112,15 +118,24 @@ class Rule:
         return replace(self, ids=(id_in_situation,))
 
 
-def rule(ids: str, sentence: str, when: list[Fact[ReadView]], then: Callable[[ReadView], Plan]) -> Rule:
+def rule(
+    ids: str,
+    sentence: str,
+    when: list[Fact[ReadView]],
+    then: Callable[[ReadView], Plan],
+    wait: DescribeWait[ReadView] | None = None,
+) -> Rule:
     """Returns a rule that is tried only if the DCS was read. `ids` has one id, or several with spaces between them."""
     facts = cast("tuple[Fact[View], ...]", tuple(when))
-    return Rule(tuple(ids.split()), sentence, facts, cast("Callable[[View], Plan]", then), needs_dcs=True)
+    action = cast("Callable[[View], Plan]", then)
+    return Rule(tuple(ids.split()), sentence, facts, action, needs_dcs=True, wait=cast("DescribeWait[View] | None", wait))
 
 
-def local_rule(ids: str, sentence: str, when: list[Fact[View]], then: Callable[[View], Plan]) -> Rule:
+def local_rule(
+    ids: str, sentence: str, when: list[Fact[View]], then: Callable[[View], Plan], wait: DescribeWait[View] | None = None
+) -> Rule:
     """Returns a rule that is also tried while the DCS cannot be read."""
-    return Rule(tuple(ids.split()), sentence, tuple(when), then)
+    return Rule(tuple(ids.split()), sentence, tuple(when), then, wait=wait)
 
 
 def match(table: tuple[Rule, ...], view: View) -> tuple[Rule, tuple[tuple[str, str], ...]]:

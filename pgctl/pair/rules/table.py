@@ -14,6 +14,7 @@ from pgctl.ha import superseded
 from pgctl.ha.actions import reconcile, standby_cluster
 from pgctl.ha.facts import server
 from pgctl.ha.replication import upstreams
+from pgctl.ha.rules import waits
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.effects import StartJob, WriteConfig
 from pgctl.ha.types.jobs import ReplayRepositories, Stop
@@ -167,6 +168,7 @@ EXTENSION = Extension(
             "this cluster is about to take over: wait for the partner to stop, and for its last WAL",
             [about_to_take_over],
             await_partner,
+            waits.for_partner,
         ),
     ),
     observers=(protocol.observe, last_wal.observe, observe_write),

@@ -9,7 +9,7 @@ paused), `lead` and `follow`. A rule is its id, its sentence, the facts that mus
 
 from pgctl.ha.actions import lead, standby, waiting
 from pgctl.ha.facts import server
-from pgctl.ha.rules import common
+from pgctl.ha.rules import common, waits
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.rule import Fact, Plan, Rule, rule
 from pgctl.ha.types.view import ReadView
@@ -25,7 +25,7 @@ def _give_up_rule(id: str) -> Rule:
 def _claim_rule(id: str, *further_facts: Fact[ReadView]) -> Rule:
     """Returns the rule by which the new primary *claims* its data: it notes in the plan that it may accept writes."""
     sentence = "the cluster was handed over to the data here: claim it in the plan, before it can accept writes"
-    return rule(id, sentence, [facts.upgrade_unclaimed, *further_facts], fallback.claim)
+    return rule(id, sentence, [facts.upgrade_unclaimed, *further_facts], fallback.claim, waits.for_retry)
 
 
 def take_next_step(view: ReadView) -> Plan:
@@ -66,6 +66,7 @@ RULES = (
         "the major version that this member handed over to has no leader: fall back if that loses nothing, else wait",
         [facts.new_version_lost],
         fallback.begin,
+        waits.for_leader,
     ),
     rule(
         "upgrade.07",
@@ -128,6 +129,7 @@ RULES = (
         "the cluster falls back to its former major version: wait for the former leader",
         [facts.fallback_awaited],
         standby.follow_soon,
+        waits.for_leader,
     ),
     # Before the requests: a switchover gives the upgrade up first, and a restart waits for its end.
     rule(
@@ -142,6 +144,7 @@ RULES = (
         "the server here has the new major version, and the former leader is releasing the leader lock: wait",
         [facts.about_to_lead_new_version],
         waiting.wait_soon,
+        waits.for_leader,
     ),
     rule(
         "follow.85",
