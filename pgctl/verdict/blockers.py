@@ -5,50 +5,73 @@
 
 from collections.abc import Mapping
 
+from pgctl.model.failover import ways_out
 from pgctl.model.failover.election import Blocker, Reason
 from pgctl.model.overview import agent_advice
+from pgctl.primitives.units import show_duration
+from pgctl.verdict import waits
 from pgctl.verdict.reading import Reading
 
 _CATCH_UP = "let {name} catch up: it {text}. If it does not, read its server's log and {log}"
+_SEARCH_LOGS = "{name} {text}: look for the cause in its server's log and in {log}"
 _FIXES: Mapping[Reason, str] = {
-    Reason.WRONG_DATA: "{name} {text}: copy what you need from it, and then run `{reinit}`",
-    Reason.NOFAILOVER: "remove the tag nofailover, or a failover_priority of 0, from the file of {name}, and run `{reload}`",
+    Reason.UNREACHABLE: _SEARCH_LOGS,
+    Reason.WITHDRAWN: _SEARCH_LOGS,
+    Reason.WRONG_DATA: "{name} {text}: copy what you need from it, and then {reinitialize}",
+    Reason.NOFAILOVER: "{allow_promotion}",
     Reason.WATCHDOG: "give the agent of {name} a watchdog that it may open. Or set watchdog.mode to automatic in its file, "
     "and run `{reload}`",
     Reason.REPLAY_HANGS: "the replay of {name} hangs: check its disk, and then run `{restart}`",
-    Reason.PARTITIONED: "check the network between {name} and the servers of the DCS",
-    Reason.PROMISED: "restore the leader's connection to the DCS, and {name} may take over again",
-    Reason.NOT_SYNCHRONOUS: "wait until the leader makes {name} synchronous. For that it must stream, lack the tag nosync, "
-    "and be in a site that synchronous_cross_site allows",
+    Reason.PARTITIONED: "check the network between {name} and the servers of the DCS: `{doctor}` there says what fails",
+    Reason.PROMISED: "restore the leader's connection to the DCS, and {name} may take over again within {ttl}",
+    Reason.NOT_SYNCHRONOUS: "wait until the leader makes {name} synchronous, which it tries every {loop_wait}. For that it "
+    "must stream, lack the tag nosync, and be in a site that synchronous_cross_site allows",
     Reason.NO_LOGIN: "let the agent of {name} log in to its server: `{doctor}` on its host tries that login",
-    Reason.IS_PRIMARY: "keep clients away from {name}, which runs as a primary. Its agent makes it a standby, unless the "
-    "cluster is in maintenance mode",
-    Reason.NOT_IN_FAILSAFE: "wait until the leader lists {name} for failsafe mode. For that the leader must reach the DCS",
+    Reason.IS_PRIMARY: "keep clients away from {name}, which runs as a primary. Its agent stops it within {loop_wait} and "
+    "makes it a standby, unless the cluster is in maintenance mode",
+    Reason.NOT_IN_FAILSAFE: "wait until the leader lists {name} for failsafe mode. It does so within {loop_wait} if it "
+    "reaches the DCS",
     Reason.STALE: _CATCH_UP,
     Reason.LAG: _CATCH_UP,
     Reason.TIMELINE: _CATCH_UP,
     Reason.NOT_STREAMING: _CATCH_UP,
+    Reason.SLOT_NOT_READY: "let the consumers of the logical slots catch up. If they may miss changes, run "
+    "`{switchover} --allow-slot-loss`",
+    Reason.HAZARD: "fix what `{doctor}` reports of {name}. If clients can bear it, run `{switchover} --allow-hazard`",
+    Reason.NO_STANDBY: "{name} {text}: add a standby, or change synchronous_cross_site with `{edit_config}`",
 }
-"""Each fix is a template. `{text}` is that of the blocker, which follows the member's name in a sentence."""
-_OTHER_FIX = "{name} {text}: look for the cause in its server's log and in {log}"
+"""Each reason has a template. `{text}` is that of the blocker, which follows the member's name in a sentence."""
+_FIXES_WITHOUT_LEADER = {
+    **_FIXES,
+    Reason.TIMELINE: "if {name} is to take over although it {text}, run `{edit_config} -s check_timeline=false`, and then "
+    "`{failover}`. That loses all commits of the later timelines",
+}
+"""No standby catches up without a leader. A manual failover overrides the other reasons that rest on missing WAL."""
 
 
 def fix(reading: Reading, name: str, blocker: Blocker) -> str:
     """Returns what makes that member eligible."""
     cluster = reading.picture.cluster
     answer = reading.answer_by_name.get(name)
-    if blocker.reason is Reason.NOFAILOVER and cluster.is_drained(name):
-        return f"run `{reading.command('undrain', name)}`"
     if blocker.reason is Reason.UNREACHABLE and (answer is None or not answer.answered):
         return agent_advice.for_unreachable_agent(cluster, name, reading.answers)
+    if blocker.reason is Reason.WITHDRAWN and (way_out := waits.way_out(reading, name)):  # only its agent knows why
+        return way_out
     is_partitioned = answer is not None and reading.cannot_read_dcs(answer)
     reason = Reason.PARTITIONED if is_partitioned else blocker.reason
-    return _FIXES.get(reason, _OTHER_FIX).format(
+    fixes = _FIXES_WITHOUT_LEADER if cluster.leader is None else _FIXES
+    return fixes[reason].format(
         name=name,
         text=blocker.text,
         log=agent_advice.describe_log(cluster, name, reading.answers),
+        ttl=show_duration(cluster.settings.ttl),
+        loop_wait=show_duration(cluster.settings.loop_wait),
+        allow_promotion=ways_out.allow_promotion(cluster, name),
+        reinitialize=ways_out.reinitialize(cluster.scope, name),
         doctor=reading.command("doctor"),
-        reinit=reading.command("reinit", name),
+        edit_config=reading.command("edit-config"),
+        failover=reading.command("failover", "--candidate", name),
+        switchover=reading.command("switchover", "--candidate", name),
         reload=reading.command("reload", name),
         restart=reading.command("restart", name),
     )

@@ -4,14 +4,9 @@ With `pgctl drain` an operator takes a member out of service until an announced 
 """
 
 from collections.abc import Iterator
-from dataclasses import replace
 
-from pgctl.model.failover import election, failover_outcome
-from pgctl.model.members.member import Tags
-from pgctl.model.overview import forecast
 from pgctl.model.stored import drains, membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_moment
 from pgctl.verdict import availability
 from pgctl.verdict.finding import Finding
@@ -70,25 +65,3 @@ def lines(reading: Reading) -> Iterator[tuple[str, str]]:
     """Yields the label and text of the line of `pgctl status` that names the drained members, if there are any."""
     if reading.known_cluster is not None and reading.known_cluster.drains:
         yield "Drain", "; ".join(f"{name} is {drain}" for name, drain in reading.known_cluster.drains.items())
-
-
-def takeover_advice(cluster: Cluster, reading: Reading) -> str | None:
-    """Returns how a drained member could replace the lost leader, or None if none could."""
-    drained_candidates = [
-        name for name, drain in cluster.drains.items() if not drain.nofailover and name in reading.statuses
-    ]
-    # A drain sets the tag nofailover, so the election is held as if these members had no tags.
-    untagged = {name: replace(reading.statuses[name], tags=Tags()) for name in drained_candidates}
-    statuses = {**reading.statuses, **untagged}
-    manual_election = election.from_answers(cluster, statuses, FailoverRequest(leader=None, candidate=None))
-    eligible = election.eligible(manual_election, election.candidates(cluster, statuses))
-    best = next(iter(eligible), None)
-    if best is None or best not in drained_candidates:
-        return None
-    advice = f"{best} could take over, but is drained: run `{reading.command('undrain', best)}`"
-    # If the member would win an automatic election, ending the drain is enough. Otherwise it needs a manual failover.
-    if best in failover_outcome.if_leader_fails(cluster, statuses).candidates:
-        return f"{advice}."
-    failover_request = FailoverRequest(leader=None, candidate=best)
-    loss = forecast.of_switchover(cluster, failover_request, statuses, "failover").loss  # a sentence about the data lost
-    return f"{advice}, and then `{reading.command('failover', '--candidate', best)}`. {loss}"

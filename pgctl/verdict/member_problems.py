@@ -10,21 +10,19 @@ fix that an agent has attached to a failure. A member's *key* is what its agent 
 from collections.abc import Iterator, Mapping, Sequence
 
 from pgctl.model.event_history import leader_change
-from pgctl.model.failover import election
+from pgctl.model.failover import ways_out
 from pgctl.model.members.member import Member, Role, State, slot_name
-from pgctl.model.overview import agent_advice, forecast, restarts, upgrade_status
-from pgctl.model.overview.pictures import Source
+from pgctl.model.overview import agent_advice, restarts
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server import error_messages
 from pgctl.model.server.error_messages import ErrorMessage, Subject
 from pgctl.model.server.observations import JobProgress, Trial
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_duration
-from pgctl.verdict import availability, drained, failures, idle_jobs, reported
+from pgctl.verdict import availability, failures, idle_jobs, leaderless, reported, waits
 from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.reading import Reading
 from pgctl.verdict.reported import Meaning
@@ -50,7 +48,7 @@ def leader_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 def standby_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the problems of the members other than the leader, as `list --check` does.
 
-    A sound standby that only lacks a server to stream from is hidden behind the finding about the leader.
+    A sound member that only lacks a server to stream from, or to clone, is hidden behind the finding about the leader.
     """
     has_upstream = any(_is_upstream(status) and not status.probe_failure for status in reading.statuses.values())
     leader_findings = (("leader", ANY_MEMBER), ("agent", reading.last_leader), ("probe", reading.last_leader))
@@ -58,12 +56,13 @@ def standby_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         if name in (_NO_LEADER, cluster.leader_name):
             continue
         member = cluster.member(name)
-        is_sound = member is not None and member.state == State.RUNNING and not member.problems
-        only_lacks_upstream = is_sound and not has_upstream and not membership.is_streaming(member)
+        follows: tuple[tuple[str, str], ...] = ()
+        if member is not None and not member.problems and not has_upstream:
+            lacks_stream = member.state == State.RUNNING and not membership.is_streaming(member)
+            awaited = tuple((check, ANY_MEMBER) for check in waits.of_member(reading, name).covered_by)
+            follows = leader_findings if lacks_stream or leaderless.has_no_data(reading, name) else awaited
         for problem in problems:
-            yield _member_finding(cluster, reading, name, problem)._replace(
-                follows=leader_findings if only_lacks_upstream else ()
-            )
+            yield _member_finding(cluster, reading, name, problem)._replace(follows=follows)
 
 
 def _no_leader_finding(cluster: Cluster, reading: Reading, problem: str) -> Finding:
@@ -219,90 +218,73 @@ def _most_detailed_errors(failure: ErrorMessage, log_errors: Sequence[ErrorMessa
 
 
 def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
-    """Returns how the cluster gets a leader again, and what that costs.
-
-    The first case that applies decides: an upgrade has lost its primary, the bootstrap fails, a primary still runs without
-    the leader lock, the cluster is in maintenance mode, or a standby is about to take over. Otherwise the operator has to
-    choose between bringing back a member that has all commits, and a manual failover.
-    """
-    if (upgrade_advice := upgrade_status.lost_primary_advice(cluster)) is not None:
-        return upgrade_advice
     for member in cluster.members:
         failure = _blocking_failure(cluster, reading, member.name)
         if failure is not None and failure.work == "bootstrap":
             return f"fix what keeps {member.name} from creating the cluster"
-    explain = reading.explain_command()
-    if primary := next((answer.name for answer in reading.answers if _is_running_primary(cluster, answer)), None):
-        answer = reading.answer_by_name[primary]
-        if answer.failsafe is True and answer.knows_failsafe_handover:
-            return (
-                f"restore the connection from {primary} to the DCS; until then it continues in failsafe mode. "
-                f"Or move the primary with `{reading.command('switchover')}`"
-            )
-        warning = f"promote no other member, because {primary} is still a primary"
-        if reading.cannot_read_dcs(answer):
-            return f"{warning}. Restore its connection to the DCS"
-        return f"{warning}. `{explain}` says why it lacks the leader lock"
-    has_answered = reading.leader_answer is not None and reading.leader_answer.answered
-    if cluster.settings.pause and reading.last_leader in membership.silent_members(cluster) and not has_answered:
-        start_agent = agent_advice.how_to_start(cluster, reading.last_leader, reading.answers)
-        return f"{start_agent}. If that host is lost, `{reading.command('resume')}` lets a standby take over"
-    if cluster.settings.pause:
-        return _how_to_start_in_maintenance(reading)
-    if candidates := reading.outcome.candidates:
-        return f"wait for {' or '.join(candidates)} to take over. If that does not happen, `{explain}` says why"
-    return f"{_lossless_recovery_advice(cluster, reading)}. {_manual_failover_advice(cluster, reading)}"
-
-
-def _how_to_start_in_maintenance(reading: Reading) -> str:
-    start = reading.command("start")
-    resume = reading.command("resume")
-    return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
-
-
-def _lossless_recovery_advice(cluster: Cluster, reading: Reading) -> str:
-    """Returns how to bring back a member that has all commits: the last leader, or a lost synchronous standby."""
-    lost_sync_standbys = (
-        name for name in cluster.sync.standbys if cluster.synchronous and name in membership.silent_members(cluster)
-    )
-    with_all_commits = dict.fromkeys((reading.last_leader or "the former primary", *lost_sync_standbys))
-    present = {name for name, member in reading.picture.members.items() if member.source is not Source.NONE}
-    if absent := [name for name in with_all_commits if name not in present]:
-        return f"{agent_advice.how_to_start(cluster, ' or '.join(absent), reading.answers)}, which loses nothing"
-    return f"fix what keeps {' or '.join(with_all_commits)} from becoming the leader, which loses nothing"
-
-
-def _manual_failover_advice(cluster: Cluster, reading: Reading) -> str:
-    """Returns a sentence that says which member an operator could promote instead, and what that would lose."""
-    if (takeover := drained.takeover_advice(cluster, reading)) is not None:
-        return f"Or {takeover}"
-    manual_election = election.from_answers(cluster, reading.statuses, FailoverRequest(leader=None, candidate=None))
-    eligible = election.eligible(manual_election, election.candidates(cluster, reading.statuses))
-    if not eligible:
-        reasons = "; ".join(election.explain(manual_election, election.candidates(cluster, reading.statuses)))
-        return f"No other member can be promoted: {reasons}" if reasons else "There is no other member to promote"
-    best = eligible[0]
-    command = reading.command("failover", "--candidate", best)
-    loss = forecast.of_switchover(cluster, FailoverRequest(leader=None, candidate=best), reading.statuses, "failover").loss
-    return f"Or promote {best} now with `{command}`. {loss}"
+    return leaderless.advice(cluster, reading)
 
 
 def _remedy(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | None) -> str:
+    """Returns the fix for a member's problem, what is left if that fails, and when the member's own wait ends."""
+    fix = _fix(cluster, reading, name, meaning)
+    has_timed_wait = waits.of_member(reading, name).ends_in_s is not None and not _is_in_service(cluster.member(name))
+    timed_wait = waits.advice(reading, name) if has_timed_wait else None
+    additions = [part for part in (_last_resort(cluster, reading, name, fix), timed_wait) if part and part not in fix]
+    return waits.sentences(fix, *additions) if additions else fix
+
+
+def _last_resort(cluster: Cluster, reading: Reading, name: str, fix: str) -> str | None:
+    """Returns how to do without the data of a member that is out of service, if the fix may well lead nowhere."""
+    member = cluster.member(name)
+    if member is None or _is_in_service(member) or cluster.settings.pause:
+        return None
+    if name == cluster.leader_name:
+        has_failed = member.state == State.START_FAILED or _blocking_failure(cluster, reading, name) is not None
+        keeps_lock = has_failed and len(cluster.members) > 1 and not reading.outcome.candidates
+        return ways_out.give_up_leader(cluster.scope, name) if keeps_lock else None
+    if not membership.is_leading(cluster.leader_member) or member.role == Role.UNINITIALIZED:
+        return None
+    reinitialize = ways_out.reinitialize(cluster.scope, name)
+    if fix == error_messages.FIX_NAMED_CAUSE:
+        return f"If its files are damaged, {reinitialize}"
+    reports_no_causes = name in reading.answer_by_name and reading.answer_by_name[name].patroni and not member.problems
+    if reports_no_causes:
+        return f"If the logs show that its data is damaged, has diverged or needs WAL that is gone, {reinitialize}"
+    return None
+
+
+def _is_damaged_standby(cluster: Cluster, reading: Reading, member: Member) -> bool:
+    """Returns whether a standby's server complains of its own files, and the leader could be cloned."""
+    if member.name == cluster.leader_name or not membership.is_leading(cluster.leader_member):
+        return False
+    failure = _blocking_failure(cluster, reading, member.name)
+    if failure is not None and failure.work not in ("start", "restart"):  # a clone or rewind also reads the leader's files
+        return False
+    own_problems = member.problems if member.agent_has_no_session else ()
+    return any(map(error_messages.shows_damage, (*_cause(cluster, reading, member.name).splitlines(), *own_problems)))
+
+
+def _fix(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | None) -> str:
     """Returns what to do about a member with a problem. `meaning` is that of the cause, if the member has reported it.
 
-    The most specific advice wins: to revert settings with which the server did not start, then the agent's own hint, then
-    the fix for that kind of problem, and last what the member's state suggests.
+    The most specific advice wins: to revert settings with which the server did not start, or to replace damaged data, then
+    the agent's own hint, then the fix for that kind of problem, and last what the member's state and its rule suggest.
     """
     member = cluster.member(name)
     has_other_cause = meaning not in (None, reported.FAILED_START, reported.UNKNOWN)
     if member is not None and member.failed_start is not None and not has_other_cause:
         return restarts.revert_advice(cluster, member.failed_start)
+    if member is not None and meaning is not reported.NEEDS_DECISION and _is_damaged_standby(cluster, reading, member):
+        return f"the data of {name} is damaged: check its disk, and {ways_out.reinitialize(cluster.scope, name)}"
     if (failure := _blocking_failure(cluster, reading, name)) is not None and failure.hint:
         return failure.hint
     if member is None:
         return _remedy_for_missing_key(cluster, reading, name)
     if (problem := _problem_with_hint(cluster, reading, member)) is not None:
         return problem.hint
+    if meaning is reported.NEEDS_DECISION and (way_out := waits.way_out(reading, name)):
+        return way_out
     if meaning is not None and meaning.fix != reported.SEARCH_LOGS:  # the state may suggest more than to search the logs
         return reported.fix(reading, name, meaning)
     return _remedy_from_state(cluster, reading, member)
@@ -335,9 +317,14 @@ def _remedy_from_state(cluster: Cluster, reading: Reading, member: Member) -> st
     if waits_for_stream and answer is not None and answer.report.new_binaries:
         return f"run `{reading.command('restart', name)}`, because an update has replaced the binaries of its server"
     if cluster.settings.pause and member.state == State.STOPPED:
-        return f"in maintenance mode no agent starts a server by itself. {_how_to_start_in_maintenance(reading)}"
+        start = f"in maintenance mode no agent starts a server by itself. {leaderless.how_to_start_in_maintenance(reading)}"
+        may_have_diverged = member.role == Role.DEMOTED and cluster.leader_name not in (None, name)
+        return f"{start}. If {name} has commits that the leader lacks, it then loses them" if may_have_diverged else start
+    own_advice = None if _is_in_service(member) else waits.advice(reading, name)
     if _cause(cluster, reading, name):
-        return failures.KEEPS_TRYING.format(member=name)
+        return waits.sentences(failures.KEEPS_TRYING.format(member=name), own_advice)
+    if own_advice is not None:
+        return own_advice
     search_logs = (
         f"look for the cause in the server's log and in {agent_advice.describe_log(cluster, name, reading.answers)}"
     )
@@ -349,14 +336,6 @@ def _remedy_from_state(cluster: Cluster, reading: Reading, member: Member) -> st
     # The standby streams, so its problem is its lag.
     show_lags = reading.command("query", "-r", "leader", "-c", _LAG_QUERY)
     return f"check its network if write_lag is high, and its disk if flush_lag is high. To see both, run `{show_lags}`"
-
-
-def _is_running_primary(cluster: Cluster, answer: PeerStatus) -> bool:
-    return (
-        answer.role == Role.PRIMARY
-        and answer.state == State.RUNNING
-        and not cluster.upgrade.is_upgrade_subscriber(answer.name)
-    )
 
 
 def _is_upstream(status: PeerStatus) -> bool:

@@ -43,7 +43,9 @@ def fix(login: Refusal, member: str, reading: Reading, password_advice: str = ""
     correct_file = (
         f"correct the password in the configuration file of {member}, and run `{reading.command('reload', member)}`"
     )
-    return f"{correct_file}. Or {password_advice or how_to_set_password(login.role)}"
+    advice = f"{correct_file}. Or {password_advice or how_to_set_password(login.role)}"
+    # A server that asks for a password does not reveal that a role is missing.
+    return f"{advice}. If the role is missing, first run `{_create_role_sql(login)}` there" if login.replication else advice
 
 
 def how_to_set_password(role: str) -> str:
@@ -83,8 +85,18 @@ def _wait_for_server(login: Refusal, reading: Reading) -> str:
 
 
 def _create_role(login: Refusal, reading: Reading) -> str:
-    create = f"CREATE ROLE {pg_syntax.quoted(login.role)} LOGIN"
-    return f"correct the role's name in the agent's configuration file, or run `{create}` on the leader"
+    return (
+        f"correct the role's name in the agent's configuration file. Or run `{_create_role_sql(login)}` on the leader, "
+        f"and {how_to_set_password(login.role)}"
+    )
+
+
+def _create_role_sql(login: Refusal) -> str:
+    return f"CREATE ROLE {_role_with_attributes(login)}"
+
+
+def _role_with_attributes(login: Refusal) -> str:
+    return f"{pg_syntax.quoted(login.role)} LOGIN{' REPLICATION' if login.replication else ''}"
 
 
 def _free_wal_senders(login: Refusal, reading: Reading) -> str:
@@ -95,7 +107,7 @@ def _free_wal_senders(login: Refusal, reading: Reading) -> str:
 
 
 def _grant_attributes(login: Refusal, reading: Reading) -> str:
-    sql = f"ALTER ROLE {pg_syntax.quoted(login.role)} LOGIN{' REPLICATION' if login.replication else ''}"
+    sql = f"ALTER ROLE {_role_with_attributes(login)}"
     return reading.command("query", "-r", "leader", "-c", sql)
 
 

@@ -27,6 +27,11 @@ SEARCH_LOGS = "look for the cause in the server's log and in {log}"
 FAILED_START = Meaning("The new settings are not in effect there.", "correct them with `{edit_config}`")
 # This is for a problem without a known kind. Since it could be anything, it may be lost writes too.
 UNKNOWN = Meaning("Its agent cannot put this right by itself.", SEARCH_LOGS, may_be_lost_writes=True)
+NEEDS_DECISION = Meaning(
+    "It stays out of service until you decide, because commits may be lost either way.",
+    "save what only its data has, and then do as the message says. `{explain}` has the evidence",
+    may_be_lost_writes=True,
+)
 _MEANINGS: Mapping[str, Meaning] = {
     ProblemKind.NOT_SERVING: Meaning(
         "Its clients hang, or cannot connect.", f"check its disks and its load, and {SEARCH_LOGS}"
@@ -39,11 +44,7 @@ _MEANINGS: Mapping[str, Meaning] = {
     ProblemKind.RESTORED: Meaning(
         "It has none of the later commits.", "copy the rows that you need from it, and then run `{reinit}`"
     ),
-    ProblemKind.NEEDS_DECISION: Meaning(
-        "It stays out of service until you decide, because commits may be lost either way.",
-        "save what only its data has, and then do as the message says. `{explain}` has the evidence",
-        may_be_lost_writes=True,
-    ),
+    ProblemKind.NEEDS_DECISION: NEEDS_DECISION,
     ProblemKind.ABANDONED_DATA: Meaning(
         "The cluster may lack commits that only this directory has.",
         "recover the rows that you need from a copy of that directory, and then delete it",

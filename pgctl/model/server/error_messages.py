@@ -1,5 +1,6 @@
 """What PostgreSQL or one of its programs said when it failed, as an agent publishes it and as people read it. Pure."""
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 from enum import StrEnum
@@ -13,6 +14,16 @@ _ONE_ATTEMPT = 8.0
 """Seconds. The messages of one attempt are read within two polls."""
 _LATEST_TIME = 2.0**35
 """A later time, as from a faulty report, might not fit into a `datetime`."""
+FIX_NAMED_CAUSE = "Fix what the server's message names."
+"""This is the hint for a start that has failed with a message which pgctl does not know."""
+_DAMAGE = (
+    r"invalid page in block|references to invalid pages|could not locate (a valid|required) checkpoint record"
+    r"|incorrect checksum|contains invalid data|has wrong magic number|checksum mismatch|is corrupt|corrupted "
+    r"|could not access status of transaction|read (only )?\d+ of \d+|is not a valid data directory"
+    r'|could not open (file|directory) "(base|global|pg_(?!tblspc|wal)[a-z]+\b(?!\.))[^"]*": No such file'
+)
+"""PostgreSQL says this of its own files. A missing tablespace or pg_wal is left out, because it may only be unmounted."""
+_OF_UPSTREAM = r"primary server|WAL stream"
 
 
 class Subject(StrEnum):
@@ -55,6 +66,11 @@ class ErrorMessage(NamedTuple):
     """The name of the job, task or script that has failed."""
     covered_by: tuple[str, ...] = ()
     """The checks whose findings would explain that failure."""
+
+
+def shows_damage(message: str) -> bool:
+    """Returns whether a server says that its own files are damaged, and does not merely quote its upstream."""
+    return re.search(_DAMAGE, message) is not None and re.search(_OF_UPSTREAM, message) is None
 
 
 def of_last_attempt(errors: Sequence[ErrorMessage]) -> list[ErrorMessage]:

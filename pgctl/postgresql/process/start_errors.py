@@ -7,6 +7,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from pgctl.model.server import error_messages
 from pgctl.postgresql.messages import complaints
 from pgctl.postgresql.messages.entries import Entry, Parser
 from pgctl.primitives import quoting
@@ -136,7 +137,7 @@ def explain(
         if re.search(known_failure.pattern, text):
             message = known_failure.message.format(port=port, data_dir=data_dir)
             return known_failure.kind(f"{failure}: {message}", detail=detail, hint=known_failure.hint)
-    hint = "Fix what the server's message names."
+    hint = error_messages.FIX_NAMED_CAUSE
     if not detail:
         hint = "The server wrote nothing at its start: read the system log of this host."
     return Unexplained(failure, detail=detail, hint=hint)

@@ -66,12 +66,16 @@ def test_only_the_announced_absence_is_no_finding(reading, found):
 
 @pytest.mark.parametrize(
     ("mode", "nofailover", "commands"),
-    [(SyncMode.OFF, False, ["undrain"]), (SyncMode.ON, False, ["undrain", "failover"]), (SyncMode.OFF, True, [])],
+    [
+        (SyncMode.OFF, False, ["undrain"]),
+        (SyncMode.ON, False, ["undrain", "failover"]),
+        (SyncMode.OFF, True, ["undrain", "reload"]),
+    ],
 )
 def test_status_says_how_a_drained_member_takes_over(mode, nofailover, commands):
     cluster = site.cluster("b", leader=None, settings=Settings(synchronous_mode=mode), sync=SyncState("a"))
     remedy = judge.judge(with_drain(cluster, "b", DRAIN._replace(nofailover=nofailover))).problems[0].remedy
-    assert [each for each in ("undrain", "failover") if f"pgctl {each} prod" in remedy] == commands
+    assert [each for each in ("undrain", "reload", "failover") if f"pgctl {each} prod" in remedy] == commands
 
 
 @pytest.mark.parametrize("text", ["", "[]", '{"c": 1}', '{"c": {"at": 1e300, "until": "soon", "by": []}}'])
