@@ -11,7 +11,7 @@ from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha import irreversible
 from pgctl.ha.failover import awaited, candidates, failsafe, failsafe_handover, serving
 from pgctl.ha.reporting import exhaustion, member_key
-from pgctl.ha.slots import wanted_slots
+from pgctl.ha.slots import slot_changes, wanted_slots
 from pgctl.ha.sync import first_checkpoint
 from pgctl.ha.types.view import View
 from pgctl.model.documents import report_document
@@ -140,6 +140,7 @@ def status(
         disk=_disk_space(view),
         kept_data=tuple(irreversible.copies_left_to_operator(view)),
         unmanaged_slots=wanted_slots.unmanaged_names(view),
+        undeclared_slots=slot_changes.undeclared(view),
         wraparound=server.wraparound,
         probe=_probe_trouble(view),
         wal_end=awaited.reported_wal_end(view),
@@ -151,6 +152,7 @@ def status(
         last_promotion=server.last_promotion if server.last_promotion.lines else None,
         unbound=failsafe.is_surely_unbound(view, snapshot.promise, now),
         failsafe_handover=_failsafe_handover(snapshot) if view.settings.failsafe_mode else None,
+        conn_url=view.host.conn_url if view.dcs_problem else None,
         replay_delayed=bool(server.apply_delay),
         checkpointer_busy=first_checkpoint.restartpoint_is_in_the_way(view),
         replay_hangs=own_status.replay_hangs,

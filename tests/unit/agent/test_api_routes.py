@@ -124,6 +124,7 @@ def test_status_of_a_primary() -> None:
             "rule": "follow.90",
             "can_rewind": False,
             "unmanaged_slots": [],
+            "undeclared_slots": [],
             "senders": [
                 {"name": "b", "state": "streaming", "flush_lsn": None, "client_addr": "10.0.0.2", "pid": None, "slot": None}
             ],
