@@ -3,6 +3,8 @@
 A *blocker* is a sentence that says why the host must stay up. Only what the host provides counts: a standby that is broken
 may be rebooted, however degraded the cluster is. A drained member counts as gone, because its host may go down at any
 moment.
+
+Every command that takes a host or a server away asks this module. It refuses, or announces the cost (`stop_costs`).
 """
 
 import math
@@ -10,26 +12,26 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from pgctl.model.failover import hazards, request_conflicts, sync_eligibility
-from pgctl.model.members.member import State
-from pgctl.model.overview import expectations
+from pgctl.model.members.member import State, slot_name
+from pgctl.model.overview import acting_leader, expectations
 from pgctl.model.overview.pictures import Source
 from pgctl.model.reports.dcs_servers import NOT_REPLICATED
-from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.error_messages import Subject
-from pgctl.model.stored import membership
+from pgctl.model.stored import membership, sync
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_list
 from pgctl.verdict import commits, failover_forecast, failures, judge, quorum
-from pgctl.verdict.failover_forecast import Failover
 from pgctl.verdict.judge import Level
 from pgctl.verdict.observation import Seen
 from pgctl.verdict.reading import Reading
 
-ETCD_MEMBERS_UNREAD = "the members of etcd could not be read, so its quorum is unknown"
+_ETCD_MEMBERS_UNREAD = "the members of etcd could not be read, so its quorum is unknown"
 
 
 def blockers(reading: Reading, name: str) -> tuple[str, ...]:
     """Returns a sentence for each reason why the host of that member, or of that etcd member, must stay up."""
+    if reading.cluster is not None:
+        reading = replace(reading, cluster=acting_leader.add(reading.cluster, reading.answers))
     verdict = judge.judge(reading)
     cluster = reading.cluster
     if reading.is_denied:
@@ -42,9 +44,7 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
     reasons: list[str] = []
     is_leader = name == cluster.leader_name
     if is_leader:
-        # The forecast leaves out the servers of the DCS, because their quorum is judged below.
-        failover = failover_forecast.failover(replace(reading, etcd_members=(), dcs=NOT_REPLICATED))
-        reasons += _leader_blockers(reading, cluster, failover)
+        reasons += leader_blockers(reading)
     else:
         reasons += _standby_blockers(reading, cluster, name)
     # Files with which the server or agent could not start again matter only if the member is in service, drained or not.
@@ -58,8 +58,48 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         )
     if reading.dcs.is_unanswered:
         reasons.append(f"the servers of the DCS could not be listed, so its quorum is unknown: {reading.dcs.unknown}")
+    if reading.own_etcd and not reading.etcd_members:
+        reasons.append(_ETCD_MEMBERS_UNREAD)
     reasons += _proxy_blockers(reading, cluster, name)
     return tuple(reasons)
+
+
+def departure_blockers(reading: Reading, name: str) -> Iterator[str]:
+    """Yields why that host cannot leave the cluster permanently: the cluster is short of another host already."""
+    cluster = reading.picture.cluster
+    if name == cluster.leader_name:
+        yield from _handover_blockers(reading, cluster, name)
+    elif blocker := last_standby_blocker(reading, name):
+        yield blocker
+    if reading.own_etcd and not reading.etcd_members:
+        yield _ETCD_MEMBERS_UNREAD
+    # Unlike a reboot, a departure makes etcd smaller. etcd refuses it unless a majority of the remaining members is up.
+    remaining = [member for member in reading.etcd_members if member.name != name]
+    down = [member.name for member in remaining if member.problem]
+    if down and 2 * len(down) >= len(remaining):
+        yield f"etcd would lose its quorum, because it is down on {show_list(down)}"
+
+
+def departure_warnings(reading: Reading, name: str) -> Iterator[str]:
+    """Yields what clients lose when that host leaves. A cluster that is dismantled host by host has to accept that."""
+    cluster = reading.picture.cluster
+    # After a switchover it is the candidate that no longer serves as a standby.
+    lost_standbys = reading.outcome.candidates[:1] if name == cluster.leader_name else (name,)
+    if why := why_commits_would_wait(reading, *lost_standbys):
+        yield f"commits will wait without this host, because {why}"
+    yield from _proxy_blockers(reading, cluster, name)
+
+
+def sign_of_life(reading: Reading, name: str) -> str | None:
+    """Returns what shows that a member which is said to be lost still runs, or None. `name` may be that of its slot."""
+    for answer in reading.answers:
+        if answer.name == name and (answer.answered or answer.refused):
+            return f"the agent of {name} answers at {reading.picture.members[name].member.api_url}"
+    for answer in reading.answers:
+        receivers = (sender.application_name for sender in answer.report.replication or ())
+        if any(sync.is_shown_as(name, receiver) or slot_name(receiver) == name for receiver in receivers):
+            return f"the server of {name} streams from {answer.name}"
+    return f"the server of {name} accepts connections" if name in reading.listening else None
 
 
 def unchecked_blockers(reading: Reading, name: str) -> tuple[str, ...]:
@@ -80,26 +120,24 @@ def _further_drain_blockers(reading: Reading, cluster: Cluster, name: str) -> It
         yield "a major upgrade is not finished"
     if conflict := request_conflicts.against_stop_of(cluster, name, reading.now):
         yield f"a {conflict}"
-    streaming = _streaming_standbys(reading, cluster)
     others_drained = sorted(cluster.drains.keys() - {name})
     is_new_drain = name not in cluster.drains
     if is_new_drain and cluster.leader_name in others_drained:
         yield f"the leader {cluster.leader_name} is being drained"
-    elif name == cluster.leader_name and (missing := _standbys_needed_for_handover(cluster, name, streaming)):
-        yield f"the new leader would have no standby: wait for {', '.join(missing)}"
+    elif name == cluster.leader_name and (reasons := _handover_blockers(reading, cluster, name)):
+        yield from reasons
     elif is_new_drain and _has_drained_candidate(cluster, others_drained) and _uses_last_candidate(reading, cluster, name):
         yield f"no standby would be left that can take over, while {', '.join(others_drained)} is drained"
 
 
-def _standbys_needed_for_handover(cluster: Cluster, leader: str, streaming: set[str]) -> list[str]:
-    """Returns the standbys that do not stream, if a drain of the leader has to wait for one of them.
+def _handover_blockers(reading: Reading, cluster: Cluster, leader: str) -> list[str]:
+    """Returns a blocker if the leader cannot go out of service until a further standby streams.
 
     One standby becomes the new leader, so a second one has to stream. A cluster that has no second one is exempt.
     """
-    others_streaming = streaming - {leader}
-    if len(others_streaming) >= 2:
-        return []
-    return sorted(set(_other_expected_standbys(cluster, leader)) - others_streaming)
+    streaming = _streaming_standbys(reading, cluster)
+    missing = sorted(set(_other_expected_standbys(cluster, leader)) - streaming)
+    return [f"the new leader would have no standby: wait for {', '.join(missing)}"] if missing and len(streaming) < 2 else []
 
 
 def _has_drained_candidate(cluster: Cluster, drained_members: list[str]) -> bool:
@@ -115,8 +153,9 @@ def _uses_last_candidate(reading: Reading, cluster: Cluster, name: str) -> bool:
 
 
 def _streaming_standbys(reading: Reading, cluster: Cluster) -> set[str]:
-    """Returns the standbys that have answered and stream, and are not drained."""
-    answering = (member for member in reading.picture.members.values() if member.source is Source.ANSWER)
+    """Returns the standbys that have answered and stream, and are not drained. If nobody was asked, keys count."""
+    source = Source.ANSWER if reading.answers else Source.DCS
+    answering = (member for member in reading.picture.members.values() if member.source is source)
     return {
         member.name for member in answering if member.streams and member.name not in (cluster.leader_name, *cluster.drains)
     }
@@ -131,15 +170,35 @@ def _may_stream(reading: Reading, cluster: Cluster, name: str) -> bool:
     return member is not None and (membership.is_streaming(member) or membership.omits_stream(member))
 
 
-def _commits_would_wait(reading: Reading, cluster: Cluster, *absent: str) -> bool:
+def _lacks_strict_standby(reading: Reading, cluster: Cluster, *absent: str) -> bool:
     """Returns whether synchronous_mode_strict would find no synchronous standby without these members."""
-    remaining = (reading.answer_by_name[name] for name in _streaming_standbys(reading, cluster) - set(absent))
+    remaining = (reading.statuses[name] for name in _streaming_standbys(reading, cluster) - set(absent))
     is_strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     return is_strict and not any(sync_eligibility.may_confirm(cluster, standby) for standby in remaining)
 
 
-def _leader_blockers(reading: Reading, cluster: Cluster, failover: Failover) -> Iterator[str]:
-    """Yields why the leader's host must stay up: the failover that would follow is impossible, delayed or harmful."""
+def why_commits_would_wait(reading: Reading, *standbys: str) -> str | None:
+    """Returns why commits would wait while the servers of these standbys are stopped, as a clause, or None."""
+    cluster = reading.cluster
+    if cluster is None or not any(_may_stream(reading, cluster, name) for name in standbys):
+        return None
+    if _lacks_strict_standby(reading, cluster, *standbys):
+        return "synchronous_mode_strict has no other standby"
+    leader = reading.leader_answer
+    if leader is not None and commits.would_wait_without(cluster, leader, *standbys):
+        return "synchronous_standby_names is set and synchronous_mode is off"
+    # With quorum commit, as many standbys as `/sync` has for its quorum may be absent.
+    is_needed = cluster.synchronous and sum(map(cluster.sync.is_standby, standbys)) > cluster.sync.quorum
+    if is_needed and acting_leader.without_dcs(cluster, reading.answers):
+        return f"{cluster.leader_name} cannot choose another synchronous standby without the DCS"
+    return None
+
+
+def leader_blockers(reading: Reading) -> Iterator[str]:
+    """Yields why the leader's server must not be lost: the failover that would follow is impossible, delayed or harmful."""
+    cluster = reading.known_cluster or reading.picture.cluster
+    # The forecast leaves out the servers of the DCS, because only the loss of a host affects their quorum.
+    failover = failover_forecast.failover(replace(reading, etcd_members=(), dcs=NOT_REPLICATED))
     leader = reading.statuses.get(reading.last_leader)
     if not failover.candidates:
         yield f"it is the leader, and failover is {failover.text}"
@@ -154,7 +213,7 @@ def _leader_blockers(reading: Reading, cluster: Cluster, failover: Failover) -> 
         yield f"{best} would take over, which {hazard}"
     if failure := failures.promotion_warning(reading, best):
         yield f"{best} would take over, which {failure}"
-    if _commits_would_wait(reading, cluster, best):
+    if _lacks_strict_standby(reading, cluster, best):
         yield f"{best} would take over without a synchronous standby, and with synchronous_mode_strict commits would wait"
 
 
@@ -162,28 +221,29 @@ def _standby_blockers(reading: Reading, cluster: Cluster, name: str) -> Iterator
     """Yields the first reason, if any, why the cluster cannot do without this standby now."""
     status = reading.statuses.get(name)
     leader = reading.statuses.get(cluster.leader_name or "")
+    is_in_service = _may_stream(reading, cluster, name)
     if leader is None or leader.state != State.RUNNING:
         if status is not None and status.state == State.RUNNING:
             yield "no leader runs, and this member may be needed to take over"
     elif leader.failsafe is True and reading.cannot_read_dcs(leader):
         yield f"{leader.name} continues in failsafe mode, and needs every member"
-    elif _may_stream(reading, cluster, name):
-        yield from _replication_blockers(reading, cluster, leader, name)
-
-
-def _replication_blockers(reading: Reading, cluster: Cluster, leader: PeerStatus, name: str) -> Iterator[str]:
-    """Yields the first reason, if any, why the running leader needs this standby to keep streaming."""
-    is_no_other_streaming = _streaming_standbys(reading, cluster) <= {name}
-    if _commits_would_wait(reading, cluster, name):
-        yield "no other standby can be synchronous, and with synchronous_mode_strict commits would wait"
-    elif commits.would_wait_without(cluster, leader, name):
-        yield "commits would wait for it, because synchronous_standby_names is set and synchronous_mode is off"
-    elif cluster.settings.pause and cluster.synchronous and cluster.sync.is_standby(name):
+    elif why := why_commits_would_wait(reading, name):
+        yield f"commits would wait for it, because {why}"
+    elif cluster.settings.pause and cluster.synchronous and cluster.sync.is_standby(name) and is_in_service:
         yield "it is a synchronous standby, and the cluster is in maintenance mode: commits could wait for it"
-    elif is_no_other_streaming and (missing := _other_expected_standbys(cluster, name)):
-        awaited = (f"the end of the drain of {other}" if other in cluster.drains else other for other in missing)
-        kind = "in service" if cluster.drains.keys() & missing else "that streams"
-        yield f"it is the last standby {kind}: wait for {', '.join(awaited)}"
+    elif blocker := last_standby_blocker(reading, name):
+        yield blocker
+
+
+def last_standby_blocker(reading: Reading, name: str) -> str | None:
+    """Returns a blocker if only this standby streams, in a cluster that is meant to have more."""
+    cluster = reading.known_cluster or reading.picture.cluster
+    missing = _other_expected_standbys(cluster, name)
+    if not missing or not _may_stream(reading, cluster, name) or _streaming_standbys(reading, cluster) - {name}:
+        return None
+    awaited = (f"the end of the drain of {other}" if other in cluster.drains else other for other in missing)
+    kind = "in service" if cluster.drains.keys() & missing else "that streams"
+    return f"it is the last standby {kind}: wait for {', '.join(awaited)}"
 
 
 def _other_expected_standbys(cluster: Cluster, name: str) -> list[str]:

@@ -110,6 +110,7 @@ def ask_members(
         answers=answers,
         etcd_members=poll.etcd_members,
         listening=listening_servers,
+        own_etcd=context.own_etcd is not None,
         dcs_poll_age=context.clock.now() - poll.at,
         dcs=poll.servers_for(cluster),
     )

@@ -6,7 +6,7 @@ failsafe mode and in maintenance mode. It is then the *acting leader*: it accept
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from pgctl.model.members.member import Member, Role
@@ -74,6 +74,15 @@ def require_dcs(cluster: Cluster, answers: Iterable[PeerStatus] = ()) -> None:
             f"nothing was changed, because the leader {name} cannot reach the DCS",
             hint="Restore that connection first. `pgctl status` says more.",
         )
+
+
+def require_answer(cluster: Cluster, answers: Sequence[PeerStatus]) -> None:
+    """Raises RequestRefused unless the leader's agent has answered and reaches the DCS. Its lock proves neither."""
+    answer = next((answer for answer in answers if answer.name == cluster.leader_name), None)
+    if answer is None or not answer.answered:
+        problem = f"nothing was changed, because the leader {cluster.leader_name} does not answer"
+        raise RequestRefused(problem, detail=answer.problem if answer else "", hint="`pgctl status` says more.")
+    require_dcs(cluster, answers)
 
 
 def yet_to_apply_pause(cluster: Cluster, *, paused: bool) -> tuple[str, ...]:

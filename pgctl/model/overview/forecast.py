@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from pgctl.model.event_history import leader_change
 from pgctl.model.event_history.events import EventHistory, EventKind
-from pgctl.model.failover import election, holdups, promotion_losses, sync_candidate, sync_eligibility
+from pgctl.model.failover import election, holdups, promotion_losses, sync_candidate
 from pgctl.model.failover.election import Assume, Election
 from pgctl.model.failover.promotion_losses import Kind, Wal
 from pgctl.model.members.member import Member
@@ -403,10 +403,6 @@ def of_reinit(
     steps.append(
         f"Until then {', '.join(eligible) or 'no member'} could take over from {cluster.leader_name or 'a leader'}."
     )
-    is_strict = cluster.settings.synchronous_mode_strict and cluster.settings.synchronous
-    lacks_sync_standby = is_strict and not any(sync_eligibility.may_confirm(cluster, member) for member in other_standbys)
-    until_cloned = "Writes will pause until a clone streams, because no other standby can be synchronous."
-    writes = WritesWait(until_cloned if lacks_sync_standby else NO_WAIT)
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     if cluster.leader is None:
         problems = (*problems, "there is no leader, and there is nothing to clone")
@@ -421,7 +417,7 @@ def of_reinit(
     return Announcement(
         "reinitialization",
         tuple(steps),
-        writes,
+        WritesWait(NO_WAIT),
         loss,
         problems,
         premises=leader_premise(cluster),

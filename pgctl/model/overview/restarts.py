@@ -199,6 +199,16 @@ def with_answers(cluster: Cluster, answers: Mapping[str, PeerStatus]) -> Cluster
     return cluster._replace(members=tuple(map(as_answered, cluster.members)))
 
 
+def why_agent_refuses(cluster: Cluster, answer: PeerStatus) -> str | None:
+    """Returns why pgctl's agent would refuse a restart, by the situation of its last rule, or None."""
+    situation, _, _ = (answer.report.rule or "").partition(".")
+    if situation == "race" and not (cluster.leader and cluster.leader.has_lock):
+        name = cluster.leader_name
+        return f"the leader {name} cannot reach the DCS" if name else "there is no leader, and it may have to take over"
+    is_down = situation in ("down", "lame", "empty") and answer.state not in (State.RUNNING, *IN_TRANSITION)
+    return "its server is down, and its agent starts it as soon as it can" if is_down else None
+
+
 def is_serving(answer: PeerStatus) -> bool:
     """Returns whether the member's server has just answered a query, and is not being restarted."""
     return answer.state == State.RUNNING and answer.reachable

@@ -28,6 +28,7 @@ CASES = {
     "the previous host is not back": (read(healthy(), lost="c"), "b"),
     "a strict pair": (read(site.cluster("a", "b", leader="a", settings=STRICT, sync=SyncState("a", ("b",)))), "ab"),
     "an etcd member is lost": (read(healthy(), etcd_members=(*VOTES[:2], EtcdStatus("c", "", "timed out"))), "ab"),
+    "etcd does not list its members": (read(healthy(), own_etcd=True), "abc"),
     "one proxy is left": (read(healthy(settings=PROXY), own={"a": {"proxy": {"unreached": ["a", "c"]}}}), "b"),
     "the standbys sort differently": (read(healthy(), own=SORTS), "a"),
     "the standbys have just booted": (read(healthy(), own={name: {"may_lead_in_s": 6.5} for name in "bc"}), "a"),
@@ -41,6 +42,29 @@ CASES = {
 def test_which_hosts_must_stay_up(case):
     reading, needed = CASES[case]
     assert "".join(name for name in reading.answer_by_name if reboot.blockers(reading, name)) == needed
+
+
+@pytest.mark.parametrize(
+    ("case", "refused", "warned"),
+    [
+        ("healthy", "", ""),
+        ("a pair", "", ""),
+        ("the previous host is not back", "ab", ""),
+        ("a strict pair", "", "ab"),
+        ("an etcd member is lost", "ab", ""),
+        ("etcd does not list its members", "abc", ""),
+        ("one proxy is left", "", "b"),
+    ],
+)
+def test_which_hosts_may_leave(case, refused, warned):
+    reading, _ = CASES[case]
+    assert "".join(name for name in reading.answer_by_name if any(reboot.departure_blockers(reading, name))) == refused
+    assert "".join(name for name in reading.answer_by_name if any(reboot.departure_warnings(reading, name))) == warned
+
+
+def test_one_of_two_members_of_etcd_may_leave_although_it_may_not_reboot():
+    reading = read(site.cluster("a", "b", leader="a"), etcd_members=VOTES[:2])
+    assert reboot.blockers(reading, "b") and not any(reboot.departure_blockers(reading, "b"))
 
 
 def test_the_command_asks_for_this_host_or_a_named_one(tmp_path):

@@ -65,7 +65,7 @@ def drain(
     ends when the host may go down. The member stays drained until `pgctl undrain`, also across a reboot.
     """
     members, doubts = _select_members(context, words, host)
-    drain_options = DrainOptions("", seconds, grace, has_own_etcd=bool(context.own_etcd))
+    drain_options = DrainOptions("", seconds, grace)
     propose = partial(_propose, context, members, drain_options)
     if dry_run:
         announcement, switching = propose()

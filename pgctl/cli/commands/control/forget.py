@@ -9,12 +9,12 @@ from collections.abc import Mapping, Sequence
 from pgctl.cli import options, own_hosts, target
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
+from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.procedures.procedure import TimeUp
 from pgctl.cli.procedures.runner import Runner
-from pgctl.model.documents import report_document
 from pgctl.model.members.member import slot_name
 from pgctl.model.overview import acting_leader, agent_advice
 from pgctl.model.overview.announcement import Announcement
@@ -23,9 +23,9 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, UsageError
 from pgctl.primitives.spelling import did_you_mean
-from pgctl.rest import operations, schema
-from pgctl.rest.client import CallResult
+from pgctl.rest import operations
 from pgctl.rest.operations import Forget
+from pgctl.verdict import reboot
 
 _ANSWER_TIMEOUT = 3.0
 _KEY_EXPIRY_MARGIN = 10.0
@@ -89,8 +89,9 @@ def _forget_members(
 
 
 def _refuse_running_members(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
-    """Raises RequestRefused if the agent or the server of one of these members still runs."""
-    signs_by_member = signs_of_life(cluster, names, _ask_all_for_status(context, cluster))
+    """Raises RequestRefused if the agent or the server of one of these members still runs, or if that is unknown."""
+    reading = survey.ask_members(context, cluster, poll_dcs=dcs_poll.skip)
+    signs_by_member = {name: sign for name in names if (sign := reboot.sign_of_life(reading, name))}
     if signs_by_member:
         units = agent_advice.describe_units(cluster, min(signs_by_member))
         raise RequestRefused(
@@ -98,6 +99,7 @@ def _refuse_running_members(context: CommandContext, cluster: Cluster, names: Se
             detail="; ".join(signs_by_member.values()),
             hint=f"Stop {units} on its host, and its server, to remove it permanently.",
         )
+    acting_leader.require_answer(cluster, reading.answers)
 
 
 def run(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> list[MemberResult]:
@@ -162,29 +164,6 @@ def check_names(cluster: Cluster, names: Sequence[str]) -> None:
         raise _no_leader_error(cluster)
     if cluster.settings.pause:
         raise RequestRefused("no slot is dropped in maintenance mode", hint="Use `pgctl resume` first.")
-
-
-def _ask_all_for_status(context: CommandContext, cluster: Cluster) -> Sequence[CallResult]:
-    """Asks all members for their status, including those to forget."""
-    members = [member for member in membership.with_silent(cluster) if member.api_url]
-    calls = [member_operations.get_call(member, schema.STATUS) for member in members]
-    return context.client.call_all(calls, budget=context.budget(_ANSWER_TIMEOUT))
-
-
-def signs_of_life(cluster: Cluster, names: Sequence[str], answers: Sequence[CallResult]) -> Mapping[str, str]:
-    """Returns name → why that member is not gone: its agent answers, or its server streams from another member."""
-    signs: dict[str, str] = {}
-    for answer in answers:
-        if answer.response is None:
-            continue
-        if answer.call.name in names:
-            signs[answer.call.name] = f"the agent of {answer.call.name} answers at {answer.call.api_url}"
-            continue
-        for sender in report_document.read(answer.document).replication or ():
-            name = sender.application_name
-            if name and name in names:
-                signs.setdefault(name, f"the server of {name} streams from {answer.call.name}")
-    return signs
 
 
 def _await_expiry_of_keys(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> Cluster:

@@ -14,6 +14,7 @@ import click
 from pgctl.cli import options, target
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
+from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.cli.procedures import consent, jobs, member_operations, outcome, permission
 from pgctl.cli.procedures.consent import Proposal
@@ -37,6 +38,8 @@ from pgctl.primitives.errors import PgctlError, RequestRefused, UsageError
 from pgctl.rest import operations, schema
 from pgctl.rest.client import ApiCall
 from pgctl.rest.operations import Reinitialize
+from pgctl.verdict import stop_costs
+from pgctl.verdict.reading import Reading
 
 _NO_PLAN = "its agent does not say that it can keep them"
 
@@ -149,8 +152,9 @@ def _propose(
     """Asks the members for their plans, and returns what happens to the data of each. Raises PgctlError."""
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, names)
-    acting_leader.require_dcs(cluster)
-    plans = _ask_for_plans(context, members, body)
+    reading = survey.ask_members(context, cluster, poll_dcs=dcs_poll.skip)
+    acting_leader.require_dcs(cluster, reading.answers)
+    plans = _ask_for_plans(context, reading, members, body)
     unready = {name: f"cannot be cloned: {reason}" for name, reason in plans.refusals.items()}
     if is_dry_run:
         permission.check(context, members, schema.REINITIALIZE)
@@ -162,22 +166,23 @@ def _propose(
         )
     expected = of_reinit(cluster, members, unready, plans.may_delete_first, plans.set_aside)
     risks = [_describe_possible_loss(cluster, member) for member in members] if body.accept_data_loss else []
-    risks += _check_leader_answers(context, cluster, plans, body)
+    risks += _check_leader_answers(context, reading, plans, body)
     announcement = expected._replace(
         question=f"Reinitialize {', '.join(member.name for member in members)}?",
         warnings=(*(_warnings_of_force(context, members, plans) if body.force and not is_dry_run else ()), *risks),
         costs=(*expected.costs, *(Cost(f"this: {risk}") for risk in risks)),
     )
+    cloned = [member.name for member in members if member.name not in unready]
+    announcement = stop_costs.of_replacing_data(announcement, reading, cloned, "until a clone streams")
     return Proposal(announcement, (cluster, Reinitialization(members, body, plans, is_followed=wait)))
 
 
-def _check_leader_answers(context: CommandContext, cluster: Cluster, plans: ClonePlans, body: Reinitialize) -> list[str]:
+def _check_leader_answers(context: CommandContext, reading: Reading, plans: ClonePlans, body: Reinitialize) -> list[str]:
     """Returns a warning if the leader does not answer. Raises RequestRefused if a member would delete its data regardless.
 
     pgctl's agent waits for evidence that another member has its commits. Patroni deletes the data at once.
     """
-    leader = [cluster.leader_member] if cluster.leader_member else []
-    name = silent_leader(cluster, {status.name: status for status in member_operations.ask_status(context, leader)})
+    name = silent_leader(reading.picture.cluster, reading.answer_by_name)
     if name is None:
         return []
     risk = f"The leader {name} does not answer. If its host is lost, a standby may have the only copy of the data."
@@ -244,10 +249,9 @@ def _await_streams(context: CommandContext, before: Cluster, results: Sequence[M
     return [with_stream_state(result) if result.member in cloned else result for result in results]
 
 
-def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Reinitialize) -> ClonePlans:
+def _ask_for_plans(context: CommandContext, reading: Reading, members: Sequence[Member], body: Reinitialize) -> ClonePlans:
     """Asks what the request would do with each member's data. Measuring may take long, so only live agents are asked."""
-    statuses = member_operations.ask_status(context, members)
-    alive = [member for member, status in zip(members, statuses, strict=True) if status.answered]
+    alive = [member for member in members if reading.answer_by_name[member.name].answered]
     plans = ClonePlans(
         refusals={}, data_go_first={}, without_plan={member.name: _NO_PLAN for member in members}, set_aside=set()
     )

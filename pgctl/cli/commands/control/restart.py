@@ -99,7 +99,7 @@ def _restart_cluster(
 
     def propose() -> Proposal[RollingRestart]:
         # A scheduled restart is planned from the DCS alone. For an immediate one the members are asked for their status.
-        detail = Detail.KEYS if restart_options.scheduled_at else Detail.STATUSES
+        detail = Detail.KEYS if restart_options.scheduled_at else Detail.VERDICT
         plan = runner.wait(partial(_plan_restart, chosen_names, restart_options, is_unattended), detail)
         if not plan.members:
             return Proposal(Announcement("restart"), plan)

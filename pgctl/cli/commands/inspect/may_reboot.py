@@ -44,9 +44,6 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     if reading.cluster is not None and reading.cluster.settings.pair is not None:
         other_site.roles().warn_of_waiting_restart(context, reading.cluster)
     reasons = reboot.blockers(reading, name)
-    # If etcd runs on the cluster's hosts and its members could not be read, its quorum may depend on this host.
-    if reading.cluster is not None and context.own_etcd and not reading.etcd_members:
-        reasons += (reboot.ETCD_MEMBERS_UNREAD,)
     unchecked = () if reasons else reboot.unchecked_blockers(reading, name)
     output = _render(scope, name, reasons, unchecked)
     if reading.store_error:

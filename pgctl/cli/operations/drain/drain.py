@@ -21,7 +21,7 @@ from pgctl.cli.operations.drain.drain_steps import Departure, DrainOptions, Drai
 from pgctl.cli.procedures import member_operations, procedure
 from pgctl.cli.procedures.procedure import Detail, Observation, Step
 from pgctl.cli.procedures.runner import Runner
-from pgctl.model.overview import acting_leader
+from pgctl.model.overview import acting_leader, strays
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.drains import Drain
 from pgctl.primitives.errors import PgctlError, RequestRefused
@@ -107,6 +107,7 @@ def preview(context: CommandContext, scope: str, options: DrainOptions, planned:
         f'"{receiver}" streams from {options.name} and is no member, so the drain does not move it'
         for receiver in conditions.non_member_receivers(options.name, reading)
     )
+    warnings += strays.stop_warnings(cluster, (seen.answer(options.name),))
     return Preview(cluster, needs_switchover=any(result.stage is Stage.MOVED for result in results), warnings=warnings)
 
 

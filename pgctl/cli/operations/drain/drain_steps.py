@@ -27,7 +27,6 @@ from pgctl.rest import operations
 from pgctl.rest.client import PendingCall
 from pgctl.rest.operations import BeginDrain, Clients, EndSessions, NamedMember
 from pgctl.verdict import reboot
-from pgctl.verdict.reading import Reading
 
 _LOAD_BALANCER_TIMEOUT = 480.0
 """Seconds. The agent waits for at most twelve checks of a load balancer, which are at most 35 s apart."""
@@ -39,22 +38,13 @@ _BECAME_LEADER = "it has become the leader meanwhile, and no switchover was anno
 
 
 class DrainOptions(NamedTuple):
-    """The member `name` is to be out of service for `seconds`. Its open transactions get `grace` seconds to end.
-
-    With `has_own_etcd`, the cluster's hosts run etcd too, so the member's host may be needed for the quorum.
-    """
+    """The member `name` is to be out of service for `seconds`. Its open transactions get `grace` seconds to end."""
 
     name: str
     seconds: float
     grace: float
-    has_own_etcd: bool
     may_switch_over: bool = True
     """Whether a switchover was announced. Without that, a member that has become the leader meanwhile is not drained."""
-
-    def blockers(self, reading: Reading) -> tuple[str, ...]:
-        """Returns the reasons why the cluster cannot spare the member's host."""
-        unread = (reboot.ETCD_MEMBERS_UNREAD,) if self.has_own_etcd and not reading.etcd_members else ()
-        return (*reboot.drain_blockers(reading, self.name), *unread)
 
 
 class Stage(Enum):
@@ -140,7 +130,7 @@ class Reserve(DrainStep):
     def precondition(self, seen: Observation) -> None:
         if seen.store_error is not None:
             raise seen.store_error
-        if reasons := self.options.blockers(seen.reading):
+        if reasons := reboot.drain_blockers(seen.reading, self.name):
             raise RequestRefused(
                 self._refusal_message(seen), detail="; ".join(reasons), hint=f"`{seen.reading.command('status')}` says more."
             )
@@ -348,6 +338,6 @@ class JudgeAgain(DrainStep):
     def end(self, seen: Observation, request: SentRequest) -> Reached:
         if seen.store_error is not None:
             raise seen.store_error
-        if reasons := self.options.blockers(seen.reading):
+        if reasons := reboot.drain_blockers(seen.reading, self.name):
             raise PgctlError(f"the host of {self.name} must stay up", detail="; ".join(reasons))
         return Reached(self.reaches)

@@ -26,7 +26,7 @@ from pgctl.cli.procedures.procedure import Observation, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State, state_phrase
-from pgctl.model.overview import agent_advice, pictures, restarts
+from pgctl.model.overview import agent_advice, pictures, restarts, strays
 from pgctl.model.overview.announcement import Announcement, Cost, WritesWait
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.cluster import Cluster
@@ -123,6 +123,7 @@ class FleetRestart:
         forecast = restart_forecast.predict(self._context, restart, seen, {})
         if restart_forecast.announced_as_skipped(restart, seen) >= {member.name for member in restart.members}:
             raise RequestRefused("; ".join(forecast.problems))
+        self._context.warn(*forecast.warnings)
         return forecast
 
     def propose(self) -> "Proposal[FleetRestart]":
@@ -180,6 +181,8 @@ class FleetRestart:
             restart = self._plan_restart(runner.wait(self._await_stable_cluster))
             if not restart.members:
                 return ClusterResult(scope, RequestOutcome.ALREADY)
+            stopped = (runner.seen.answer(name) for name in sorted({member.name for member in restart.members}))
+            context.warn(*strays.stop_warnings(restart.before, stopped))
             return self._restart_members(restart, runner)
         except TimeIsUp:
             raise

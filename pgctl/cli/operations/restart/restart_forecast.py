@@ -16,7 +16,6 @@ from pgctl.cli.output import times
 from pgctl.cli.procedures import permission, procedure
 from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome, ask_status
 from pgctl.cli.procedures.procedure import Observation, Step, Wait
-from pgctl.model.failover import sync_eligibility
 from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts
 from pgctl.model.overview.announcement import Announcement, Cost
@@ -26,6 +25,7 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_list
+from pgctl.verdict import reboot, stop_costs
 
 _RECONNECT_TIMEOUT = 10.0
 """Seconds for a standby to stream again after a restart. It reports that within another `loop_wait`."""
@@ -73,23 +73,16 @@ def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:
     return [host.name for host in hosts if host.problem and cluster.member(host.name) is None]
 
 
-def _warnings(restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> tuple[str, ...]:
-    """Returns the warnings about members that are down, and about a scheduled switchover that would be replaced."""
-    skipped = announced_as_skipped(restart, seen)
-    return (*_down_member_warnings(restart.before, restart.members, down, skipped), *_switchover_cautions(restart))
-
-
 def _switchover_cautions(restart: RollingRestart) -> tuple[str, ...]:
     cluster = restart.before
     switches_over = restart.options.switchover and cluster.leader_member in restart.members
     return cautions(cluster, FailoverRequest(cluster.leader_name)) if switches_over else ()
 
 
-def _down_member_warnings(
-    cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str], skipped: frozenset[str]
-) -> tuple[str, ...]:
-    """Returns the warning about restarting these members while those in `down` are down. It is empty if none is."""
-    restarted_names = {member.name for member in restarted} - down.keys()
+def _down_member_warnings(restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> tuple[str, ...]:
+    """Returns the warning about the restart while the members in `down` are down. It is empty if none is."""
+    cluster = restart.before
+    restarted_names = {member.name for member in restart.members} - down.keys()
     if not down or not restarted_names:
         return ()
     leader = cluster.leader_name
@@ -99,18 +92,10 @@ def _down_member_warnings(
         sentences.append(f"{standbys[0]} is the only standby left, so no failover is possible while it restarts.")
     if not standbys and leader in restarted_names:
         sentences.append(f"No standby can take over if the server on {leader} does not start again.")
-    elif leader in restarted_names - skipped:
+    elif leader in restarted_names - announced_as_skipped(restart, seen):
         sentences.append(f"The primary on {leader} is restarted all the same.")
+        sentences += (f"If it stays down: {reason}." for reason in reboot.leader_blockers(seen.reading))
     return (" ".join(sentences),)
-
-
-def _only_synchronous_candidate(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> str | None:
-    """Returns the standby whose restart makes commits wait, because strict synchronous mode has no other one."""
-    if not (cluster.settings.synchronous and cluster.settings.synchronous_mode_strict):
-        return None
-    standbys = [member for member in cluster.members if member.name not in down and member.name != cluster.leader_name]
-    eligible = [member.name for member in standbys if sync_eligibility.may_confirm(cluster, member)]
-    return eligible[0] if len(eligible) == 1 and eligible[0] in {member.name for member in restarted} else None
 
 
 # --- the steps --------------------------------------------------------------------------------------------------------
@@ -128,7 +113,9 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
     statuses = ask_status(context, restart.members) if options.scheduled_at else ()
     expected = _with_members_out_of_turn(expected, restart, statuses)
     all_warnings = (
-        *_warnings(restart, seen, down),
+        *_down_member_warnings(restart, seen, down),
+        *expected.warnings,
+        *_switchover_cautions(restart),
         *(f"this replaces the restart of {member.name} that is scheduled" for member in scheduled),
         *schedules.clock_warnings(context, statuses),
     )
@@ -233,34 +220,34 @@ def _why_skipped(restart: RollingRestart, seen: Observation, unready: Mapping[st
 def _build_forecast(
     restart: RollingRestart, seen: Observation, unready: Mapping[str, str], down: Mapping[str, str]
 ) -> Announcement:
-    """Returns what the procedure would do. Members in `unready` would refuse, and those in `down` confirm no commits."""
+    """Returns what the procedure would do. Members in `unready` would refuse."""
     cluster = restart.before
     options = restart.options
     skipped = _why_skipped(restart, seen, unready)
     expected = of_restart(  # the steps and the write downtime
-        cluster, restart.members, skipped, _describe_time(options), _describe_conditions(options), moves=options.switchover
+        cluster,
+        restart.members,
+        skipped,
+        _describe_time(options),
+        _describe_conditions(options),
+        moves=options.switchover,
+        answers=seen.reading.answers,
     )
     expected = expected._replace(
         steps=(*expected.steps, *second_restarts(restart)),
         premises={"the list of skipped members": ", ".join(sorted(skipped))},
     )
-    return _with_commits_warning(expected, restart, down)
+    for name in dict.fromkeys(
+        member.name for member in restart.members if member.name not in (*skipped, cluster.leader_name)
+    ):
+        # In a cluster that is whole this is no news, and cron would mail it every time.
+        expected = stop_costs.with_waiting_commits(
+            expected, seen.reading, (name,), f"while {name} restarts", warns=bool(down)
+        )
+    return expected
 
 
 def second_restarts(restart: RollingRestart) -> list[str]:
     """Returns a sentence for each standby that may have to restart again after the leader."""
     condition = "if a limit such as max_connections is lowered"
     return [f"{name} will be restarted once more {condition}." for name in restart.may_restart_twice]
-
-
-def _with_commits_warning(expected: Announcement, restart: RollingRestart, down: Mapping[str, str]) -> Announcement:
-    """Adds to the forecast that commits will wait, if the only possible synchronous standby restarts."""
-    cluster = restart.before
-    standby = _only_synchronous_candidate(cluster, restart.members, down)
-    if standby is None:
-        return expected
-    commits_warning = f"Commits will wait while {standby} restarts, because synchronous_mode_strict has no other standby."
-    text = f"{expected.writes.text} {commits_warning}" if cluster.leader_member in restart.members else commits_warning
-    return expected._replace(
-        writes=expected.writes._replace(text=text), costs=(*expected.costs, Cost(f"that commits wait for {standby}"))
-    )

@@ -232,6 +232,8 @@ class RestartServer(Step[Turn]):
             return None
         if member.state == State.CREATING_REPLICA:
             return Turn.skipped(name, "it is being cloned, and starts with the present settings afterwards")
+        if (why := restarts.why_agent_refuses(cluster, seen.answer(name))) is not None:
+            return Turn.skipped(name, why)
         if self.options.pending and self.options.insist and not member.pending_restart:
             return Turn.not_needed(name)
         return (

@@ -19,6 +19,7 @@ import click
 from pgctl.cli import options
 from pgctl.cli.commands.control import forget
 from pgctl.cli.context import CommandContext, NoSuchCluster
+from pgctl.cli.doctor.survey import ask_members
 from pgctl.cli.operations.switchover import switchover
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
@@ -26,7 +27,7 @@ from pgctl.config import distribution
 from pgctl.model.features.backups import READ_ONLY_MARK, Ordinal
 from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement, Cost
-from pgctl.model.overview.pictures import Source
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -49,12 +50,14 @@ from pgctl.setup.membership import leaving, survey
 from pgctl.setup.proxy import services, standing
 from pgctl.setup.system import facts, host, servers
 from pgctl.setup.system.facts import Server
-from pgctl.setup.system.steps import Call, Command, File, Step
+from pgctl.setup.system.steps import Call, Command, File, Step, edit_file
+from pgctl.verdict import reboot, stop_costs
 
 _LEAVE_ETCD_WITHIN = Seconds(30.0)
 _READY_WITHIN = 60.0
 _DIRECT_CONNECTION_NOTE = " Applications then need the address and port of the server itself."
 _LOCAL_HINT = "If the other hosts are gone, or have forgotten this one: pgctl leave --local."
+_FORGET_HINT = "`pgctl forget NAME` removes a member that is permanently lost."
 # The titles of the changes:
 _STOP = "the stop of this host's proxies and agent"
 _DATA = "the move of its data"
@@ -89,6 +92,7 @@ class _Departure(NamedTuple):
     data_message: str
     keys_message: str | None
     deletes_keys: bool
+    warnings: Sequence[str]
 
 
 @options.command("leave", formatted=False)
@@ -121,6 +125,7 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
     if dry_run:
         announcement, departure = propose()
         context.print_message(*announcement.lines)
+        context.warn(*announcement.warnings)
         steps = (*departure.proxy_steps, leaving.STOP_AGENT, *departure.data_steps, *departure.cleanup_steps)
         hosts.print_steps(context, steps)
         return ExitCode.DONE
@@ -157,8 +162,7 @@ def _plan_departure(context: CommandContext, config_text: str, suffix: str, *, l
         server_steps, data_message = _plan_hand_over(context, member, host_servers, handed_over_service)
     elif member and has_data:
         server_steps, data_message = _plan_set_aside(member, suffix)
-    if has_data and cluster and other_names:
-        _check_can_leave(context, cluster, name)
+    warnings = _check_can_leave(context, cluster, name, has_server=has_data and bool(other_names)) if cluster else ()
     key_steps, keys_message, deletes_keys = _plan_backup_keys(member, cluster, suffix, keeps_serving=keeps_serving)
     # pgctl has kept other systemd units from starting the server by drop-in files, which must go first.
     release_steps = leaving.release_units(servers.hold_files())
@@ -179,6 +183,7 @@ def _plan_departure(context: CommandContext, config_text: str, suffix: str, *, l
         data_message=data_message,
         keys_message=keys_message,
         deletes_keys=deletes_keys,
+        warnings=warnings,
     )
 
 
@@ -220,7 +225,7 @@ def _propose(context: CommandContext, config_text: str, suffix: str, *, local: b
         changes=tuple(title for title, applies in is_made.items() if applies),
         if_unfinished=f"{hosts.CONTINUE} To keep this host, let it `join` again afterwards.",
     )
-    return Proposal(announcement, departure)
+    return Proposal(stop_costs.with_warnings(announcement, departure.warnings), departure)
 
 
 def _depart(context: CommandContext, departure: _Departure) -> ExitCode:
@@ -288,22 +293,31 @@ def _is_standby_cluster(cluster: Cluster | None) -> bool:
     return cluster is not None and cluster.settings.standby_cluster is not None
 
 
-def _check_can_leave(context: CommandContext, cluster: Cluster, name: str) -> None:
-    """Raises RequestRefused unless the cluster can do without this member."""
+def _check_can_leave(context: CommandContext, cluster: Cluster, name: str, *, has_server: bool) -> tuple[str, ...]:
+    """Returns what clients lose without this host. Raises RequestRefused unless the cluster can do without it.
+
+    `has_server` says that the other members lose a server. Otherwise only etcd may need the host.
+    """
+    reading = ask_members(context, cluster)
+    if has_server:
+        _check_leader(context, cluster, reading.answers, name)
+    if reasons := tuple(reboot.departure_blockers(reading, name)):
+        raise RequestRefused(f"{name} cannot leave now", detail="; ".join(reasons), hint=_FORGET_HINT)
+    return tuple(reboot.departure_warnings(reading, name)) if has_server else ()
+
+
+def _check_leader(context: CommandContext, cluster: Cluster, answers: Sequence[PeerStatus], name: str) -> None:
+    """Raises RequestRefused unless there is a leader that can forget this member, or hand over if it is this member."""
     if cluster.settings.pause:
         raise RequestRefused("no host leaves in maintenance mode", hint="Use `pgctl resume` or `pgctl start` first.")
-    acting_leader.require_dcs(cluster)
     if cluster.leader_member is None:
         raise RequestRefused(f"{cluster.scope} has no leader", hint=f"`pgctl explain` says why. {_LOCAL_HINT}")
-    leader = member_operations.read_picture(context, cluster).members[cluster.leader_member.name]
-    # Nothing is known of the leader. A dead leader's lock lasts a while, and this member may have to take over.
-    if leader.source is Source.NONE:
-        raise RequestRefused(f"the leader {leader.name} does not answer", hint=f"`pgctl status` says more. {_LOCAL_HINT}")
+    acting_leader.require_answer(cluster, answers)
     if cluster.leader_name == name:
         try:
             switchover.rehearse(context, cluster, FailoverRequest(leader=name, candidate=None), "switchover")
         except RequestRefused as error:
-            error.hint = f"{error.hint} `pgctl forget NAME` removes a member that is permanently lost.".strip()
+            error.hint = f"{error.hint} {_FORGET_HINT}".strip()
             raise
 
 
@@ -499,7 +513,8 @@ def _leave_etcd(context: CommandContext, config_text: str, name: str) -> None:
     if own_member is None or not other_hosts:
         return
     # The configuration names only the other hosts from now on, so that an interrupted run can still reach etcd.
-    hosts.run_steps(context, [File(hosts.LAYOUT.configuration, configuration.with_store_hosts(config_text, other_hosts))])
+    edit = edit_file(hosts.LAYOUT.configuration, config_text, lambda text: configuration.with_store_hosts(text, other_hosts))
+    hosts.run_steps(context, [edit])
     with closing(EtcdMembers({**section, "hosts": list(other_hosts)}, context.clock, outlet)) as etcd:
         etcd.remove(own_member, _LEAVE_ETCD_WITHIN)
     etcd_members.await_quorum(
