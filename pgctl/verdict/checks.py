@@ -139,7 +139,6 @@ _NO_QUORUM = "Without a quorum the DCS stops, and no member can be promoted."
 _NO_SERVER = "Applications that connect this way get no server, now or after a failover."
 _NOT_SENT_AGAIN = "The publisher does not send them again, and nothing reports the gap."
 _NOT_DONE = "Its work may not have been done, and it may fail again when it is needed."
-_SLOT_DROPPED = "After a restart, a switchover or a broken connection its client fails, and may miss changes."
 _ERROR = Severity.ERROR
 _WARNING = Severity.WARNING
 _PROBLEM = Impact.PROBLEM
@@ -214,9 +213,8 @@ CHECKS = (
           observed.exhausted_limits, _RISK, needs="limits"),
     Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.",
           needing_dcs(cluster.slots_retaining_wal), _RISK),
-    Check("undeclared-slot", _WARNING, _SLOT_DROPPED,
-          needing_dcs(partial(strays.undeclared_slots, patroni=False)), _RISK, needs="undeclared_slots"),
-    Check("undeclared-slot", _WARNING, _SLOT_DROPPED, needing_dcs(partial(strays.undeclared_slots, patroni=True))),
+    Check("undeclared-slot", _WARNING, "After a restart or a broken connection its client fails, and may miss changes.",
+          needing_dcs(strays.undeclared_slots), _RISK, needs="undeclared_slots"),
     Check("unknown-receiver", _WARNING, "It gets the cluster's data, and no WAL is kept for it while it is disconnected.",
           needing_dcs(strays.unknown_receivers), needs="pgctl_version"),
     Check("archive", _WARNING, "Backups have a gap, and WAL piles up until the disk is full.",

@@ -46,11 +46,10 @@ def unknown_receivers(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             )
 
 
-def undeclared_slots(cluster: Cluster, reading: Reading, *, patroni: bool) -> Iterator[Finding]:
-    """Reports the slots that are going to be dropped, either by Patroni or by pgctl's agents."""
+def undeclared_slots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     when = "after maintenance mode, once it is unused" if cluster.settings.pause else "once its client disconnects"
     for answer in reading.answers:
-        for slot in strays.slots(cluster, answer) if answer.patroni == patroni else ():
+        for slot in strays.slots(cluster, answer):
             yield Finding(
                 f"{answer.name} will drop the replication slot {slot.name} {when}",
                 "it belongs to no member, and neither `slots` nor `ignore_slots` keeps it there",

@@ -21,7 +21,6 @@ from pgctl.model.values.merge import SLOT_SETTINGS
 
 BASE_BACKUP = "pg_basebackup"
 """The application_name of that program, unless its caller sets another."""
-_FAILOVER_SLOTS_FROM = 170000
 
 
 def _member_names(cluster: Cluster) -> set[str]:
@@ -103,26 +102,11 @@ def own_slot_names(cluster: Cluster) -> set[str]:
 
 
 def slots(cluster: Cluster, answer: PeerStatus) -> tuple[UndeclaredSlot, ...]:
-    """Returns the slots of outside clients that this member will drop. One that it is dropping just now is left out."""
-    if answer.report.undeclared_slots is None:
-        return _slots_of_patroni(cluster, answer)
-    return tuple(slot for slot in answer.report.undeclared_slots if slot.active or cluster.settings.pause)
+    """Returns the slots of outside clients that this member will drop. One that it is dropping just now is left out.
 
-
-def _slots_of_patroni(cluster: Cluster, answer: PeerStatus) -> tuple[UndeclaredSlot, ...]:
-    """Returns the undeclared slots of a leader that runs Patroni, which publishes only their names, in `/status`.
-
-    So nothing is known if an entry of `ignore_slots` has no name, or if the server may have failover slots, which are kept.
+    Patroni drops such slots too, but shows them neither in its answer nor in `/status`.
     """
-    settings = cluster.settings
-    is_published = answer.patroni and answer.name == cluster.leader_name and settings.uses_slots
-    may_have_failover_slots = (answer.report.server_version or _FAILOVER_SLOTS_FROM) >= _FAILOVER_SLOTS_FROM
-    ignored = [matcher.get("name") for matcher in settings.ignore_slots]
-    if not is_published or may_have_failover_slots or None in ignored:
-        return ()
-    explained = (*own_slot_names(cluster), *settings.slots, *ignored)
-    names = (name for name in sorted(cluster.status.slots) if name not in explained)
-    return tuple(UndeclaredSlot(name) for name in names if not name.startswith("pg_"))  # PostgreSQL makes those itself
+    return tuple(slot for slot in answer.report.undeclared_slots or () if slot.active or cluster.settings.pause)
 
 
 def command_to_keep(cluster: Cluster, answer: PeerStatus, slot: UndeclaredSlot) -> str:
@@ -131,7 +115,7 @@ def command_to_keep(cluster: Cluster, answer: PeerStatus, slot: UndeclaredSlot) 
     That is wrong for a standby's slot, because its unused copy on the leader would retain WAL for ever.
     """
     settings = cluster.settings
-    is_copyable = slot.type == "physical" or (slot.type == "logical" and settings.standby_cluster is None)
+    is_copyable = slot.type == "physical" or settings.standby_cluster is None
     if is_copyable and answer.name == cluster.leader_name and settings.uses_slots and slot.name not in settings.slots:
         section = next((key for key in SLOT_SETTINGS if (cluster.config or {}).get(key)), "slots")
         definition = {"type": slot.type, "database": slot.database, "plugin": slot.plugin}

@@ -41,7 +41,7 @@ class Sender(NamedTuple):
 
 
 class UndeclaredSlot(NamedTuple):
-    """An outside client's replication slot that no setting keeps. Its `type` is empty if only its name is known."""
+    """An outside client's replication slot that no setting keeps."""
 
     name: str = ""
     type: str = ""

@@ -1,12 +1,12 @@
 """What one list of a cluster has and no other list explains is a finding, and a sound cluster has none."""
 
 import shlex
-from dataclasses import replace
 
 import pytest
 import yaml
 
 from pgctl.model.overview import announcement, forecast
+from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health, split
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.settings import settings_document
 from pgctl.model.settings.pair_setting import Address, Pair
@@ -15,7 +15,7 @@ from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.drains import Drain
 from pgctl.model.stored.failover_request import FailoverRequest
-from pgctl.verdict import checks
+from pgctl.verdict import checks, quorum
 from pgctl.verdict.checks import Impact
 from tests.unit.agent import site
 from tests.unit.verdict.readings import EVENT_HISTORY, healthy, read
@@ -107,24 +107,6 @@ def test_an_undeclared_slot_is_named_with_the_command_that_keeps_it(member, slot
     assert (impact, {key: yaml.safe_load(value) for key, value in assignments}) == (Impact.RISK, changes)
 
 
-@pytest.mark.parametrize(
-    ("config", "version", "is_reported"),
-    [
-        ({}, 160004, True),
-        ({}, 170000, False),
-        ({"slots": {"barman": {"type": "physical"}}}, 160004, False),
-        ({"ignore_slots": [{"name": "barman"}]}, 160004, False),
-        ({"ignore_slots": [{"type": "logical"}]}, 160004, False),
-    ],
-)
-def test_a_slot_of_patroni_is_named_only_if_nothing_can_keep_it(config, version, is_reported):
-    reading = read(
-        configured(config, status=Status(site.END, dict.fromkeys(("a", "b", "barman", "pg_basebackup_7"), site.END)))
-    )
-    answers = (replace(each, patroni=True, report=each.report._replace(server_version=version)) for each in reading.answers)
-    assert [impact for impact, _ in strays_in(replace(reading, answers=tuple(answers)))] == [Impact.ADVICE] * is_reported
-
-
 def test_a_stop_of_its_server_announces_the_drop_and_asks_again_for_a_new_slot():
     cluster = healthy()
 
@@ -139,3 +121,12 @@ def test_a_stop_of_its_server_announces_the_drop_and_asks_again_for_a_new_slot()
         assert "slots.barman.type=physical" in warning and not before.warnings
         assert "No data will be lost" in before.loss and "No data will be lost" not in after.loss
         assert announcement.objections(before, after)
+
+
+def test_a_split_of_the_dcs_is_an_error_and_what_it_hides_is_not_checked():
+    servers = tuple(DcsServer(name, "", Health.UP) for name in "xyz")
+    dcs = DcsServers("Consul", servers, contradictions=(split("two", "seen", "join"),), removed_unknown="of the token")
+    reading = read(healthy(), dcs=dcs)
+    assert [(each.check, each.severity) for each in checks.run(checks.CHECKS, reading)] == [("store-mismatch", "error")]
+    assert "not checked whether a lost one was removed" in dict(quorum.line(reading))["Consul"]
+    assert any(sentence.endswith("because of the token") for sentence in checks.describe_skipped(checks.CHECKS, reading))
