@@ -13,6 +13,8 @@ exec sleep 999
 _SIGNAL_JOIN = """env --default-signal=INT {line} --yes >said 2>&1 &
 until systemctl -q is-active pgctl-etcd; do kill -0 $! || exit; sleep 0.5; done
 kill -{signal} $!; wait; cat said"""
+_KILL_AT = """mkfifo lines; {command} >lines 2>&1 &
+while read -r line; do case $line in "{words}"*) kill -KILL $! ;; esac; echo "$line"; done <lines"""
 
 
 @pytest.mark.also_ipv6
@@ -55,6 +57,31 @@ def test_hosts_join_are_replaced_and_leave(hosts):
         db2.assert_serves()
 
     leave_all(hosts)
+
+
+def test_what_is_unfinished_is_reported_until_its_command_is_repeated(hosts):
+    db1, db2, db3 = hosts.boot()
+    for host in (db1, db2):
+        host.run(f"pgctl setup --yes --address {host.address}")
+    db2.refuses(db2.join_command(db1.new_token()), "belongs to another cluster already")
+    db2.run("pgctl leave --yes")
+    db2.is_witness = True
+    db2.join(db1.new_token())
+
+    log.info("a join ends between etcd and the agent")
+    db3.run(_KILL_AT.format(command=f"{db1.new_token()} --yes", words="etcd:"))
+    db1.refuses("pgctl status", "db3 is listed in .*, and is no member")
+    assert "is unfinished on this host" in db3.attempt("pgctl doctor").stdout
+    db3.join(db1.new_token())
+    db1.eventually("pgctl status")
+
+    log.info("a rotation ends after its first member")
+    db1.run(_KILL_AT.format(command="pgctl rotate passwords --yes", words="db1 accepts"))
+    db3.eventually("pgctl status | grep 'the rotation of the passwords is unfinished'")
+    db3.run("pgctl rotate passwords --yes")
+    db1.eventually("pgctl status >said && ! grep unfinished said")
+    for host in hosts:
+        assert "unfinished" not in host.attempt("pgctl doctor").output
 
 
 def interrupt_joins(member, host):
