@@ -15,6 +15,7 @@ from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.procedure import TimeUp
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.features.backups import Ordinal
+from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -59,6 +60,7 @@ def _propose(context: CommandContext, name: str | None, ordinal: Ordinal) -> Pro
     if not repository.location_in_use(cluster.settings, ordinal):
         result = "takes no backups." if ordinal is Ordinal.FIRST else "has no second repository."
         return Proposal(Announcement("end of the backups"), _Plan(cluster, result))
+    acting_leader.require_dcs(cluster)
     locations = repository.configured_locations(cluster.settings.postgresql)
     if ordinal is Ordinal.FIRST:  # disabling the first repository disables the second too
         question = f"What {cluster.scope} writes from now on could not be restored. Stop its backups?"

@@ -38,7 +38,7 @@ from pgctl.cli.procedures.runner import Runner
 from pgctl.dcs.store import Applied
 from pgctl.model.features.backups import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.members.member import Member
-from pgctl.model.overview import forecast
+from pgctl.model.overview import acting_leader, forecast
 from pgctl.model.overview.announcement import Announcement, Cost, leader_premise
 from pgctl.model.settings import settings_document, settings_table
 from pgctl.model.stored import membership
@@ -281,6 +281,7 @@ class _Inquiry:
     def propose(self) -> Proposal[tuple[Cluster, dict[str, HostCheck]]]:
         """Returns the cluster and the members' checks. Raises RequestRefused for a cost to which nobody can consent."""
         cluster = self._context.read_cluster(self._name)
+        acting_leader.require_dcs(cluster)
         checks = self._setup.check(cluster)
         self._questions = []
         costs = []

@@ -22,6 +22,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.procedures import member_operations
 from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
 from pgctl.model.members.member import Member
+from pgctl.model.overview import acting_leader
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -276,6 +277,7 @@ def _check_rotation_allowed(cluster: Cluster, secret: Secret) -> None:
     """Raises RequestRefused if the cluster's state or role rules out a rotation of this secret."""
     if cluster.settings.pause:
         raise RequestRefused("no secret is changed in maintenance mode", hint="Use `pgctl resume` or `pgctl start` first.")
+    acting_leader.require_dcs(cluster)
     if cluster.leader_member is None:
         raise RequestRefused(f"{cluster.scope} has no leader", hint="`pgctl explain` says why.")
     if cluster.settings.pair is not None and not cluster.settings.pair.is_primary:

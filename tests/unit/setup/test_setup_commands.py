@@ -11,6 +11,7 @@ from unittest.mock import Mock
 import click
 import pytest
 
+from pgctl.cli.context import CommandContext
 from pgctl.config import privileges
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import OutcomeUnknown, RequestRefused, StoreUnreachable
@@ -20,12 +21,14 @@ from pgctl.setup.cli.commands import leave, rotate
 from pgctl.setup.etcd import etcd_members
 from pgctl.setup.etcd.etcd_members import EtcdMembers
 from pgctl.setup.files import configuration
+from pgctl.setup.membership import survey
 from pgctl.setup.proxy import standing
 from pgctl.setup.system import host, servers
 from pgctl.setup.system.steps import Call, Command, show
 from tests.unit.cli import troubles
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
 from tests.unit.cli.troubles import Script, run_command
+from tests.unit.setup.examples import HOST
 
 
 def lose_answer():
@@ -232,6 +235,20 @@ def test_a_standby_stays_if_the_primary_is_lost_after_the_last_reading(prod, mon
     monkeypatch.setattr(leave.proxies, "forget_hosts", lambda *_: primary_is_lost(prod))
     run = run_command(prod, "leave --yes")
     assert (run.code, prod.done) == (1, []) and "no other member is the leader" in run.stderr, run
+
+
+@pytest.mark.parametrize(
+    "words", ["rotate passwords --yes", "setup --network 192.0.2.0/24 --yes", "backup enable /new", "backup disable --force"]
+)
+def test_nothing_is_stored_for_a_leader_that_cannot_read_it(prod, monkeypatch, words):
+    def without_lock(_context, cluster):
+        return cluster._replace(leader=cluster.leader._replace(has_lock=False))
+
+    prod.put("config", {"postgresql": {"backup_repository": "/backups"}})
+    monkeypatch.setattr(CommandContext, "with_acting_leader", without_lock)
+    monkeypatch.setattr(survey, "read", lambda *_: HOST._replace(is_configured=True, is_member=True))
+    run = run_command(prod, words)
+    assert (run.code, run.requests) == (1, []) and "a cannot reach the DCS" in run.stderr, run
 
 
 def test_a_refusal_after_a_lost_answer_of_etcd_is_no_refusal(monkeypatch):

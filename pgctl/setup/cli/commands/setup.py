@@ -10,6 +10,7 @@ run, or changes the running cluster.
 
 import secrets
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -18,15 +19,16 @@ import click
 from pgctl import features
 from pgctl.cli import connection_strings, options
 from pgctl.cli.commands.inspect import dsn
-from pgctl.cli.context import CommandContext
+from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.procedures import consent
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.config import distribution
+from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ConfigError, ExitCode
+from pgctl.primitives.errors import ConfigError, ExitCode, StoreUnreachable
 from pgctl.setup.cli import applications, first_host, hosts, outcome, proxies
 from pgctl.setup.cli.origin import Origin
 from pgctl.setup.files import configuration, defaults, placement
@@ -57,6 +59,12 @@ class _Request(NamedTuple):
     """None leaves the setting as it is."""
     etcd_path: str
     ignored_checks: tuple[str, ...]
+
+    @property
+    def changes_settings(self) -> bool:
+        """Whether an option is stored in the DCS, from where the leader has to apply it."""
+        changes_proxies = self.proxy_options != proxies.ProxyOptions()
+        return changes_proxies or bool(self.database or self.networks) or self.fast_failover is not None
 
 
 class _Findings(NamedTuple):
@@ -205,6 +213,10 @@ def _examine_host(
     origin = request.origin
     this_host = survey.read(hosts.LAYOUT, context.clock, request.etcd_path)
     member, this_host, needs = _choose_member(this_host, request.member_options, earlier_config, origin, ask=ask)
+    if this_host.is_member and request.changes_settings:
+        hosts.use_file_of_agent(context)
+        with suppress(StoreUnreachable, NoSuchCluster):  # etcd and the agent may not run yet
+            acting_leader.require_dcs(context.read_cluster(event_history=False))
     proxy = proxies.needed(context, origins_answer.all_proxies, is_member=this_host.is_member)
     needs = needs._replace(proxy=proxy, proxy_advice=origin.proxy_advice, ignored=request.ignored_checks)
     this_host = survey.complete(this_host, needs)
