@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TextIO
 from pgctl.cli.changes.outbox import Outbox
 from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import CommandOutput, Format
-from pgctl.cli.output.prompt import Declined
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
 from pgctl.config.sections import CtlConfiguration, StoreSection
@@ -31,7 +30,7 @@ from pgctl.model.overview import acting_leader, pictures
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import Clock, SystemClock
-from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable, UsageError
+from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Instant, Seconds
 
@@ -371,18 +370,11 @@ class CommandContext:
         with self.writing():
             messages.write(sys.stdout, text)
 
-    def print_failure(self, error: PgctlError, code: ExitCode) -> None:
-        """Prints an error on stdout as a JSON or YAML document, if the output has one of these formats.
-
-        It prints nothing if a result was printed already, or under the name `patronictl`. Nor does it print an outage of
-        the DCS, because programs that poll recognize an outage by the empty output.
-        """
-        expects_document = not self.is_patronictl and self.output_format in (Format.JSON, Format.YAML)
-        if not expects_document or self._has_printed_result or code is ExitCode.DCS_UNREACHABLE:
-            return
-        value = {"result": _result_field(error, code), "error": error.message, "detail": error.detail, "hint": error.hint}
-        with suppress(OSError):  # stderr has the error, and a failed write must not replace its exit code
-            self.print_text(formats.format_output(CommandOutput(value=value), self.output_format))
+    def print_failure(self, document: Mapping[str, object]) -> None:
+        """Prints an error on stdout in JSON or YAML, unless a result was printed or the program's name is `patronictl`."""
+        if self.output_format in (Format.JSON, Format.YAML) and not (self.is_patronictl or self._has_printed_result):
+            with suppress(OSError):  # stderr has the error, and a failed write must not replace its exit code
+                self.print_text(formats.format_output(CommandOutput(value=document), self.output_format))
 
     def warn(self, *lines: str) -> None:
         with self.writing():
@@ -420,13 +412,6 @@ def local_user() -> str:
     except KeyError:
         user = str(privileges.invoking_uid())
     return f"{user}@{socket.gethostname()}"
-
-
-def _result_field(error: PgctlError, code: ExitCode) -> str:
-    """Returns the field `result` of an error's JSON or YAML document."""
-    if code is ExitCode.UNKNOWN:
-        return "outcome unknown"
-    return "refused" if isinstance(error, (RequestRefused, UsageError, Declined)) else "failed"
 
 
 def _end_watch_if_key_changed(awaited_key: str | None, changed_keys: frozenset[str]) -> None:

@@ -8,6 +8,7 @@ import click
 
 from pgctl.cli import signals
 from pgctl.cli.changes import ending
+from pgctl.cli.changes.ending import Ending
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
 from pgctl.cli.output.formats import CommandOutput
@@ -62,22 +63,20 @@ def _print_ending(result: Result, context: CommandContext) -> int:
         raise result
     if isinstance(result, int) and not isinstance(result, ExitCode):  # click's own, or that of a program that was run
         return result
-    outbox = context.outbox
-    decision = ending.decide(_code_or_error(result), outbox.entries, outbox.announcement, _last_reading(context))
+    decision = ending.decide(context.outbox, _as_error(result), _last_reading(context))
     if decision.error is not None:
-        _print_error(decision.error, decision.code, context)
+        _print_error(decision.error, decision, context)
     elif isinstance(result, CommandOutput):
-        context.print_output(result)
+        result = context.print_output(result)
     with context.writing():
-        for line in decision.lines:
+        for line in decision.lines(is_quiet=context.quiet):
             messages.write_lines(sys.stderr, line)
-    return decision.code
+    # A command that only looks, such as `status` or a dry run, gives its answer as an exit code.
+    return decision.code or (result if isinstance(result, ExitCode) else ExitCode.DONE)
 
 
-def _code_or_error(result: Result) -> ExitCode | PgctlError:
+def _as_error(result: Result) -> PgctlError | None:
     match result:
-        case CommandOutput():
-            return result.code
         case PgctlError():
             return result
         case click.Abort():
@@ -88,7 +87,7 @@ def _code_or_error(result: Result) -> ExitCode | PgctlError:
         case BaseException():
             hint = "Run it again as `pgctl --debug ...` and report what it prints."
             return PgctlError(f"this is a bug in pgctl ({type(result).__name__})", detail=str(result), hint=hint)
-    return ExitCode(result or 0)
+    return None
 
 
 def _last_reading(context: CommandContext) -> Cluster | None:
@@ -102,12 +101,13 @@ def _last_reading(context: CommandContext) -> Cluster | None:
         return None
 
 
-def _print_error(error: PgctlError, code: ExitCode, context: CommandContext) -> None:
+def _print_error(error: PgctlError, decision: Ending, context: CommandContext) -> None:
     with suppress(OSError):  # there is no other place to say it, and the exit code still does
         if isinstance(error, Interrupted):
             messages.end_line()
         messages.print_error(error.message, detail=error.detail, hint=privileges.hint(error))
-    context.print_failure(error, code)
+    if decision.results or decision.code is not ExitCode.DCS_UNREACHABLE:  # a poller knows an outage by the empty output
+        context.print_failure(decision.document(error))
 
 
 def _report_click_error(error: click.ClickException, context: CommandContext) -> ExitCode:
@@ -119,7 +119,7 @@ def _report_click_error(error: click.ClickException, context: CommandContext) ->
     hint = f"`{click_context.command_path} --help` shows how to use it." if isinstance(click_context, click.Context) else ""
     lowercase_phrase = message[:1].lower() + message[1:].rstrip(".")
     messages.print_error(lowercase_phrase, hint=hint)
-    context.print_failure(UsageError(message), ExitCode.USAGE)
+    context.print_failure(Ending(ExitCode.USAGE).document(UsageError(message)))
     return ExitCode.USAGE if isinstance(error, click.UsageError) else ExitCode.FAILED
 
 

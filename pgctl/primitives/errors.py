@@ -106,6 +106,10 @@ class OutcomeUnknown(PgctlError):
     exit_code = ExitCode.UNKNOWN
 
 
+class ChangeFailed(PgctlError):
+    """A change was accepted, and was then seen to end without the effect that was asked for."""
+
+
 class TimeIsUp(PgctlError):
     """The command's --timeout has expired, so it sends no further request and waits no longer."""
 

@@ -206,7 +206,7 @@ class MemberClient:
         if requester:
             self._headers["from"] = requester
         self._logins = _logins(section)
-        self.admit_change: Callable[[str], Passage] = lambda _member: Passage()
+        self.admit_change: Callable[[ApiCall], Passage] = lambda _call: Passage()
         """This is called before each call that may change something. It may raise an error, and then nothing is sent."""
 
     @classmethod
@@ -375,7 +375,7 @@ class MemberClient:
     def begin(self, call: ApiCall, *, budget: Seconds) -> PendingCall:
         """Sends a call without waiting for its answer, for callers who can watch its effect meanwhile."""
         deadline = Instant(self._clock.now() + budget)
-        passage = self.admit_change(call.name) if call.may_change_something else Passage()
+        passage = self.admit_change(call) if call.may_change_something else Passage()
         return PendingCall(call, lambda: self._call_intended_member(call, deadline, passage))
 
     def close(self) -> None:

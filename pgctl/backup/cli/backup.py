@@ -227,11 +227,10 @@ def _request_and_follow(
     context: CommandContext, name: str | None, ordinal: Ordinal, kind: str, *, wait: bool
 ) -> CommandOutput:
     cluster = context.read_cluster(name)
-    earlier_runs = runs.request(context, cluster, ordinal, kind, is_followed=wait)
-    if not wait:
+    run = runs.request(context, cluster, ordinal, kind, wait=wait)
+    if run is None:
         line = "It is requested. That is only the beginning: `pgctl backup list` shows the progress and the result."
         return formats.single_result(line, {"kind": kind, "result": "requested"})
-    run = runs.follow(context, cluster, ordinal, kind, earlier_runs)
     return formats.single_result(runs.describe(run), {**(_run_json(run) or {}), "result": "done"})
 
 

@@ -82,8 +82,12 @@ def bootstrap(
             copy = True
         config_dir = _write_pgbackrest_config(source, data_dir)
     method = origin.bootstrap_method(plan, config_dir, data_dir, copy=copy)
-    context.outbox.begin(Change(f"the restore into {data_dir}", advice=f"Empty {data_dir} before the next attempt."))
-    with context.outbox.sending("this host"), explained(f"cannot restore into {data_dir}", kind=PgctlError):
+    restore = Change(f"the restore into {data_dir}", advice=f"Empty {data_dir} before the next attempt.")
+    with (
+        context.outbox.requesting(restore),
+        context.outbox.sending("this host"),
+        explained(f"cannot restore into {data_dir}", kind=PgctlError),
+    ):
         _restore_files(method, data_dir, context.budget(_RESTORED_WITHIN))
         _keep_former_settings(config_dir, data_dir)
 

@@ -69,20 +69,21 @@ def recover(
     latest = context.read_cluster(recovery.cluster.scope)
     if latest.leader_name != recovery.cluster.leader_name:  # the loss is the same, but another host has to keep the data
         plan.check_handover(context, latest, member, recovery.to, recovery.backup_size)
+        consent.extend_to_leader(context, latest)
     follow.hand_over(context, latest, recovery)
     return _confirm_result(context, recovery, latest)
 
 
 def _confirm_result(context: CommandContext, recovery: Recovery, before: Cluster) -> CommandOutput:
     """Waits until the cluster serves, and returns the result. `before` is the cluster under its former leader."""
-    code = outcome.confirm(context, before)
+    outcome.confirm(context, before)
     target_text = times.to_exact_text(recovery.to)
     line = f"{before.scope} has been recovered to {target_text}, and {recovery.member.name} is the leader."
     advice = (
         f"The data from before the recovery are kept on {before.leader_name}, in <data_dir>.diverged-<date>. "
         "Delete that directory once you no longer need it."
     )
-    return _result(context, recovery, line, "recovered", advice)._replace(code=code)
+    return _result(context, recovery, line, "recovered", advice)
 
 
 def _result(context: CommandContext, recovery: Recovery, line: str, result: str, *advice: str) -> CommandOutput:

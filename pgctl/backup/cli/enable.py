@@ -23,7 +23,7 @@ from pgctl.backup.cli import questions, runs
 from pgctl.backup.kinds import RepositoryOptions
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.cli import options
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import OPEN, SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.operations.restart import rolling_restart
@@ -32,7 +32,6 @@ from pgctl.cli.operations.restart.rolling_restart import RollingRestart
 from pgctl.cli.output import prompt
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
-from pgctl.cli.procedures.member_operations import RequestOutcome
 from pgctl.cli.procedures.procedure import TimeUp
 from pgctl.cli.procedures.runner import Runner
 from pgctl.dcs.store import Applied
@@ -43,7 +42,7 @@ from pgctl.model.overview.announcement import Announcement, Cost, leader_premise
 from pgctl.model.settings import settings_document, settings_table
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused, UsageError
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused, UsageError
 from pgctl.primitives.units import parse_duration, show_duration
 from pgctl.rest.operation import Operation
 
@@ -82,7 +81,7 @@ def enable(
     restart: bool | None,
     no_wait: bool,
     **repository_options: Any,
-) -> ExitCode:
+) -> None:
     """Archive WAL and take encrypted backups, from now on.
 
     REPOSITORY is s3://BUCKET/PATH, azure://CONTAINER/PATH, gs://BUCKET/PATH, sftp://USER@HOST/PATH, or a directory that all
@@ -109,16 +108,15 @@ def enable(
             context.warn(
                 f"there are no backups until the servers restart, for archive_mode: {command}. The first one follows"
             )
-            return ExitCode.DONE
+            return
         _restart(context, latest, members)
     also_in_second = "" if ordinal is Ordinal.FIRST else f", also in {new_repository.location}"
     context.print_message(f"{latest.scope} archives its WAL, and takes backups by itself{also_in_second}.")
     if no_wait:
         context.print_message("The first backup is only requested: `pgctl backup list` shows its progress and its result.")
     else:
-        context.outbox.follow(Change("the first backup", is_followed=True, advice=runs.ADVICE))
-        context.print_message(runs.describe(runs.follow(context, latest, ordinal, INCREMENTAL, earlier_runs)))
-    return ExitCode.DONE
+        with context.outbox.carrying_out(Change("the first backup", Outcome.UNDER_WAY, runs.ADVICE), is_requested=True):
+            context.print_message(runs.describe(runs.follow(context, latest, ordinal, INCREMENTAL, earlier_runs)))
 
 
 def _with_backups(
@@ -222,8 +220,8 @@ class _RepositorySetup:
     def _propose(self, scope: str, leader: Member) -> dict[str, HostCheck]:
         """Stores the digest of the keys in the DCS as a proposal, and has the leader check the repository."""
         digest = self._repository.digest
-        self._context.outbox.begin(Change(f"the permission to check {self._repository.location}"))
-        update_state(self._context, scope, self.ordinal, lambda state: state._replace(proposed=digest))
+        with self._context.outbox.requesting(Change(f"the permission to check {self._repository.location}")):
+            update_state(self._context, scope, self.ordinal, lambda state: state._replace(proposed=digest))
         self._context.outbox.forget()  # it only lets the members try these keys
         self._context.print_status(f"checking {self._repository.location}")
         return self._send([leader], operations.CHECK_REPOSITORY)
@@ -233,7 +231,7 @@ class _RepositorySetup:
         checks = {}
         request = operations.Proposal(self._repository, self.ordinal)
         for result in member_operations.send(self._context, members, step, request):
-            if result.outcome is RequestOutcome.UNKNOWN:
+            if result.outcome is Outcome.UNKNOWN:
                 raise OutcomeUnknown(f"{result.member} has not confirmed its part of the setup", detail=result.text)
             if check := result.read(step):
                 checks[result.member] = check
@@ -397,8 +395,7 @@ def _restart(context: CommandContext, before: Cluster, members: Sequence[Member]
     plan = RollingRestart.of(seen, chosen, replace(_RESTART_OPTIONS, leader_only=names <= {seen.keys.leader_name}))
     rolling_restart.check_no_failure(plan.before, plan.members, plan.options)
     results = plan.run(context, runner)
-    code = member_operations.exit_code(results) or rolling_restart.await_service(context, plan.before, results)
-    if code is ExitCode.UNKNOWN:
-        raise OutcomeUnknown("it is not known whether all servers have restarted", hint=hint)
-    if code is not ExitCode.DONE:
+    if any(result.outcome not in SUCCESSFUL | OPEN for result in results):
         raise PgctlError("not all servers have restarted", hint=hint)
+    if not (member_operations.have_succeeded(results) and rolling_restart.await_service(context, plan.before, results)):
+        raise OutcomeUnknown("it is not known whether all servers have restarted", hint=hint)

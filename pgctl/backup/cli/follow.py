@@ -13,13 +13,13 @@ from typing import NamedTuple
 
 from pgctl.backup import operations, repository
 from pgctl.backup.operations import Target
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.switchover.switchover import Switchover
 from pgctl.cli.output import times
 from pgctl.cli.procedures import jobs, member_operations
 from pgctl.cli.procedures.jobs import JobState
-from pgctl.cli.procedures.member_operations import LONGEST, RequestOutcome
+from pgctl.cli.procedures.member_operations import LONGEST
 from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Step, TimeUp, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.event_history.events import Event, EventKind
@@ -31,9 +31,8 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
-from pgctl.model.stored.premises import Premises
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError
+from pgctl.primitives.errors import ChangeFailed, OutcomeUnknown, PgctlError
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall, PendingCall
 
@@ -99,36 +98,36 @@ def read_progress(
     has requested none, and only waits.
     """
     if not status.answered:
-        return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem or 'no reason known'})"
+        return Outcome.UNKNOWN, f"is unreachable ({status.problem or 'no reason known'})"
     if (job := member_operations.describe_job(explanation)) is not None:
-        return RequestOutcome.STARTED, job
+        return Outcome.STARTED, job
     last_event = last_recovery_event(explanation)
     # No job runs, so a member without the target has given the recovery up.
     if not has_recovery_target(status, to):
         failed = last_event.failed if last_event else ""
-        return RequestOutcome.FAILED, failed or "the recovery was cut short, and the member is made a standby again"
+        return Outcome.FAILED, failed or "the recovery was cut short, and the member is made a standby again"
     # The member has the target. A recorded failure counts only if it belongs to the request of this command.
     if last_event is not None and last_event.failed:
         is_new_event = previous_recovery_time is not None and last_event.at != previous_recovery_time
         if is_new_event:
-            return RequestOutcome.FAILED, last_event.failed
+            return Outcome.FAILED, last_event.failed
     if status.state == State.RESTORED:
-        return RequestOutcome.DONE, f"has the data of {times.to_exact_text(to)}"
+        return Outcome.DONE, f"has the data of {times.to_exact_text(to)}"
     # The member is between two jobs, or its server is still starting or replaying WAL.
     failure = explanation.last_failure
-    return (RequestOutcome.FAILED, failure) if failure else (RequestOutcome.STARTED, status.state)
+    return (Outcome.FAILED, failure) if failure else (Outcome.STARTED, status.state)
 
 
 def read_progress_of_leader(recovery: Recovery, status: PeerStatus, explanation: Explanation) -> JobState:
     """Returns the progress of a cluster's only member, which stays the leader meanwhile. Only an event shows the end."""
     if not explanation.answered:
-        return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem or 'no reason known'})"
+        return Outcome.UNKNOWN, f"is unreachable ({status.problem or 'no reason known'})"
     if (job := member_operations.describe_job(explanation)) is not None:
-        return RequestOutcome.STARTED, job
+        return Outcome.STARTED, job
     event = _own_event(recovery, explanation)
     if event is None:
-        return RequestOutcome.UNKNOWN, "has not reported the end of its recovery"
-    return (RequestOutcome.FAILED, event.failed) if event.failed else (RequestOutcome.DONE, "has recovered")
+        return Outcome.UNKNOWN, "has not reported the end of its recovery"
+    return (Outcome.FAILED, event.failed) if event.failed else (Outcome.DONE, "has recovered")
 
 
 def last_recovery_event(explanation: Explanation) -> Event | None:
@@ -165,14 +164,14 @@ class _RequestRecovery(Step[JobState]):
             job = member_operations.describe_job(explanation)
             if isinstance(wait, Wait):
                 return wait._replace(reason=f"{name}: {job}") if job else wait
-            return RequestOutcome.UNKNOWN, wait.reason
+            return Outcome.UNKNOWN, wait.reason
         (answer,) = request.answers
-        if answer.outcome is not RequestOutcome.UNKNOWN:
+        if answer.outcome is not Outcome.UNKNOWN:
             return answer.outcome, answer.text
         if has_recovery_target(seen.answer(name), self.recovery.to) or _own_event(self.recovery, explanation):
-            return RequestOutcome.STARTED, ""
+            return Outcome.STARTED, ""
         wait = seen.wait("arrival", f"{name} has not confirmed the request", _ARRIVES_WITHIN)
-        return wait.or_else((RequestOutcome.UNKNOWN, answer.text))
+        return wait.or_else((Outcome.UNKNOWN, answer.text))
 
 
 def restore(context: CommandContext, recovery: Recovery) -> str:
@@ -182,23 +181,20 @@ def restore(context: CommandContext, recovery: Recovery) -> str:
     """
     cluster = recovery.cluster
     member = recovery.member
-    change = Change(recovery.restore_title, is_followed=True, advice=recovery.advice, premises=Premises.of(cluster))
-    if recovery.is_resumed:
-        context.outbox.follow(change)
-    else:
-        context.outbox.begin(change)
-        _request(context, recovery)
     # Without a request of its own, the command has no result to tell from an older one.
     previous_time = None if recovery.is_resumed else recovery.previous_event_at
     judge: jobs.Judge = partial(read_progress, to=recovery.to, previous_recovery_time=previous_time)
     if recovery.is_on_leader:
         judge = partial(read_progress_of_leader, recovery)
-    result = jobs.follow(context, cluster, [member], judge)[member.name]
-    if result.outcome is RequestOutcome.UNKNOWN:
-        raise OutcomeUnknown(f"stopped waiting for {member.name}", detail=result.text)
-    context.outbox.settle(member_operations.settled_outcome(result))
-    if result.outcome is RequestOutcome.FAILED:
-        raise PgctlError(f"{member.name} is not recovered", detail=result.text, hint=_failure_hint(context, recovery))
+    change = Change(recovery.restore_title, Outcome.UNDER_WAY, recovery.advice)
+    with context.outbox.carrying_out(change, is_requested=recovery.is_resumed):
+        if not recovery.is_resumed:
+            _request(context, recovery)
+        result = jobs.follow(context, cluster, [member], judge)[member.name]
+        if result.outcome is Outcome.UNKNOWN:
+            raise OutcomeUnknown(f"stopped waiting for {member.name}", detail=result.text)
+        if result.outcome is Outcome.FAILED:
+            raise ChangeFailed(f"{member.name} is not recovered", detail=result.text, hint=_failure_hint(context, recovery))
     _print_repository(context, cluster, member)
     return result.text
 
@@ -207,9 +203,9 @@ def _request(context: CommandContext, recovery: Recovery) -> None:
     """Returns once the recovery has begun. Raises OutcomeUnknown, or PgctlError if nothing was changed."""
     name = recovery.member.name
     outcome, text = Runner(context, recovery.cluster).take(_RequestRecovery(recovery))
-    if outcome is RequestOutcome.UNKNOWN:
+    if outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown(f"{name} did not say whether it has begun", detail=text)
-    if outcome not in member_operations.SUCCESSFUL:
+    if outcome not in SUCCESSFUL:
         raise PgctlError(f"{name} did not begin, and is unchanged", detail=text)
 
 
@@ -250,12 +246,12 @@ def hand_over(context: CommandContext, cluster: Cluster, recovery: Recovery) -> 
     request = FailoverRequest(leader=None, candidate=name, restored_to=recovery.to.astimezone(UTC).isoformat())
     runner = Runner(context, cluster)
     result = runner.take(_HandOver(request, operations.HAND_OVER, recovery=recovery))
-    if result.code is ExitCode.UNKNOWN:
+    if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown(f"it is not known whether {name} becomes the leader", detail=result.detail)
     if result.result == "elsewhere":  # the usual advice could turn the cluster back a second time
         hint = "`pgctl history --summary` shows whether the cluster continues from the recovered data."
         raise PgctlError(f"{name} is not the leader", detail=result.detail, hint=hint)
-    if result.code is not ExitCode.DONE:
+    if result.outcome is not Outcome.DONE:
         raise PgctlError(f"{name} is not the leader: {result.result}", detail=result.detail)
     context.print_message(f"{name} is the leader, and accepts writes.")
     standbys = [member for member in cluster.members if member.name != name]

@@ -14,6 +14,7 @@ from pgctl.backup.operations import Target
 from pgctl.backup.rules import catalog, served
 from pgctl.backup.rules.catalog import Backup
 from pgctl.cli import target
+from pgctl.cli.changes.record import SUCCESSFUL
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
 from pgctl.cli.procedures import member_operations, permission
@@ -212,7 +213,7 @@ def check_handover(context: CommandContext, cluster: Cluster, member: Member, to
         raise PgctlError("there is no leader to hand over", hint="`pgctl explain` says why.")
     request = FailoverRequest(leader=None, candidate=member.name, restored_to=to.isoformat())
     result = member_operations.call(context, leader, operations.CHECK_HANDOVER, request)
-    if result.outcome not in member_operations.SUCCESSFUL:
+    if result.outcome not in SUCCESSFUL:
         raise PgctlError(f"{cluster.scope} cannot be recovered now", detail=f"{leader.name}: {result.text}")
     (status,) = member_operations.ask_status(context, [leader])
     space = (status.report.disk or {}).get("data")

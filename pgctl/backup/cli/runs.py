@@ -16,12 +16,11 @@ from pgctl.backup.operations import RunRequest
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import RequestOutcome
 from pgctl.cli.procedures.procedure import Detail, Observation, TimeUp, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.features.backups import RESTORE_TEST, Ordinal, Run
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
+from pgctl.primitives.errors import ChangeFailed, OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_bytes, show_duration
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -51,29 +50,34 @@ def not_enabled_error(cluster: Cluster) -> RequestRefused:
     return RequestRefused(f"{cluster.scope} takes no backups", hint=f"Run `pgctl backup enable REPOSITORY`{where}.")
 
 
-def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str, *, is_followed: bool) -> int:
+def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str, *, wait: bool) -> Run | None:
+    """Requests a run. With `wait`, returns it once it has ended. Raises PgctlError, OutcomeUnknown."""
+    with context.outbox.carrying_out(Change(f"the {_run_name(kind)}", Outcome.UNDER_WAY, ADVICE)):
+        earlier_runs = _send_request(context, cluster, ordinal, kind)
+        return follow(context, cluster, ordinal, kind, earlier_runs) if wait else None
+
+
+def _send_request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str) -> int:
     """Requests a run, and returns the number of runs before it. Raises PgctlError, OutcomeUnknown."""
     if not repository.location_in_use(cluster.settings):
         raise not_enabled_error(cluster)
     if not repository.location_in_use(cluster.settings, ordinal):
         hint = "Run `pgctl backup enable --second REPOSITORY`."
         raise RequestRefused(f"{cluster.scope} has no second repository", hint=hint)
-    context.outbox.begin(Change(f"the {_run_name(kind)}", is_followed, ADVICE))
     result = member_operations.send_to_any(context, cluster, operations.REQUEST_RUN, RunRequest(kind, ordinal))
     if result is None:
         raise PgctlError("no agent answered", hint="`pgctl list` shows the members.")
-    if result.outcome is RequestOutcome.UNKNOWN:  # only the answer tells this run from one that the schedule has begun
+    if result.outcome is Outcome.UNKNOWN:  # only the answer tells this run from one that the schedule has begun
         raise OutcomeUnknown(f"{result.member} has not confirmed the request", detail=result.text)
     if (answer := result.read(operations.REQUEST_RUN)) is None:
         raise RequestRefused(f"{result.member} refused", detail=result.text)
     if answer.which != ordinal:  # an older agent knows only the first repository
-        context.outbox.settle(Outcome.REFUSED)
-        raise PgctlError(f"{result.member} has requested it of the first repository", hint="Update its agent.")
+        raise ChangeFailed(f"{result.member} has requested it of the first repository", hint="Update its agent.")
     return answer.runs
 
 
 def follow(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str, earlier_runs: int) -> Run:
-    """Waits for the end of a run whose number is above `earlier_runs`, settles the present change, and returns the run.
+    """Waits for the end of a run whose number is above `earlier_runs`, and returns the run.
 
     Raises PgctlError if the run fails, and OutcomeUnknown if its end is not seen.
     """
@@ -83,7 +87,6 @@ def follow(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: st
     if isinstance(run, TimeUp):
         problems = "; ".join(problem.text for problem in latest.backup.of(ordinal).problems)
         raise OutcomeUnknown(f"stopped waiting for the {_run_name(kind)}", detail=problems or run.reason)
-    context.outbox.settle(Outcome.REFUSED if run.error else Outcome.DONE)
     return _require_success(latest, ordinal, kind, run)
 
 
@@ -108,7 +111,7 @@ def _require_success(cluster: Cluster, ordinal: Ordinal, kind: str, run: Run) ->
     """Returns a run that has ended, with the label and size of its backup. Raises PgctlError if the run has failed."""
     if run.error:
         hint = _failure_hint(cluster, ordinal, kind)
-        raise PgctlError(f"the {_run_name(kind)} failed on {run.member}", detail=run.error, hint=hint)
+        raise ChangeFailed(f"the {_run_name(kind)} failed on {run.member}", detail=run.error, hint=hint)
     backup = cluster.backup.of(ordinal).last_backup
     if run.label or backup is None:
         return run

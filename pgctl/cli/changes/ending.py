@@ -1,6 +1,6 @@
 """Decides a command's last words and its exit code, however it has ended. Pure.
 
-They follow from what the command has returned or raised, the record of its requests, its announcement, and a last reading:
+They follow from its record, the error that has stopped it, if any, and a last reading. No command chooses them:
 
 - 0 needs that no request is open, and that the announcement's promise was kept.
 - 1, 2 and 4 say that the command has not done all of its work. Whatever may still happen is named.
@@ -11,57 +11,101 @@ import shlex
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from pgctl.cli.changes import record
-from pgctl.cli.changes.record import OPEN, Entry, Outcome
+from pgctl.cli.changes.record import FAILURES, OPEN, SUCCESSFUL, Outcome, Record, Result
+from pgctl.cli.output.prompt import Declined
 from pgctl.model.overview.announcement import Announcement, unannounced_failover
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, Interrupted, OutcomeUnknown, PgctlError, StoreUnreachable, TimeIsUp
+from pgctl.primitives.errors import (
+    ExitCode,
+    Interrupted,
+    OutcomeUnknown,
+    PgctlError,
+    RequestRefused,
+    StoreUnreachable,
+    TimeIsUp,
+    UsageError,
+)
 
 _CUT_SHORT = (Interrupted, TimeIsUp, StoreUnreachable)
 """These errors say why the command has stopped, and nothing about its changes."""
+_LABELS = {
+    Outcome.DONE: "done",
+    Outcome.STARTED: "begun, and not waited for",
+    Outcome.SCHEDULED: "scheduled",
+    Outcome.REFUSED: "refused",
+    Outcome.FAILED: "failed",
+    Outcome.UNREACHABLE: "not delivered",
+    Outcome.UNFINISHED: "begun, and not finished",
+    Outcome.UNDER_WAY: "requested, and may still be under way",
+    Outcome.UNKNOWN: "requested, and may still happen",
+    Outcome.SKIPPED: "not begun",
+}
+_NOT_ENDED = frozenset({Outcome.UNFINISHED, *OPEN})
+_WITH_EFFECT = frozenset({Outcome.DONE, Outcome.STARTED, Outcome.SCHEDULED, *_NOT_ENDED})
 
 
 class Ending(NamedTuple):
-    """How a command ends."""
+    """How a command ends. The `error` takes the place of a result that the command has returned."""
 
     code: ExitCode
     error: PgctlError | None = None
-    """The error to print. It takes the place of a result that the command has returned."""
-    lines: Sequence[str] = ()
-    """What was done, what may still happen, what was left, and what to do next."""
+    results: Sequence[Result] = ()
+    left_behind: Sequence[str] = ()
+    advice: Sequence[str] = ()
+
+    def lines(self, *, is_quiet: bool = False) -> list[str]:
+        """Returns the last words. A command that has run to its end has named its failures, and unless quiet the rest."""
+        unsaid = _WITH_EFFECT if is_quiet else _NOT_ENDED
+        lines = []
+        for outcome, label in _LABELS.items():
+            phrases = [_phrase(result) for result in self.results if result.outcome is outcome]
+            if phrases and (self.error is not None or outcome in unsaid):
+                lines.append(f"{label}: {', '.join(phrases)}")
+        return [*lines, *(f"left: {state}" for state in self.left_behind), *(f"hint: {advice}" for advice in self.advice)]
+
+    def document(self, error: PgctlError) -> dict[str, object]:
+        """Returns the error and the last words, for JSON or YAML output."""
+        has_effect = any(result.outcome in _WITH_EFFECT for result in self.results)
+        is_refusal = isinstance(error, (RequestRefused, UsageError, Declined)) and not has_effect
+        failure = Outcome.REFUSED if is_refusal else Outcome.FAILED
+        changes = [{"change": title, "result": str(outcome), "detail": reason} for title, outcome, reason in self.results]
+        return {
+            "result": str(Outcome.UNKNOWN if self.code is ExitCode.UNKNOWN else failure),
+            "error": error.message,
+            "detail": error.detail,
+            "hint": " ".join((error.hint, *self.advice)).strip(),
+            **({"changes": changes, "left": list(self.left_behind)} if changes else {}),
+        }
 
 
-def decide(
-    result: ExitCode | PgctlError, entries: Sequence[Entry], announcement: Announcement | None, latest: Cluster | None
-) -> Ending:
-    """Returns the ending of a command that has returned or raised `result`. `latest` is None if it could not be read."""
-    announcement = announcement or Announcement("")
-    if result is ExitCode.DONE:
-        objection = _objection_to_success(entries, announcement, latest)
-        if objection is None:
+def _phrase(result: Result) -> str:
+    return f"{result.title} ({result.reason})" if result.reason and result.outcome not in OPEN else result.title
+
+
+def decide(record: Record, error: PgctlError | None, latest: Cluster | None) -> Ending:
+    """Returns the ending of a command. `latest` is None if the cluster could not be read."""
+    announcement = record.announcement or Announcement("")
+    results = record.results()
+    outcomes = {result.outcome for result in results}
+    if error is None and record.conclusions <= SUCCESSFUL:
+        error = OutcomeUnknown("the outcome is not known") if outcomes & OPEN else _broken_promise(announcement, latest)
+        if error is None:
             return Ending(ExitCode.DONE)
-        result = objection
-    error = result if isinstance(result, PgctlError) else None
-    own_code = result.exit_code if isinstance(result, PgctlError) else result
-    has_changed_something = bool(record.titles(entries, Outcome.DONE, Outcome.UNFINISHED, *OPEN))
-    if not has_changed_something:
-        return _ending_without_change(own_code, error, entries)
-    not_begun = _not_begun(entries, announcement)
+    code = _exit_code(error, outcomes, record.conclusions)
+    if not outcomes & _WITH_EFFECT:
+        if not isinstance(error, (Interrupted, TimeIsUp)):
+            return Ending(code, error)
+        if outcomes & FAILURES:  # a request that has failed may have left traces, such as a stopped server
+            return Ending(code, error, results)
+        return Ending(code, type(error)(f"{error.message}, and nothing was changed", detail=error.detail, hint=error.hint))
     left_behind = _left_behind(announcement.cluster, latest)
-    # An error's own hint knows the cause, and a command that has returned its results has taken all its steps.
+    # An error's own hint knows the cause, and a command without an error has taken all its steps.
     needs_advice = isinstance(error, _CUT_SHORT) or (not error.hint if error is not None else bool(left_behind))
-    lines = (
-        *_list_changes(entries, not_begun, has_printed_results=error is None),
-        *left_behind,
-        *_advice(entries, announcement.if_unfinished if needs_advice else "", error),
-    )
-    return Ending(_exit_code(own_code, error, entries, not_begun), error, lines)
+    advice = _advice(record, announcement.if_unfinished if needs_advice else "", error)
+    return Ending(code, error, results, left_behind, advice)
 
 
-def _objection_to_success(entries: Sequence[Entry], announcement: Announcement, latest: Cluster | None) -> PgctlError | None:
-    """Returns why a command may not end with 0, although it has seen no failure."""
-    if record.titles(entries, *OPEN):
-        return OutcomeUnknown("the outcome is not known")
+def _broken_promise(announcement: Announcement, latest: Cluster | None) -> PgctlError | None:
     failover = unannounced_failover(announcement, latest) if latest is not None else None
     if failover is None:
         return None
@@ -72,56 +116,32 @@ def _objection_to_success(entries: Sequence[Entry], announcement: Announcement, 
     )
 
 
-def _ending_without_change(code: ExitCode, error: PgctlError | None, entries: Sequence[Entry]) -> Ending:
-    """Returns the ending if no request has succeeded. One that has failed may have left traces, such as a stopped server."""
-    if not isinstance(error, (Interrupted, TimeIsUp)):
-        return Ending(code, error)
-    if failed := record.titles(entries, Outcome.REFUSED):
-        return Ending(code, error, (f"refused or failed: {', '.join(failed)}",))
-    return Ending(code, type(error)(f"{error.message}, and nothing was changed", detail=error.detail, hint=error.hint))
-
-
-def _exit_code(own_code: ExitCode, error: PgctlError | None, entries: Sequence[Entry], not_begun: Sequence[str]) -> ExitCode:
-    """Returns the exit code of a command that has changed something, or may have, and has not succeeded."""
-    if record.titles(entries, *OPEN):
-        # A command that returns its results has weighed them. A failure on one member then outweighs an unknown outcome.
-        has_failed_elsewhere = error is None and any(entry.has_failed_somewhere for entry in entries)
-        return own_code if has_failed_elsewhere else ExitCode.UNKNOWN
-    has_work_left = bool(not_begun or record.titles(entries, Outcome.UNFINISHED))
-    has_only_missed_the_result = isinstance(error, _CUT_SHORT) and not has_work_left
-    return ExitCode.UNKNOWN if has_only_missed_the_result else own_code
-
-
-def _not_begun(entries: Sequence[Entry], announcement: Announcement) -> list[str]:
-    begun = {entry.change.title for entry in entries if entry.recipients_by_outcome() or entry.seen_outcome is Outcome.DONE}
-    return [title for title in announcement.changes if title not in begun]
-
-
-def _list_changes(entries: Sequence[Entry], not_begun: Sequence[str], *, has_printed_results: bool) -> list[str]:
-    """Returns a line for each outcome, with its changes. A command's own results already say what has ended."""
-    open_changes = {
-        "begun, and not finished": record.titles(entries, Outcome.UNFINISHED),
-        "requested, and carried out all the same": record.titles(entries, Outcome.UNDER_WAY),
-        "requested, and may still happen": record.titles(entries, Outcome.UNKNOWN),
-    }
-    all_changes = {"done": record.titles(entries, Outcome.DONE), **open_changes, "not begun": list(not_begun)}
-    titles_by_label = open_changes if has_printed_results else all_changes
-    return [f"{label}: {', '.join(titles)}" for label, titles in titles_by_label.items() if titles]
+def _exit_code(error: PgctlError | None, outcomes: set[Outcome], conclusions: set[Outcome]) -> ExitCode:
+    """Returns the exit code of a command that has not succeeded. `outcomes` are those of its changes."""
+    if error is None:
+        # A failure on one member outweighs an unknown outcome. What was skipped after an open request does not.
+        has_failed = conclusions & FAILURES or (Outcome.SKIPPED in conclusions and not outcomes & OPEN)
+        return ExitCode.FAILED if has_failed else ExitCode.UNKNOWN
+    has_work_left = outcomes & {Outcome.SKIPPED, Outcome.UNFINISHED}
+    has_only_missed_the_result = isinstance(error, _CUT_SHORT) and outcomes & _WITH_EFFECT and not has_work_left
+    return ExitCode.UNKNOWN if outcomes & OPEN or has_only_missed_the_result else error.exit_code
 
 
 def _left_behind(before: Cluster | None, latest: Cluster | None) -> list[str]:
-    """Returns a line for each state that has begun during the command, and lasts until somebody ends it."""
+    """Returns a clause for each state that has begun during the command, and lasts until somebody ends it."""
     if before is None or latest is None:
         return []
     lines = []
     if latest.settings.pause and not before.settings.pause:
-        lines.append(f"left: {latest.scope} is in maintenance mode, and has no automatic failover")
+        lines.append(f"{latest.scope} is in maintenance mode, and has no automatic failover")
     for name in sorted(latest.drains.keys() - before.drains.keys()):
-        lines.append(f"left: {name} is marked as drained, until `{shlex.join(('pgctl', 'undrain', latest.scope, name))}`")
+        lines.append(f"{name} is marked as drained, until `{shlex.join(('pgctl', 'undrain', latest.scope, name))}`")
     return lines
 
 
-def _advice(entries: Sequence[Entry], if_unfinished: str, error: PgctlError | None) -> list[str]:
-    of_open_changes = [entry.change.advice for entry in entries if OPEN & entry.recipients_by_outcome().keys()]
+def _advice(record: Record, if_unfinished: str, error: PgctlError | None) -> list[str]:
+    of_open_changes = [
+        entry.change.advice for entry in record.entries if any(each.outcome in OPEN for each in entry.results())
+    ]
     printed = error.hint if error is not None else ""
-    return [f"hint: {advice}" for advice in dict.fromkeys((*of_open_changes, if_unfinished)) if advice not in ("", printed)]
+    return [advice for advice in dict.fromkeys((*of_open_changes, if_unfinished)) if advice not in ("", printed)]

@@ -12,81 +12,80 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from pgctl.cli.changes.record import Change, Entry, Outcome, Request
+from pgctl.cli.changes.record import SUCCESSFUL, Change, Entry, Outcome, Record, Request, Result, outcome_of
 from pgctl.dcs import keys
 from pgctl.dcs.store import Applied, WriteResult
-from pgctl.model.overview.announcement import Announcement
-from pgctl.primitives.errors import NoReply, OutcomeUnknown, PgctlError, TimeIsUp
+from pgctl.model.stored.premises import Premises
+from pgctl.primitives.errors import ChangeFailed, NoReply, OutcomeUnknown, PgctlError, TimeIsUp
 
 if TYPE_CHECKING:
-    from pgctl.rest.client import CallResult, Passage
+    from pgctl.rest.client import ApiCall, CallResult, Passage
 
 _DCS = "the DCS"
 
 
-class Outbox:
-    """The requests of one run of a command. `time_left` returns the seconds until --timeout expires, or infinity."""
+class Outbox(Record):
+    """The record of one run of a command, as it is written. `time_left` returns the seconds until --timeout expires."""
 
     def __init__(self, time_left: Callable[[], float]) -> None:
+        super().__init__()
         self._time_left = time_left
-        self.announcement: Announcement | None = None
-        """What the user has consented to."""
-        self.entries: list[Entry] = []
         self._current: Entry | None = None
-        self._enclosing: Entry | None = None
-        """The change of the innermost `carrying_out` block."""
+        self._checked: Premises | None = None
         self._is_closed = False
         self._lock = threading.Lock()
 
     # --- what the command says about its requests ---
 
-    def begin(self, change: Change) -> None:
-        """Says that the following requests are for this change, until the next one begins or this one is settled."""
-        self._current = Entry(change)
-        self.entries.append(self._current)
-
-    def follow(self, change: Change) -> None:
-        """Says that the command waits for a change that is under way without a request of its own, until it is settled."""
-        self.begin(change)
-        self.entries[-1].requests.append(Request("the cluster", Outcome.UNDER_WAY))
-
-    def advise(self, advice: str) -> None:
-        """Replaces the advice of the present change, as when it is too late to withdraw it."""
-        if self._current is not None:
-            self._current.change = self._current.change._replace(advice=advice)
-
-    def settle(self, outcome: Outcome) -> None:
-        """Records how the present change has ended, as the command has seen it."""
-        if self._current is not None:
-            self._current.seen_outcome = outcome
-            self._current = self._enclosing
-
     @contextmanager
-    def carrying_out(self, title: str) -> Iterator[None]:
-        """Encloses the steps of a change that the command carries out itself. It is done only if the block ends.
+    def requesting(self, change: Change, checked: Premises | None = None) -> Iterator[None]:
+        """Encloses the requests for a change. Their answers say what becomes of it, unless the block raises ChangeFailed.
 
-        Another change may begin within the block. Once that is settled, the requests are for this one again.
+        They carry the premises of the announcement. If that holds under any leader, they carry those that were `checked`
+        when this change was chosen.
         """
-        outer = self._enclosing
-        self.begin(Change(title, has_steps=True))
-        entry = self.entries[-1]
-        self._enclosing = entry
+        enclosing = (self._current, self._checked)
+        self._current = Entry(change)
+        self._checked = checked
+        self.entries.append(self._current)
         try:
             yield
-            entry.seen_outcome = Outcome.DONE
+        except ChangeFailed:
+            self.observe(Outcome.FAILED)
+            raise
         finally:
-            self._enclosing = outer
-            self._current = outer
+            self._current, self._checked = enclosing
+
+    @contextmanager
+    def carrying_out(self, change: Change | str, *, is_requested: bool = False) -> Iterator[None]:
+        """Encloses a change that is done if the block ends, whatever the answers were.
+
+        A mere title stands for a change that the command makes itself, step by step. One that `is_requested` already is
+        only followed.
+        """
+        with self.requesting(Change(change, Outcome.UNFINISHED) if isinstance(change, str) else change):
+            if is_requested:
+                self.entries[-1].requests.append(Request("the cluster", Outcome.UNDER_WAY))
+            yield
+            self.observe(Outcome.DONE)
+
+    def observe(self, outcome: Outcome, reason: str = "", recipient: str | None = None) -> None:
+        """Records how the enclosing change was seen to end, as a whole or on one recipient."""
+        assert self._current is not None
+        self._current.seen[recipient] = Result(self._current.change.title, outcome, "" if outcome in SUCCESSFUL else reason)
+
+    def advise(self, advice: str) -> None:
+        """Replaces the advice of the enclosing change, as when it is too late to withdraw it."""
+        assert self._current is not None
+        self._current.change = self._current.change._replace(advice=advice)
+
+    def conclude(self, *outcomes: Outcome) -> None:
+        """Records the outcomes that the command reports to the user."""
+        self.conclusions.update(outcomes)
 
     def forget(self) -> None:
         """Drops the record of the requests so far, which have turned out to be no change."""
         self.entries.clear()
-        self._current = None
-
-    @property
-    def has_sent(self) -> bool:
-        """Whether any request has left."""
-        return any(entry.recipients_by_outcome() for entry in self.entries)
 
     def close(self) -> None:
         """Stops the requests that other threads have not sent yet."""
@@ -113,7 +112,7 @@ class Outbox:
             request.outcome = Outcome.REFUSED
             raise
         if request.outcome in (Outcome.UNKNOWN, Outcome.DONE):
-            request.outcome = _accepted(change)
+            request.outcome = change.once_accepted
 
     def write_key(self, key: str, write: Callable[[], WriteResult]) -> WriteResult:
         """Makes a write to the DCS. Raises as `sending` and the write do."""
@@ -127,23 +126,20 @@ class Outbox:
                 request.outcome = Outcome.REFUSED
         return result
 
-    def admit_call(self, member: str) -> "Passage":
+    def admit_call(self, call: "ApiCall") -> "Passage":
         """Returns the passage of a call to an agent, for the thread that will send it. Raises TimeIsUp."""
         from pgctl.rest.client import Passage  # noqa: PLC0415 - so `list` starts faster
 
-        change, request = self._admit(member)
-        return Passage(change.premises, partial(self._send_call, change, request))
+        change, request = self._admit(call.name)
+        leader = self.announcement.leader_of(call.cluster.scope) if self.announcement else None
+        return Passage(self._checked if leader is None else Premises(leader), partial(self._send_call, change, request))
 
     def _send_call(self, change: Change, request: Request, call: Callable[[], "CallResult"]) -> "CallResult | None":
         if not self._let_leave(request):
             return None
         result = call()
-        if result.leaves_outcome_open:
-            request.outcome = Outcome.UNKNOWN
-        elif result.response is None:
-            request.outcome = Outcome.NOT_SENT
-        else:
-            request.outcome = _accepted(change) if result.response.status < 300 else Outcome.REFUSED
+        outcome = outcome_of(result)
+        request.outcome = change.once_accepted if outcome in SUCCESSFUL else outcome
         return result
 
     def _admit(self, recipient: str) -> tuple[Change, Request]:
@@ -165,12 +161,6 @@ class Outbox:
             if may_leave:
                 request.outcome = Outcome.UNKNOWN
             return may_leave
-
-
-def _accepted(change: Change) -> Outcome:
-    if change.has_steps:
-        return Outcome.UNFINISHED
-    return Outcome.UNDER_WAY if change.is_followed else Outcome.DONE
 
 
 def _too_late(change: Change) -> TimeIsUp:

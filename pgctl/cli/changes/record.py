@@ -1,48 +1,72 @@
-"""Defines the record of what a command has requested, and of what became of it. Pure.
+"""Defines the record of what a command has announced and requested, and of what became of it. Pure.
 
 A *change* is what a user would name, such as the restart of db2. It takes one request or several.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from enum import Enum, auto
-from typing import NamedTuple
+from enum import StrEnum
+from typing import TYPE_CHECKING, NamedTuple
 
-from pgctl.model.stored.premises import Premises
+from pgctl.model.overview.announcement import Announcement
+
+if TYPE_CHECKING:
+    from pgctl.rest.client import CallResult
 
 
-class Outcome(Enum):
-    """What is known of a request."""
+class Outcome(StrEnum):
+    """What is known of a request, or of a change. The values appear in the output."""
 
-    NOT_SENT = auto()
-    REFUSED = auto()
-    """It has ended without the effect that was asked for, and nothing more comes of it."""
-    DONE = auto()
-    UNFINISHED = auto()
-    """It is done, but its change has further steps, which nobody takes once the command has ended."""
-    UNDER_WAY = auto()
+    DONE = "done"
+    ALREADY = "already so"
+    STARTED = "started"
+    """It has begun, and its end is not waited for."""
+    SCHEDULED = "scheduled"
+    REFUSED = "refused"
+    FAILED = "failed"
+    UNREACHABLE = "unreachable"
+    UNFINISHED = "unfinished"
+    """It has further steps, which nobody takes once the command has ended."""
+    UNDER_WAY = "under way"
     """It was accepted, and its end was not seen."""
-    UNKNOWN = auto()
-    """It may have arrived, and may still take effect."""
+    UNKNOWN = "outcome unknown"
+    SKIPPED = "not tried"
 
 
+SUCCESSFUL = frozenset({Outcome.DONE, Outcome.ALREADY, Outcome.STARTED, Outcome.SCHEDULED})
+FAILURES = frozenset({Outcome.REFUSED, Outcome.FAILED, Outcome.UNREACHABLE})
 OPEN = frozenset({Outcome.UNDER_WAY, Outcome.UNKNOWN})
 """After these, something may happen although the command has ended."""
+_NOT_SENT = frozenset({Outcome.SKIPPED, Outcome.UNREACHABLE})
+
+
+def outcome_of(answer: "CallResult") -> Outcome:
+    """Returns what an agent's answer, or the lack of one, says about the request."""
+    if answer.leaves_outcome_open:  # a question has then simply failed, because nothing comes of it
+        return Outcome.UNKNOWN if answer.call.may_change_something else Outcome.FAILED
+    if answer.response is None:
+        return Outcome.REFUSED if answer.certificate_refused else Outcome.UNREACHABLE
+    if answer.response.status < 300:
+        return Outcome.SCHEDULED if answer.response.status == 202 else Outcome.DONE
+    return Outcome.FAILED if answer.response.status >= 500 else Outcome.REFUSED
 
 
 class Change(NamedTuple):
-    """What the next requests are for."""
+    """What some requests are for. The `title` is a phrase such as "the restart of db2"."""
 
     title: str
-    """A phrase such as "the restart of db2"."""
-    is_followed: bool = False
-    """An agent works on it after it has answered. So it stays under way until the command has seen its end."""
+    once_accepted: Outcome = Outcome.DONE
+    """How far it is when a request has succeeded. It is UNDER_WAY, for example, if an agent answers before it acts."""
     advice: str = ""
     """Whole sentences on how to follow or withdraw it while it is open. They must be safe whether it happens or not."""
-    premises: Premises | None = None
-    """What an agent checks before it acts."""
-    has_steps: bool = False
-    """The command itself carries it out, step by step. So it stays unfinished until the command has settled it."""
+
+
+class Result(NamedTuple):
+    """What became of the change with this title, and why, if it has not succeeded."""
+
+    title: str
+    outcome: Outcome
+    reason: str = ""
 
 
 @dataclass
@@ -50,7 +74,7 @@ class Request:
     """One request. The thread that sends it fills in the outcome."""
 
     recipient: str
-    outcome: Outcome = Outcome.NOT_SENT
+    outcome: Outcome = Outcome.SKIPPED
 
 
 @dataclass
@@ -59,31 +83,54 @@ class Entry:
 
     change: Change
     requests: list[Request] = field(default_factory=list)
-    seen_outcome: Outcome | None = None
-    """What the command has seen of the change in the cluster. That outweighs the answers, even one that comes later."""
+    seen: dict[str | None, Result] = field(default_factory=dict)
+    """How the change was seen to end on a recipient, or under None on all. That outweighs an answer, even a later one."""
 
     @property
-    def has_failed_somewhere(self) -> bool:
-        """Whether a recipient has refused the change, or was not reached."""
-        outcomes = {self.seen_outcome or request.outcome for request in self.requests}
-        return bool(outcomes & {Outcome.REFUSED, Outcome.NOT_SENT})
+    def sent_requests(self) -> list[Request]:
+        return [request for request in self.requests if request.outcome not in _NOT_SENT]
 
-    def recipients_by_outcome(self) -> dict[Outcome, list[str]]:
-        """Returns who got the requests that were sent, by their outcome."""
-        recipients: dict[Outcome, list[str]] = {}
-        for request in self.requests:
-            if request.outcome is not Outcome.NOT_SENT:
-                recipients.setdefault(self.seen_outcome or request.outcome, []).append(request.recipient)
-        return recipients
+    def results(self) -> Iterator[Result]:
+        """Yields one result, or several that name their recipients if these have fared differently."""
+        title = self.change.title
+        if (result := self.seen.get(None)) is not None:
+            was_not_needed = result.outcome is Outcome.DONE and not self.sent_requests
+            yield Result(title, Outcome.ALREADY) if was_not_needed else result
+            return
+        recipients: dict[Result, set[str]] = {}
+        last_requests = {request.recipient: request for request in self.sent_requests}
+        for request in self.sent_requests:
+            if request.outcome in FAILURES and request is not last_requests[request.recipient]:
+                continue
+            result = self.seen.get(request.recipient) or Result(title, request.outcome)
+            recipients.setdefault(result, set()).add(request.recipient)
+        for result, names in recipients.items():
+            is_for_all = all(request.recipient in names for request in self.requests)
+            yield result if is_for_all else result._replace(title=f"{title} ({', '.join(sorted(names))})")
 
 
-def titles(entries: Sequence[Entry], *outcomes: Outcome) -> list[str]:
-    """Returns the titles of the changes with one of these outcomes. If recipients differ in that, it names them."""
-    phrases = []
-    for entry in entries:
-        recipients = entry.recipients_by_outcome()
-        matching = [name for outcome in outcomes for name in recipients.get(outcome, ())]
-        others = {name for names in recipients.values() for name in names} - set(matching)
-        if matching:
-            phrases.append(entry.change.title + (f" ({', '.join(dict.fromkeys(matching))})" if others else ""))
-    return list(dict.fromkeys(phrases))
+@dataclass
+class Record:
+    """All that the ending of a command follows from."""
+
+    announcement: Announcement | None = None
+    """What the user has consented to."""
+    entries: list[Entry] = field(default_factory=list)
+    conclusions: set[Outcome] = field(default_factory=set)
+    """The outcomes that the command reports to the user. A request that failed and was made up for is not among them."""
+
+    @property
+    def has_sent(self) -> bool:
+        return any(entry.sent_requests for entry in self.entries)
+
+    def results(self) -> list[Result]:
+        """Returns what became of each change, including those that were announced and not begun."""
+        results: list[Result] = []
+        begun = set()
+        for entry in self.entries:
+            if entry.seen or entry.sent_requests:  # a further attempt replaces one that has fallen short
+                results = [each for each in results if each.title != entry.change.title or each.outcome in SUCCESSFUL | OPEN]
+                begun.add(entry.change.title)
+                results += entry.results()
+        announced = self.announcement.changes if self.announcement else ()
+        return [*dict.fromkeys(results), *(Result(title, Outcome.SKIPPED) for title in announced if title not in begun)]

@@ -12,7 +12,7 @@ from pgctl.cli import target
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Detail, Observation, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.dcs.store import Rejected
@@ -62,14 +62,12 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
     `title` names the change for the command's ending, such as "the change of pg_hba". Raises PgctlError and
     StoreUnreachable if it was not made, and OutcomeUnknown if it may have been.
     """
-    context.outbox.begin(change_of_settings(title))
-    remark = store(context, cluster, patch)
-    context.outbox.settle(Outcome.DONE)
-    return remark
+    with context.outbox.carrying_out(change_of_settings(title)):
+        return store(context, cluster, patch)
 
 
 def store(context: CommandContext, cluster: Cluster, patch: Mapping[str, object]) -> str:
-    """Merges `patch` into the settings, for a change that the caller begins and settles. Returns and raises as `change`."""
+    """Merges `patch` into the settings, for a change that the caller encloses. Returns and raises as `change`."""
     if cluster.config and not merge.patch_settings(cluster.config, dict(patch))[0]:
         patch = {**patch, **IN_PLACE_OF_NO_SETTINGS}
     try:
@@ -148,9 +146,9 @@ def _send_patch(context: CommandContext, cluster: Cluster, patch: Mapping[str, o
     # An agent without a login refuses dangerous settings from other hosts. Whoever can write to the DCS may still set them.
     if result.answer is ApiAnswer.ASKS_NO_LOGIN:
         return write(context, cluster, patch, why=f"{result.member} has no restapi.authentication")
-    if result.outcome is RequestOutcome.UNKNOWN:
+    if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown(f"{result.member} has not confirmed the change", detail=result.text)
-    if result.outcome is not RequestOutcome.DONE:
+    if result.outcome is not Outcome.DONE:
         raise PgctlError(f"{result.member} refused", detail=result.text)
     return ""
 

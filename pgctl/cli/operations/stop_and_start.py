@@ -7,17 +7,17 @@ standbys, and turns maintenance mode off. Each chooses its next step by the resu
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.members.member import Member, Role, State
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_list
 from pgctl.rest import operations
 from pgctl.rest.operation import DryRun
@@ -43,7 +43,7 @@ def next_stop(seen: Observation, done: Sequence[Results]) -> Step[Results] | Non
             return ChangeMaintenanceMode(turns_on=True)
         case [_paused]:
             return StopServers(_primaries(seen.keys), STOP_OF_PRIMARY)
-        case [_paused, primaries] if member_operations.exit_code(primaries) is ExitCode.DONE:
+        case [_paused, primaries] if member_operations.have_succeeded(primaries):
             refuse_if_primary_is_out_of_reach(seen.picture)
             return StopServers(_remaining_members(seen.keys, primaries), STOP_OF_STANDBYS)
         case [_paused, primaries, standbys] if running := _members_running_again(seen, (*primaries, *standbys)):
@@ -205,4 +205,4 @@ class StartServers(Step[Results]):
 
 def _as_started(result: MemberResult) -> MemberResult:
     started = result._replace(text="started", sentence=f"The server on {result.member} was started.")
-    return started if result.outcome is RequestOutcome.DONE else result
+    return started if result.outcome is Outcome.DONE else result

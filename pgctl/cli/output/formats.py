@@ -192,7 +192,7 @@ class Format(StrEnum):
 class CommandOutput(NamedTuple):
     """A command's result: `pretty` for people, `rows` for TSV, `value` for JSON and YAML.
 
-    `warnings` go to stderr in every format. `code` is the exit code.
+    `warnings` go to stderr in every format. `code` is the exit code of a command that changes nothing.
     """
 
     pretty: tuple[Table | str, ...] = ()
@@ -202,15 +202,12 @@ class CommandOutput(NamedTuple):
     code: ExitCode = ExitCode.DONE
 
 
-def single_result(line: str, value: Mapping[str, object], code: ExitCode = ExitCode.DONE) -> CommandOutput:
-    """Returns a result of one line for people, and of the fields that are not None for programs.
-
-    Unless `code` is 0, the line is a warning.
-    """
+def single_result(line: str, value: Mapping[str, object], *, is_warning: bool = False) -> CommandOutput:
+    """Returns a result of one line for people, and of the fields that are not None for programs."""
     value = {name: field for name, field in value.items() if field is not None}
     table = Table(tuple(value), (tuple(map(str, value.values())),))
-    if code:
-        return CommandOutput(rows=table, value=value, warnings=(line,), code=code)
+    if is_warning:
+        return CommandOutput(rows=table, value=value, warnings=(line,))
     return CommandOutput(pretty=(line,), rows=table, value=value)
 
 

@@ -13,7 +13,8 @@ from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.views import cluster_view
 from pgctl.model.overview import pictures
-from pgctl.model.overview.announcement import Announcement, document, objections
+from pgctl.model.overview.announcement import Announcement, document, leader_premise, objections
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused
 
 P = TypeVar("P")
@@ -83,6 +84,12 @@ def obtain_aloud(context: CommandContext, propose: Callable[[], Proposal[P]], *,
     if announcement is not None and (force or not announcement.question):
         context.print_message(*announcement.lines)
     return plan
+
+
+def extend_to_leader(context: CommandContext, cluster: Cluster) -> None:
+    """Makes the present leader a premise, after the command has checked that its announcement holds under that one too."""
+    if (announcement := context.outbox.announcement) is not None:
+        context.outbox.announcement = announcement._replace(premises={**announcement.premises, **leader_premise(cluster)})
 
 
 def _proceed(context: CommandContext, proposal: Proposal[P]) -> P:

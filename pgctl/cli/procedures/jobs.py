@@ -6,8 +6,9 @@ A member's *explanation* is its agent's answer to `pgctl explain`, which names t
 from collections.abc import Callable, Sequence
 from functools import partial
 
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Observation, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, State
@@ -15,7 +16,7 @@ from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 
-JobState = tuple[RequestOutcome, str]
+JobState = tuple[Outcome, str]
 """An outcome and its text. STARTED means under way. UNKNOWN means that the member has not begun, or does not answer."""
 Judge = Callable[[PeerStatus, Explanation], JobState]
 """A judge derives the state of a member's work from its status and its explanation."""
@@ -24,7 +25,7 @@ NO_NEWS_TIMEOUT = 90.0
 
 
 def follow(context: CommandContext, cluster: Cluster, members: Sequence[Member], judge: Judge) -> dict[str, MemberResult]:
-    """Waits until each member is done or has failed, and returns the results by name.
+    """Waits until each member is done or has failed, records that for the enclosing change, and returns it by name.
 
     The outcome is unknown for a member that stays unreachable or does not begin.
     """
@@ -32,6 +33,9 @@ def follow(context: CommandContext, cluster: Cluster, members: Sequence[Member],
     results: dict[str, MemberResult] = {}
     while waiting := [member for member in members if member.name not in results]:
         results |= runner.wait(partial(_await_any_result, judge), explained=waiting)
+        for result in results.values():
+            if result.outcome is not Outcome.UNKNOWN:
+                context.outbox.observe(result.outcome, result.text, result.member)
     return results
 
 
@@ -42,15 +46,20 @@ def _await_any_result(judge: Judge, seen: Observation) -> Wait | dict[str, Membe
     """
     states = {name: judge(seen.answer(name), explanation) for name, explanation in seen.explanations.items()}
     results = {name: MemberResult(name, outcome, text) for name, (outcome, text) in states.items()}
-    under_way = (RequestOutcome.STARTED, RequestOutcome.UNKNOWN)
+    under_way = (Outcome.STARTED, Outcome.UNKNOWN)
     final_results = {name: result for name, result in results.items() if result.outcome not in under_way}
     if final_results:
         return final_results
     notes = {name: result.text for name, result in results.items()}
-    is_at_work = any(result.outcome is RequestOutcome.STARTED for result in results.values())
+    is_at_work = any(result.outcome is Outcome.STARTED for result in results.values())
     reason = f"the work on {', '.join(results)} has not ended"
     # While a server is starting, the command waits for at least as long as the cluster allows for a start.
     is_starting = any(seen.answer(name).state == State.STARTING for name in results)
     patience = max(NO_NEWS_TIMEOUT, seen.keys.settings.primary_start_timeout) if is_starting else NO_NEWS_TIMEOUT
     wait = seen.wait("job", reason, patience, is_at_work=is_at_work, notes=notes)
-    return wait.or_else({name: result._replace(outcome=RequestOutcome.UNKNOWN) for name, result in results.items()})
+    return wait.or_else({name: _without_end(result) for name, result in results.items()})
+
+
+def _without_end(result: MemberResult) -> MemberResult:
+    sentence = f"The command stopped waiting for {result.member} ({result.text})."
+    return result._replace(outcome=Outcome.UNKNOWN, sentence=sentence)

@@ -1,10 +1,9 @@
 """This module sends the command line's requests to members' agents, and turns the answers into results for the user."""
 
 from collections.abc import Mapping, Sequence
-from enum import StrEnum
 from typing import Any, NamedTuple
 
-from pgctl.cli.changes.record import Outcome
+from pgctl.cli.changes.record import SUCCESSFUL, Outcome, outcome_of
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model.documents import explanation_document
@@ -18,27 +17,11 @@ from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, Failure, OutcomeUnknown, PgctlError
+from pgctl.primitives.errors import Failure, OutcomeUnknown, PgctlError
 from pgctl.rest import schema
 from pgctl.rest.client import ApiCall, CallResult, failure_in
 from pgctl.rest.operation import A, Operation, Q
 
-
-class RequestOutcome(StrEnum):
-    """This says how a request to one member has ended. The values appear in the output."""
-
-    DONE = "done"
-    ALREADY = "already so"
-    STARTED = "started"
-    SCHEDULED = "scheduled"
-    REFUSED = "refused"
-    FAILED = "failed"
-    UNREACHABLE = "unreachable"
-    UNKNOWN = "outcome unknown"
-    SKIPPED = "not tried"
-
-
-SUCCESSFUL = frozenset({RequestOutcome.DONE, RequestOutcome.ALREADY, RequestOutcome.STARTED, RequestOutcome.SCHEDULED})
 NO_ADDRESS = "the address of its API is not known. Check the agent on its host"
 _TRIALS_TIMEOUT = 9.0
 """Seconds for one request that waits while a member tests its databases and logins."""
@@ -50,7 +33,7 @@ class MemberResult(NamedTuple):
     """The result of a request to one member. `text` is the member's answer if there is one, and `status` its HTTP status."""
 
     member: str
-    outcome: RequestOutcome
+    outcome: Outcome
     text: str = ""
     status: int | None = None
     body: str = ""
@@ -76,7 +59,7 @@ class MemberResult(NamedTuple):
         """Returns the answer to that operation, or None if the member gave none."""
         return operation.read_answer(self.body) if self.outcome in SUCCESSFUL else None
 
-    def with_sentence_if(self, outcome: RequestOutcome, sentence: str) -> "MemberResult":
+    def with_sentence_if(self, outcome: Outcome, sentence: str) -> "MemberResult":
         """Returns the result with that sentence for people, if it has that outcome."""
         return self._replace(sentence=sentence) if self.outcome is outcome else self
 
@@ -145,7 +128,7 @@ def ask(context: CommandContext, member: Member, operation: Operation[Q, A], req
     It raises OutcomeUnknown instead if the request may have changed something all the same.
     """
     result = call(context, member, operation, request)
-    if result.outcome is RequestOutcome.UNKNOWN:
+    if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown(f"{member.name} has not confirmed the request", detail=result.text)
     answer = result.read(operation)
     if answer is None:
@@ -190,7 +173,7 @@ def send_to_any(context: CommandContext, cluster: Cluster, operation: Operation[
         if answer.access_problem is AccessProblem.AGENT_CERTIFICATE:
             context.warn(f"the certificate of {member.name} cannot be verified, see ctl.cacert: {answer.problem}")
         result = read_answer(answer)
-        if result.outcome is not RequestOutcome.UNREACHABLE:
+        if result.outcome is not Outcome.UNREACHABLE:
             return result
     return None
 
@@ -204,35 +187,20 @@ _SETTING_TO_CHECK: Mapping[ApiAnswer | None, str] = {
 
 
 def read_answer(answer: CallResult) -> MemberResult:
-    """Maps an answer to a result: 202 is scheduled, any other 2xx done, 5xx failed or unknown, and the rest refused."""
+    """Returns the result of a call, with the reason if it has not succeeded."""
     name = answer.call.name
     if not answer.call.api_url:
-        return MemberResult(name, RequestOutcome.UNREACHABLE, NO_ADDRESS)
-    # Without a response, the member has refused our certificate, was not reached, or may have got the request.
+        return MemberResult(name, Outcome.UNREACHABLE, NO_ADDRESS)
     if answer.response is None:
-        if answer.certificate_refused:
-            return MemberResult(name, RequestOutcome.REFUSED, answer.problem)
-        if not answer.unknown:
-            return MemberResult(name, RequestOutcome.UNREACHABLE, answer.problem)
-        # A question without an answer has simply failed, because nothing comes of it.
-        outcome = RequestOutcome.UNKNOWN if answer.call.may_change_something else RequestOutcome.FAILED
-        return MemberResult(name, outcome, answer.problem)
+        return MemberResult(name, outcome_of(answer), answer.problem)
     status = answer.response.status
     body = answer.response.text
     text = "" if api_answers.is_page(body) else body.strip().split("\n", 1)[0][:2000]
-    result = MemberResult(name, RequestOutcome.DONE, text, status=status, body=body, answer=api_answers.recognize(text))
+    result = MemberResult(name, outcome_of(answer), text, status=status, body=body, answer=api_answers.recognize(text))
     error = failure_in(answer.response) if text else None
     if status in (401, 403):
         return _as_access_refusal(result, error)
-    if status == 202:
-        return result._replace(outcome=RequestOutcome.SCHEDULED)
-    if status < 300:
-        return result
-    if answer.call.may_change_something and answer.leaves_outcome_open:
-        outcome = RequestOutcome.UNKNOWN
-    else:
-        outcome = RequestOutcome.FAILED if status >= 500 else RequestOutcome.REFUSED
-    return result._replace(outcome=outcome, text=text or f"answered {status}", error=error)
+    return result if result.outcome in SUCCESSFUL else result._replace(text=text or f"answered {status}", error=error)
 
 
 def _as_access_refusal(result: MemberResult, error: Failure | None) -> MemberResult:
@@ -240,36 +208,23 @@ def _as_access_refusal(result: MemberResult, error: Failure | None) -> MemberRes
     default_setting = "ctl.authentication" if result.status == 401 else ""
     setting = _SETTING_TO_CHECK.get(result.answer, default_setting)
     hint = f" (check {setting} in the configuration)" if setting else ""
-    return result._replace(
-        outcome=RequestOutcome.REFUSED, text=f"{result.text or result.status}{hint}", error=None if hint else error
-    )
+    return result._replace(text=f"{result.text or result.status}{hint}", error=None if hint else error)
 
 
-def settled_outcome(result: MemberResult) -> Outcome:
-    """Returns what a command records of a change that has ended with this result."""
-    if result.outcome is RequestOutcome.UNKNOWN:
-        return Outcome.UNKNOWN
-    return Outcome.DONE if result.outcome in SUCCESSFUL else Outcome.REFUSED
-
-
-def exit_code(results: Sequence[MemberResult]) -> ExitCode:
-    """Returns exit status 1 if any request was refused or failed, else 3 if any outcome is unknown, else 0."""
-    outcomes = {result.outcome for result in results}
-    if outcomes - SUCCESSFUL - {RequestOutcome.UNKNOWN}:
-        return ExitCode.FAILED
-    return ExitCode.UNKNOWN if RequestOutcome.UNKNOWN in outcomes else ExitCode.DONE
+def have_succeeded(results: Sequence[MemberResult]) -> bool:
+    return all(result.outcome in SUCCESSFUL for result in results)
 
 
 _GENERAL_SENTENCES = {
-    RequestOutcome.DONE: "The request for {} was carried out",
-    RequestOutcome.ALREADY: "Nothing had to be done for {}",
-    RequestOutcome.STARTED: "The request for {} is being carried out",
-    RequestOutcome.SCHEDULED: "The request for {} is scheduled",
-    RequestOutcome.REFUSED: "The request for {} was refused",
-    RequestOutcome.FAILED: "The request for {} failed",
-    RequestOutcome.UNREACHABLE: "{} is unreachable",
-    RequestOutcome.UNKNOWN: "It is not known whether the request for {} was carried out",
-    RequestOutcome.SKIPPED: "{} was skipped",
+    Outcome.DONE: "The request for {} was carried out",
+    Outcome.ALREADY: "Nothing had to be done for {}",
+    Outcome.STARTED: "The request for {} is being carried out",
+    Outcome.SCHEDULED: "The request for {} is scheduled",
+    Outcome.REFUSED: "The request for {} was refused",
+    Outcome.FAILED: "The request for {} failed",
+    Outcome.UNREACHABLE: "{} is unreachable",
+    Outcome.UNKNOWN: "It is not known whether the request for {} was carried out",
+    Outcome.SKIPPED: "{} was skipped",
 }
 
 
@@ -287,26 +242,21 @@ def describe_answer(result: MemberResult) -> str:
     return f"{failure.message.removesuffix('.')}. {failure.hint}".rstrip()
 
 
-def render(results: Sequence[MemberResult], *, already_printed: bool = False) -> CommandOutput:
-    """Returns the results as output: a line for each member unless `already_printed`, and a warning that names failures."""
+def report(context: CommandContext, results: Sequence[MemberResult], *, already_printed: bool = False) -> CommandOutput:
+    """Records the results. Returns a line for each member unless `already_printed`, and a warning that names failures."""
+    context.outbox.conclude(*(result.outcome for result in results))
     rows = tuple((result.member, str(result.outcome), result.text) for result in results)
-    value = [_as_json(result) for result in results]
     failed = [result for result in results if result.outcome not in SUCCESSFUL]
     warnings: tuple[str, ...] = ()
     # If every request has failed and is printed here, the lines say so themselves.
     is_easily_missed = already_printed or len(failed) < len(results)
     if failed and is_easily_missed:
         warnings = (" ".join(("the command did not succeed on every member.", *map(describe, failed))),)
-    return CommandOutput(
-        () if already_printed else tuple(map(describe, results)),
-        Table(("Member", "Result", "Detail"), rows),
-        value,
-        warnings,
-        exit_code(results),
-    )
+    lines = () if already_printed else tuple(map(describe, results))
+    return CommandOutput(lines, Table(("Member", "Result", "Detail"), rows), list(map(as_json, results)), warnings)
 
 
-def _as_json(result: MemberResult) -> dict[str, object]:
+def as_json(result: MemberResult) -> dict[str, object]:
     document: dict[str, object] = {"member": result.member, "result": str(result.outcome), "detail": result.text}
     if result.status is not None:
         document["status"] = result.status

@@ -10,6 +10,7 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.procedures.procedure import Detail, Observation, Wait
 from pgctl.cli.procedures.runner import Runner
@@ -20,7 +21,6 @@ from pgctl.model.server import error_messages
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal import lsns
-from pgctl.primitives.errors import ExitCode
 from pgctl.verdict import availability, judge
 from pgctl.verdict.reading import Reading
 
@@ -41,13 +41,13 @@ class ServiceResult(NamedTuple):
     warnings: Sequence[str] = ()
 
 
-def confirm(context: CommandContext, before: Cluster, started: Collection[str] = ()) -> ExitCode:
-    """Waits until the cluster serves, and returns the exit code. If the time runs out, it warns of what is missing."""
+def confirm(context: CommandContext, before: Cluster, started: Collection[str] = ()) -> bool:
+    """Waits until the cluster serves, and returns whether that was seen. If not, the command's outcome is unknown."""
     missing = await_service(context, before, started)
-    if missing is None:
-        return ExitCode.DONE
-    context.warn(f"the command stopped waiting for its result: {missing}. `pgctl status` says more.")
-    return ExitCode.UNKNOWN
+    if missing is not None:
+        context.warn(f"the command stopped waiting for its result: {missing}. `pgctl status` says more.")
+        context.outbox.conclude(Outcome.UNKNOWN)
+    return missing is None
 
 
 def await_service(context: CommandContext, before: Cluster, started: Collection[str] = ()) -> str | None:

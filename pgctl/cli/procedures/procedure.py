@@ -95,9 +95,10 @@ class TimeUp:
 
 
 class Again(NamedTuple):
-    """The request had no effect. After this wait, the procedure chooses its next step again."""
+    """The request has not made its change. After this wait, the procedure chooses its next step again."""
 
     wait: Wait
+    outcome: Outcome = Outcome.REFUSED
 
 
 class SentRequest(NamedTuple):
@@ -244,8 +245,8 @@ class Step(ABC, Generic[R]):
         """Returns what the step's request is for, or None if it changes nothing."""
         return None
 
-    def outcome(self, result: R) -> Outcome | None:
-        """Returns what the step's result says about its change, or None if the answers say all."""
+    def outcome(self, result: R) -> tuple[Outcome, str] | None:
+        """Returns what the step's result says about its change and why, or None if the answers say all."""
         return None
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:

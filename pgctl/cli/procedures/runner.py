@@ -18,13 +18,14 @@ from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Again, Detail, Observation, Procedure, R, SentRequest, Sources, Step, TimeUp, Wait
 from pgctl.model.members.member import Member
 from pgctl.model.overview import restarts
 from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.premises import Premises
 from pgctl.primitives.errors import StoreUnreachable, TimeIsUp
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall, PendingCall
@@ -65,16 +66,16 @@ class Runner:
         """
         results: list[R] = []
 
-        def choose_step(seen: Observation) -> Wait | Step[R] | R | None:
-            """Returns the next step if it may be sent, else what its precondition gives. None means that all are done."""
-            step = procedure(seen, results)
-            obstacle = None if step is None else step.precondition(seen)
-            return step if obstacle is None else obstacle
+        def choose_step(seen: Observation) -> Wait | tuple[Step[R], R | None] | None:
+            """Returns the next step, with its result if its precondition rules it out. None means that all are done."""
+            if (step := procedure(seen, results)) is None:
+                return None
+            obstacle = step.precondition(seen)
+            return obstacle if isinstance(obstacle, Wait) else (step, obstacle)
 
-        # A precondition that rules a step out gives the result of that step, and then nothing is sent.
-        while (step_or_result := self._poll(self._with_restart_tracking(choose_step), lambda: Sources(detail))) is not None:
-            result = self._carry_out(step_or_result) if isinstance(step_or_result, Step) else step_or_result
-            if isinstance(result, Again):  # the request had no effect, so the step is chosen again after a pause
+        while (choice := self._poll(self._with_restart_tracking(choose_step), lambda: Sources(detail))) is not None:
+            result = self._record(*choice)
+            if isinstance(result, Again):
                 self._show_wait(result.wait)
                 self._context.clock.sleep(_FAST_POLL_INTERVAL)
                 continue
@@ -119,16 +120,26 @@ class Runner:
 
     def take(self, step: Step[R]) -> R:
         """Carries out a single step, and returns its result. It skips the precondition, which the command has checked."""
-        result = self._carry_out(step)
+        result = self._record(step)
         assert not isinstance(result, Again), "only `run` can choose again"
         return result
 
-    def _carry_out(self, step: Step[R]) -> R | Again:
+    def _record(self, step: Step[R], ruled_out_with: R | None = None) -> R | Again:
+        """Carries the step out, unless its precondition has given its result, and records what became of its change."""
+        outbox = self._context.outbox
+        change = step.change(self.seen)
+        if change is None:
+            return self._carry_out(step, change) if ruled_out_with is None else ruled_out_with
+        with outbox.requesting(change, Premises.of(self.seen.keys)):
+            result = self._carry_out(step, change) if ruled_out_with is None else ruled_out_with
+            if outcome := (result.outcome, result.wait.reason) if isinstance(result, Again) else step.outcome(result):
+                outbox.observe(*outcome)
+        return result
+
+    def _carry_out(self, step: Step[R], change: Change | None) -> R | Again:
         """Sends the step's request, and polls until its end condition gives a result. Each phase is printed once."""
         context = self._context
-        change = step.change(self.seen)
         if change is not None:
-            context.outbox.begin(change)
             context.print_status(f"waiting for {change.title}")
         self._advise_withdrawal(step, change, request=None)
         sent_at = context.clock.now()
@@ -149,11 +160,7 @@ class Runner:
             return step.end(seen, request)
 
         condition = self._with_phases(check_end, lambda seen: step.phases(seen, request), sent_at, set())
-        result = self._poll(condition, collect_answer_and_choose_sources)
-        outcome = Outcome.REFUSED if isinstance(result, Again) else step.outcome(result)
-        if change is not None and outcome is not None:
-            context.outbox.settle(outcome)
-        return result
+        return self._poll(condition, collect_answer_and_choose_sources)
 
     def _with_phases(
         self, condition: Callable[[Observation], R], phases: Phases, began: float, printed_phases: set[str]
@@ -249,12 +256,15 @@ class Runner:
 
     def _advise_withdrawal(self, step: Step[R], change: Change | None, request: SentRequest | None) -> None:
         """Tells the outbox how the step's request can still be withdrawn, or else followed."""
-        scope = self.seen.keys.scope
-        if flush_arguments := step.withdrawal(self.seen, request):
-            flush = shlex.join(("pgctl", "flush", scope, *flush_arguments))
-            self._context.outbox.advise(f"Until the server begins to stop, `{flush}` withdraws it.")
-        elif change is not None and not change.advice:
-            self._context.outbox.advise(f"`{shlex.join(('pgctl', 'status', scope))}` shows how it proceeds.")
+        if change is not None and not change.advice:
+            self._context.outbox.advise(withdrawal_advice(self.seen.keys.scope, step.withdrawal(self.seen, request)))
+
+
+def withdrawal_advice(scope: str, flush_arguments: Sequence[str]) -> str:
+    """Returns how a request is withdrawn by `pgctl flush` with these arguments. Without any, it can only be followed."""
+    if flush_arguments:
+        return f"Until the server begins to stop, `{shlex.join(('pgctl', 'flush', scope, *flush_arguments))}` withdraws it."
+    return f"`{shlex.join(('pgctl', 'status', scope))}` shows how it proceeds."
 
 
 def _phase_line(seconds: float, sentence: str) -> str:
@@ -280,7 +290,7 @@ def call_with_progress(
     while (answer := pending.answer(_SLOW_POLL_INTERVAL)) is None:
         now = context.clock.now()
         if context.seconds_until_timeout() < -_SLOW_POLL_INTERVAL:
-            return MemberResult(member.name, RequestOutcome.UNKNOWN, "no answer before --timeout expired")
+            return MemberResult(member.name, Outcome.UNKNOWN, "no answer before --timeout expired")
         if now > ended_at + _ANSWER_WITHIN:
             return None
         if context.quiet and now < sent_at + _ANSWER_WITHIN:

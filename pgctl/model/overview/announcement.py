@@ -14,6 +14,7 @@ from pgctl.model.stored.cluster import Cluster
 
 NO_WAIT = "Writes will not pause."
 NO_LOSS = "No data will be lost."
+_LEADER_PREMISE = "the leader of {}"
 _HARMLESS_PAUSE_S = 5.0
 """An expected write downtime may grow by so many seconds without a second question."""
 
@@ -45,6 +46,8 @@ class Announcement(NamedTuple):
     """Whole sentences on what can be lost."""
     problems: tuple[str, ...] = ()
     """Each of these would make the command exit with 1."""
+    is_partial: bool = False
+    """The `problems` concern only some members, and the command changes the others all the same."""
     question: str = ""
     warnings: tuple[str, ...] = ()
     """These are printed even if nobody is asked."""
@@ -65,10 +68,14 @@ class Announcement(NamedTuple):
         """The steps and their costs, for people."""
         return tuple(line for line in (*self.steps, self.writes.text, self.loss) if line)
 
+    def leader_of(self, scope: str) -> str | None:
+        """Returns the leader on which it rests, which is "" for the lack of one. Returns None if any leader will do."""
+        return self.premises.get(_LEADER_PREMISE.format(scope))
+
 
 def leader_premise(cluster: Cluster) -> dict[str, str]:
     """Returns the premise that the cluster keeps its present leader, or stays without one."""
-    return {f"the leader of {cluster.scope}": cluster.leader_name or ""}
+    return {_LEADER_PREMISE.format(cluster.scope): cluster.leader_name or ""}
 
 
 def objections(accepted: Announcement, latest: Announcement) -> list[str]:

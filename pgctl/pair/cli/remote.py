@@ -7,7 +7,6 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.other_site import RemoteCheck
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import RequestOutcome
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.pair import operations, readiness
@@ -31,7 +30,7 @@ def check(context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> R
     examination = result.read(operations.EXAMINE)
     if examination is None:
         # Unlike Patroni, or an agent that refuses this login, one that was too slow or has failed may succeed next time.
-        may_succeed = result.outcome in (RequestOutcome.UNKNOWN, RequestOutcome.FAILED) and not result.is_unsupported
+        may_succeed = result.outcome in (Outcome.UNKNOWN, Outcome.FAILED) and not result.is_unsupported
         warning = f"the remote primary could not be checked: {leader.name}: {result.failure}"
         return RemoteCheck(warnings=(warning,), can_be_repeated=may_succeed)
     refusal = f"no promotion of {cluster.scope}"
@@ -59,10 +58,10 @@ def promote(context: CommandContext, cluster: Cluster, accepted: RemoteCheck) ->
     result = member_operations.call(context, leader, operations.PROMOTE_UNPAIRED, PromoteUnpaired(accepted.has_all_wal))
     if result.is_unsupported or result.status == HTTPStatus.BAD_REQUEST:  # the answer to an unknown `action`
         return False
-    if result.outcome is RequestOutcome.UNKNOWN:
+    if result.outcome is Outcome.UNKNOWN:
         if not settings_operations.is_stored_after_all(context, cluster, {"standby_cluster": None}):
             raise OutcomeUnknown(f"{leader.name} has not confirmed the promotion", detail=result.text)
-    elif result.outcome is not RequestOutcome.DONE:
+    elif result.outcome is not Outcome.DONE:
         raise RequestRefused(f"no promotion of {cluster.scope}", detail=str(result.failure), hint=result.failure.hint)
     return True
 
@@ -72,12 +71,12 @@ def finish(context: CommandContext, cluster: Cluster) -> None:
     leader = cluster.leader_member
     if leader is None or not json_values.flag(cluster.settings.postgresql.get("use_unix_socket")):
         return
-    context.outbox.begin(Change("the change of the superuser's password", advice="The same command repeats it."))
+    change = Change("the change of the superuser's password", advice="The same command repeats it.")
     try:
-        was_changed = roles.request(context, leader, operations.OWN_SUPERUSER, None).changed
+        with context.outbox.requesting(change):
+            was_changed = roles.request(context, leader, operations.OWN_SUPERUSER, None).changed
     except PeerError as error:
         context.warn(f"the superuser's password could not be checked: {error.message}")
         return
-    context.outbox.settle(Outcome.DONE)
     if was_changed:
         context.print_message("The superuser now has the password in the members' files, by which the agents log in.")

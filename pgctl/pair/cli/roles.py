@@ -20,7 +20,6 @@ from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.cli.procedures import consent, member_operations, outcome, permission
 from pgctl.cli.procedures.consent import Proposal
-from pgctl.cli.procedures.member_operations import RequestOutcome
 from pgctl.cli.procedures.procedure import Detail, Observation, TimeUp, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, Role, State
@@ -32,7 +31,7 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.pair import operations, readiness
 from pgctl.pair.operations import NewTerm, Promote, Switch
-from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PeerError, PgctlError, RequestRefused
+from pgctl.primitives.errors import ChangeFailed, OutcomeUnknown, PeerError, RequestRefused
 from pgctl.primitives.units import show_duration, show_moment
 from pgctl.rest import schema
 from pgctl.rest.operation import A, Operation, Q
@@ -69,18 +68,21 @@ def switch(
     source = primary_scope(plan.cluster, plan.pair)
     old_primary = _cluster_report(plan.link, source)
     advice = f"Until its primary begins to stop, `pgctl flush switchover` on a member of {source} withdraws it."
-    context.outbox.begin(Change(f"the switchover to {target}", is_followed=wait, advice=advice))
-    new_term = request(context, readiness.reporting_member(old_primary), operations.SWITCH, Switch(allow_hazard))
-    if not wait:
-        return _render("switchover", target, "started", "`pgctl status` shows how far it is")
-    new_primary = _await_primary(context, plan.cluster, target, new_term, _SWITCH_WITHIN)
+    with context.outbox.carrying_out(Change(f"the switchover to {target}", Outcome.UNDER_WAY, advice)):
+        new_term = request(context, readiness.reporting_member(old_primary), operations.SWITCH, Switch(allow_hazard))
+        if not wait:
+            return _render("switchover", target, "started", "`pgctl status` shows how far it is")
+        new_primary = _await_primary(context, plan.cluster, target, new_term, _SWITCH_WITHIN)
     follows = _await_streaming(context, plan.cluster, source)
     source_state = f"{source} follows it" if follows else f"{source} does not follow it yet: see `pgctl status`"
-    code = outcome.confirm(context, plan.cluster) if follows else ExitCode.UNKNOWN
+    if follows:
+        outcome.confirm(context, plan.cluster)
+    else:
+        context.outbox.conclude(Outcome.UNKNOWN)
     losses = readiness.switch_losses(old_primary)
     loss = f"{' and '.join(losses)} were lost" if losses else "nothing was lost"
     detail = f"{new_primary.member} is the primary on timeline {new_primary.timeline}, {loss}, and {source_state}"
-    return _render("switchover", target, "done", detail, code)
+    return _render("switchover", target, "done", detail, is_warning=not follows)
 
 
 def _propose_switch(context: CommandContext, scope: str, target: str, *, allow_hazard: bool) -> Proposal[_Plan]:
@@ -172,8 +174,8 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     body = Promote(pair.term.number)
     if not is_needed:
         if readiness.restart_would_wait(pair, link) and not dry_run:
-            context.outbox.begin(Change(f"the declaration that {pair.partner} is lost", advice=_STATUS_ADVICE))
-            request(context, leader, operations.PROMOTE, body)
+            with context.outbox.requesting(Change(f"the declaration that {pair.partner} is lost", advice=_STATUS_ADVICE)):
+                request(context, leader, operations.PROMOTE, body)
         return _render("promotion", scope, "already so", f"{leader.name} is the primary")
     if dry_run:
         return _render("promotion", scope, "would be done", "nothing was changed")
@@ -186,14 +188,15 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     began = context.clock.now()
     withdrawal = f" Until {pair.partner} learns of it, `pgctl demote-cluster {scope}` withdraws it."
     advice = _STATUS_ADVICE + ("" if pair.is_primary else withdrawal)
-    context.outbox.begin(Change(f"the promotion of {scope}", is_followed=True, advice=advice))
-    new_term = request(context, leader, operations.PROMOTE, body)
-    # The agent may wait twice the ttl for the partner's primary to stop. The further minute is for the promotion itself.
-    primary = _await_primary(context, cluster, scope, new_term, 2 * cluster.settings.ttl + 60)
+    with context.outbox.carrying_out(Change(f"the promotion of {scope}", Outcome.UNDER_WAY, advice)):
+        new_term = request(context, leader, operations.PROMOTE, body)
+        # The agent may wait twice the ttl for the partner's primary to stop. The further minute is for the promotion itself.
+        primary = _await_primary(context, cluster, scope, new_term, 2 * cluster.settings.ttl + 60)
     detail = f"{primary.member} is the primary on timeline {primary.timeline} after {context.clock.now() - began:.1f} s"
     if primary.from_repository:
         context.print_message(primary.from_repository)
-    return _render("promotion", scope, "done", detail, outcome.confirm(context, cluster))
+    outcome.confirm(context, cluster)
+    return _render("promotion", scope, "done", detail)
 
 
 def _propose_promotion(context: CommandContext, scope: str) -> Proposal[_Plan]:
@@ -240,11 +243,10 @@ def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> Comma
     pair, leader = consent.obtain_aloud(context, partial(_propose_withdrawal, context, scope), force=force)
     if leader is None:
         return _render("demotion", scope, "already so", f"{pair.partner} is the primary cluster")
-    context.outbox.begin(Change(f"the demotion of {scope}", is_followed=True, advice=_STATUS_ADVICE))
-    request(context, leader, operations.WITHDRAW, None)
-    if isinstance(latest := Runner(context, cluster).wait_until(_why_still_primary, _FOLLOWS_WITHIN), TimeUp):
-        raise OutcomeUnknown(f"the primary of {scope} is not known to have stopped", detail=latest.reason)
-    context.outbox.settle(Outcome.DONE)
+    with context.outbox.carrying_out(Change(f"the demotion of {scope}", Outcome.UNDER_WAY, _STATUS_ADVICE)):
+        request(context, leader, operations.WITHDRAW, None)
+        if isinstance(latest := Runner(context, cluster).wait_until(_why_still_primary, _FOLLOWS_WITHIN), TimeUp):
+            raise OutcomeUnknown(f"the primary of {scope} is not known to have stopped", detail=latest.reason)
     return _render("demotion", scope, "done", f"it accepts no writes, and follows {pair.partner} once that answers")
 
 
@@ -338,7 +340,7 @@ def request(context: CommandContext, member: Member, operation: Operation[Q, A],
     result = member_operations.call(context, member, operation, body)
     if (answer := result.read(operation)) is not None:
         return answer
-    if result.outcome is RequestOutcome.UNKNOWN:
+    if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown(f"{member.name} has not answered", detail=result.text)
     raise PeerError(f"{member.name}: {result.failure}", hint=result.failure.hint)
 
@@ -364,13 +366,13 @@ def _await_primary(context: CommandContext, cluster: Cluster, target: str, new_t
     time is up.
     """
 
-    def condition(seen: Observation) -> Wait | TimeUp | Report | PgctlError:
+    def condition(seen: Observation) -> Wait | TimeUp | Report:
         pair = seen.keys.settings.pair
         link = observed_link(seen)
         if pair is None or link is None:
             return seen.wait("primary", f"the leader of {cluster.scope} does not answer", within)
         if (failure := _why_not_taken_over(pair, link, target, new_term)) is not None:
-            return failure
+            raise failure
         report = _cluster_report(link, target)
         if report.term.number == new_term.term and report.accepts_writes:
             return report
@@ -382,24 +384,20 @@ def _await_primary(context: CommandContext, cluster: Cluster, target: str, new_t
     result = Runner(context, cluster).wait(condition, Detail.VERDICT)
     if isinstance(result, TimeUp):
         raise OutcomeUnknown(f"{target} is not known to accept writes", detail=result.reason)
-    if isinstance(result, PgctlError):
-        context.outbox.settle(Outcome.REFUSED)
-        raise result
-    context.outbox.settle(Outcome.DONE)
     return result
 
 
-def _why_not_taken_over(pair: Pair, link: Link, target: str, new_term: NewTerm) -> PgctlError | None:
+def _why_not_taken_over(pair: Pair, link: Link, target: str, new_term: NewTerm) -> ChangeFailed | None:
     """Returns the error to report if the request for that term has come to nothing."""
     # A term beyond the requested one means that the target has declined, or was overtaken by another promotion.
     if pair.term.number > new_term.term:
         why = pair.term.declined or "another promotion came in between"
-        return PgctlError(f"{target} has not taken over", detail=why, hint="`pgctl status` shows both clusters.")
+        return ChangeFailed(f"{target} has not taken over", detail=why, hint="`pgctl status` shows both clusters.")
     for report in filter(None, (link.own, link.partner)):
         # Each cluster counts its requests for a switch, so the withdrawal of an earlier one is not taken for ours.
         is_about_our_request = report.cluster != target and report.requests == new_term.requests
         if report.withdrawn and is_about_our_request:
-            return PgctlError("the switchover was given up, and nothing was handed over", detail=report.withdrawn)
+            return ChangeFailed("the switchover was given up, and nothing was handed over", detail=report.withdrawn)
     return None
 
 
@@ -427,7 +425,7 @@ def _unless_cut_off(pair: Pair, link: Link, wait: Wait | TimeUp) -> Wait | TimeU
     return TimeUp(f"{pair.partner} does not answer") if is_cut_off else wait
 
 
-def _render(action: str, target: str, result: str, detail: str, code: ExitCode = ExitCode.DONE) -> CommandOutput:
+def _render(action: str, target: str, result: str, detail: str, *, is_warning: bool = False) -> CommandOutput:
     line = formats.describe_change(f"{action} {'to' if action == 'switchover' else 'of'} {target}", result, detail)
     value = {"cluster": target, "action": action, "result": result, "detail": detail}
-    return formats.single_result(line, value, code)
+    return formats.single_result(line, value, is_warning=is_warning)

@@ -3,12 +3,11 @@
 from functools import partial
 
 from pgctl.cli import options
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
-from pgctl.cli.procedures.member_operations import RequestOutcome
 from pgctl.model.members.member import Member
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.settings.pair_setting import Pair, Step
@@ -101,8 +100,8 @@ def _find_standby_leader(context: CommandContext, cluster: Cluster, pair: Pair) 
 
 def _unpair_standby_cluster(context: CommandContext, cluster: Cluster, pair: Pair, member: Member) -> bool:
     """Asks the standby cluster to end the pair too, and returns whether it has done so. Raises OutcomeUnknown."""
-    context.outbox.begin(Change(_title(pair.partner)))
-    result = member_operations.call(context, member, PATCH_SETTINGS, _patch_for_standby(cluster))
-    if result.outcome is RequestOutcome.UNKNOWN:
+    with context.outbox.requesting(Change(_title(pair.partner))):
+        result = member_operations.call(context, member, PATCH_SETTINGS, _patch_for_standby(cluster))
+    if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown(f"{member.name} has not confirmed the change", detail=result.text)
-    return result.outcome in member_operations.SUCCESSFUL
+    return result.outcome in SUCCESSFUL

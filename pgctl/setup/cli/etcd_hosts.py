@@ -7,7 +7,7 @@ are the settings for connecting to etcd.
 from collections.abc import Mapping
 from contextlib import closing, suppress
 
-from pgctl.cli.changes.record import Change, Outcome
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.model.reports.etcd_status import EtcdStatus, describe
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
@@ -71,12 +71,12 @@ def remove(context: CommandContext, options: Mapping[str, object], name: str) ->
             f"{name} stays an etcd member, for etcd runs there. To remove it, stop that (systemctl disable --now "
             f"pgctl-etcd), and repeat: pgctl forget {name}"
         )
-    context.outbox.begin(Change(f"the removal of {name} from etcd", advice="`pgctl list` shows etcd's members."))
+    removal = Change(f"the removal of {name} from etcd", advice="`pgctl list` shows etcd's members.")
     with closing(EtcdMembers(options, context.clock, outlet)) as etcd:
         for member in etcd.list():
             # A learner that has never started has no name in etcd, so a learner is compared as a whole.
             is_named = member == learner if learner else member.name == name
             if is_named:
-                etcd.remove(member, _LEAVE_WITHIN)
-        context.outbox.settle(Outcome.DONE)
+                with context.outbox.carrying_out(removal):
+                    etcd.remove(member, _LEAVE_WITHIN)
         return f"{name} is removed from etcd. etcd: {etcd_members.fault_tolerance(etcd.list())}"

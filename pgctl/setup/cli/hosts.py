@@ -12,7 +12,7 @@ from typing import TypeVar
 
 import click
 
-from pgctl.cli.changes.record import Change, Outcome
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.output import messages
 from pgctl.cli.procedures import member_operations
@@ -328,9 +328,9 @@ def create_join_command(context: CommandContext) -> str:
             hint="Only a cluster from `pgctl setup` has tokens. For others see docs/how-to/own-dcs.md.",
         )
     store = context.store(context.scope(None))
-    context.outbox.begin(Change("a new token", advice="`pgctl token` lists the tokens, which expire within an hour."))
-    token = admission.new_token(store, ca_certificate, secrets.token_hex(16), context.clock.wall())
-    context.outbox.settle(Outcome.DONE)
+    advice = "`pgctl token` lists the tokens, which expire within an hour."
+    with context.outbox.carrying_out(Change("a new token", advice=advice)):
+        token = admission.new_token(store, ca_certificate, secrets.token_hex(16), context.clock.wall())
     api_address = addresses.host_port(config.api_url)
     assert api_address is not None, "an agent's file names its address"
     return f"pgctl join {api_address[0]} {token}"

@@ -11,7 +11,7 @@ from pgctl.model.failover import sync_eligibility
 from pgctl.model.members.member import State
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import show_list
 from pgctl.setup.cli import hosts, proxy_faults, proxy_members
 from pgctl.setup.files.configuration import Member
@@ -22,15 +22,15 @@ _ADDRESS_TAKEN_WITHIN = 5.0
 _FIREWALL_HINT = "`pgctl setup --proxy --dry-run` on each host prints the rules that its firewall lacks."
 
 
-def confirm(context: CommandContext, before: Cluster, *started: str) -> ExitCode:
-    """Waits until the cluster serves clients, and returns the command's exit code.
+def confirm(context: CommandContext, before: Cluster, *started: str) -> bool:
+    """Waits until the cluster serves clients, and returns False if the time runs out.
 
     `before` is the cluster as the command read it earlier, and `started` names the members that it has started. If commits
     need a synchronous standby that has yet to join, this only warns.
     """
     if before.settings.synchronous_mode_strict and before.synchronous and not _has_standby_for_commits(context, before):
         context.warn("synchronous_mode_strict is on, so commits wait until there is a synchronous standby")
-        return ExitCode.DONE
+        return True
     return outcome.confirm(context, before, started)
 
 

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from pgctl.cli.changes.record import Change, Outcome
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.model.settings import proxy_setting, settings_document
 from pgctl.model.settings.proxy_setting import HEALTH_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
@@ -200,10 +200,8 @@ def _store_and_apply(
 
 def _change_setting(context: CommandContext, cluster: Cluster, transform: Callable[[Proxy], Proxy], title: str) -> Cluster:
     """Stores the setting `proxy` as a change with that title, and returns the updated cluster. Raises PgctlError."""
-    context.outbox.begin(Change(title, advice="`pgctl show-config` shows whether it was stored."))
-    cluster = proxy_host.change_setting(context, cluster, transform)
-    context.outbox.settle(Outcome.DONE)
-    return cluster
+    with context.outbox.carrying_out(Change(title, advice="`pgctl show-config` shows whether it was stored.")):
+        return proxy_host.change_setting(context, cluster, transform)
 
 
 def ends_sessions(context: CommandContext, proxy_options: ProxyOptions) -> bool:

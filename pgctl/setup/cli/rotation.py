@@ -18,9 +18,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from pgctl.cli import session
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.model.members.member import Member
 from pgctl.model.overview import acting_leader
 from pgctl.model.reports.etcd_status import EtcdStatus
@@ -266,7 +267,7 @@ def _parse_progress(step: Step, result: MemberResult) -> Progress:
     if result.is_unsupported:
         hint = "Install this release on every host, and run `pgctl upgrade`."
         raise RequestRefused(f"the agent of {result.member} is too old for this", hint=hint)
-    if result.outcome is RequestOutcome.UNKNOWN:
+    if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown(f"{result.member} has not confirmed the step {step}", detail=result.text)
     if result.status is None:
         raise PgctlError(f"{result.member} is unreachable", detail=result.text, hint=_LOST_HOST_HINT.format(result.member))

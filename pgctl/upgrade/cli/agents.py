@@ -3,9 +3,10 @@
 from collections.abc import Mapping
 from contextlib import suppress
 
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.session import Login, Session, SqlError
 from pgctl.cli.target import server_addresses
 from pgctl.model.members.member import Member
@@ -91,4 +92,4 @@ def request_restart(
             session.run_change(context.outbox, _copy_to_program(_RESTART_PROGRAM), context.budget(_ANSWER_WITHIN))
         return None
     result = member_operations.call(context, member, operations.RESTART_AGENT, DryRun(False))
-    return result if result.outcome in (RequestOutcome.REFUSED, RequestOutcome.UNREACHABLE) else None
+    return result if result.outcome in (Outcome.REFUSED, Outcome.UNREACHABLE) else None

@@ -14,6 +14,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.procedures import consent, member_operations, outcome, permission
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.session import Login
 from pgctl.model.overview import acting_leader
 from pgctl.model.stored.cluster import Cluster
@@ -70,7 +71,7 @@ def upgrade(
     username: str | None,
     ask_password: bool,
     as_json: bool,
-) -> CommandOutput | ExitCode:
+) -> CommandOutput | None:
     """Restart onto installed updates, or upgrade PostgreSQL to a major version.
 
     The standbys restart one by one, each once all others stream. Then a switchover restarts the leader's server as a
@@ -114,7 +115,8 @@ def upgrade(
     if read_only:
         return consent.dry_run(scope, propose().announcement)
     move = consent.obtain_aloud(context, propose, force=force)
-    return major_run.carry_out(context, move, login)
+    major_run.carry_out(context, move, login)
+    return None
 
 
 def _require_one_action(*are_given: bool) -> None:
@@ -140,7 +142,7 @@ def _render_fix_script(reading: Reading) -> CommandOutput:
     return CommandOutput(script, Table(("sql",), tuple((line,) for line in script)), list(script))
 
 
-def _cancel(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> CommandOutput | ExitCode:
+def _cancel(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> CommandOutput | None:
     propose = partial(major_plan.propose_cancellation, context, cluster.scope, dry_run=dry_run)
     if dry_run and cluster.upgrade.open:
         return consent.dry_run(cluster.scope, propose().announcement)
@@ -148,8 +150,9 @@ def _cancel(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
         cluster = consent.obtain_aloud(context, propose, force=force)
     if not cluster.upgrade.open:
         context.print_message("Nothing to do: no upgrade is under way.")
-        return ExitCode.DONE
-    return major_run.cancel(context, cluster)
+    else:
+        major_run.cancel(context, cluster)
+    return None
 
 
 def _finish(context: CommandContext, scope: str, login: Login, *, dry_run: bool, force: bool) -> CommandOutput:
@@ -157,7 +160,7 @@ def _finish(context: CommandContext, scope: str, login: Login, *, dry_run: bool,
     if dry_run:
         return consent.dry_run(scope, propose().announcement)
     cluster = consent.obtain_aloud(context, propose, force=force)
-    return _once_serving(context, member_operations.render(major_run.finish(context, cluster, login)), cluster)
+    return member_operations.report(context, _once_serving(context, major_run.finish(context, cluster, login), cluster))
 
 
 def _upgrade_minor(context: CommandContext, scope: str, login: Login, *, dry_run: bool, force: bool) -> CommandOutput:
@@ -170,18 +173,20 @@ def _upgrade_minor(context: CommandContext, scope: str, login: Login, *, dry_run
     else:
         plan = consent.obtain(context, upgrade.propose, force=force, ask=upgrade.ask)
     if not plan.has_work:
-        return member_operations.render((), already_printed=True)
+        return member_operations.report(context, (), already_printed=True)
     results = minor_run.run(context, plan.cluster, plan.installed, plan.members, login)
-    if member_operations.exit_code(results) is ExitCode.DONE:
+    if member_operations.have_succeeded(results):
         results += etcd.restart_all(context, plan.cluster, plan.etcd_hosts)
-    if plan.proxy_changes and member_operations.exit_code(results) is ExitCode.DONE:
+    if plan.proxy_changes and member_operations.have_succeeded(results):
         proxies.turn_on(context, scope, plan.proxy_changes)
-    return _once_serving(context, member_operations.render(results, already_printed=True), plan.cluster)
+    return member_operations.report(context, _once_serving(context, results, plan.cluster), already_printed=True)
 
 
-def _once_serving(context: CommandContext, output: CommandOutput, before: Cluster) -> CommandOutput:
-    """Returns the output. After a success it first waits until the cluster serves."""
-    return output._replace(code=outcome.confirm(context, before)) if output.code is ExitCode.DONE else output
+def _once_serving(context: CommandContext, results: list[MemberResult], before: Cluster) -> list[MemberResult]:
+    """Returns the results. After a success it first waits until the cluster serves."""
+    if member_operations.have_succeeded(results):
+        outcome.confirm(context, before)
+    return results
 
 
 def render(reading: Reading, obstacles: Sequence[Obstacle]) -> CommandOutput:

@@ -5,10 +5,10 @@ The steps follow from the versions that are running, so the next run continues a
 
 from collections.abc import Collection, Mapping
 
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.model.stored.cluster import Cluster
 from pgctl.rest.operation import DryRun
@@ -77,10 +77,10 @@ def restart_all(context: CommandContext, cluster: Cluster, announced: Collection
         member = cluster.member(names[0])
         assert member is not None, "only members were asked"
         remaining.remove(member.name)
-        context.outbox.begin(Change(restart_title(member.name), advice="`pgctl doctor` shows the state of etcd."))
-        context.print_status(f"restarting etcd on {', then '.join(names)}")
-        result = _restart_result(member_operations.call(context, member, RESTART_ETCD, DryRun(False)))
-        context.outbox.settle(member_operations.settled_outcome(result))
+        with context.outbox.requesting(Change(restart_title(member.name), advice="`pgctl doctor` shows the state of etcd.")):
+            context.print_status(f"restarting etcd on {', then '.join(names)}")
+            result = _restart_result(member_operations.call(context, member, RESTART_ETCD, DryRun(False)))
+            context.outbox.observe(result.outcome, result.text)
         context.print_message(member_operations.describe(result))
         results.append(result)
         if result.outcome not in SUCCESSFUL:
@@ -100,9 +100,9 @@ def _parse_host(result: MemberResult) -> EtcdHost:
 def _restart_result(result: MemberResult) -> MemberResult:
     """Returns the result of a restart. It is a failure unless etcd runs the installed version afterwards."""
     host = _parse_host(result)
-    if result.outcome is not RequestOutcome.DONE:
+    if result.outcome is not Outcome.DONE:
         return result
     if host.problem or host.outdated:
-        return MemberResult(result.member, RequestOutcome.FAILED, host.problem or "its etcd still runs the former version")
+        return MemberResult(result.member, Outcome.FAILED, host.problem or "its etcd still runs the former version")
     sentence = f"etcd on {result.member} was restarted, and runs version {host.running} now."
-    return MemberResult(result.member, RequestOutcome.DONE, f"etcd {host.running} runs", sentence=sentence)
+    return MemberResult(result.member, Outcome.DONE, f"etcd {host.running} runs", sentence=sentence)

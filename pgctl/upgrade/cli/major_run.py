@@ -11,10 +11,10 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
-from pgctl.cli.changes.record import Change, Outcome
+from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.procedures import member_operations, outcome
-from pgctl.cli.procedures.member_operations import LONGEST, SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures import consent, member_operations, outcome
+from pgctl.cli.procedures.member_operations import LONGEST, MemberResult
 from pgctl.cli.procedures.procedure import Observation, TimeUp
 from pgctl.cli.procedures.runner import Phases, Runner
 from pgctl.cli.session import Login
@@ -22,8 +22,7 @@ from pgctl.model.features.upgrade import IN_PLACE, Step, UpgradePlan
 from pgctl.model.overview import upgrade_status
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.stored.premises import Premises
-from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError
+from pgctl.primitives.errors import ChangeFailed, OutcomeUnknown, PgctlError
 from pgctl.rest.operation import DryRun, Operation
 from pgctl.upgrade import operations
 from pgctl.upgrade.cli import major, post_upgrade
@@ -72,31 +71,26 @@ def read_blockers(
     return () if result.outcome in SUCCESSFUL else (result.text,)
 
 
-def carry_out(context: CommandContext, move: Move, login: Login) -> ExitCode:
+def carry_out(context: CommandContext, move: Move, login: Login) -> None:
     """Requests the move, and follows it until all members follow the new leader. Raises PgctlError if it is given up.
 
     After an upgrade it also gathers statistics, and updates the extensions unless a rollback is still possible.
     """
     scope = move.cluster.scope
     runner = Runner(context, move.cluster)
-    change = Change(title(scope, move.plan), is_followed=True, advice=_advice(move), premises=Premises.of(move.cluster))
-    if move.request is None:
-        context.outbox.follow(change)
-    else:
-        if isinstance(move.request.body, Upgrade) and (new_primary := move.request.body.new_primary):
-            # The leader's agent refuses a new primary that does not stream, so give it some time after a restart.
-            runner.wait_until(partial(_why_not_streaming, new_primary), _STREAMS_WITHIN)
-        context.outbox.begin(change)
-        _send(context, runner, move.request, f"begin {change.title}", lambda plan: _is_same_move(plan, move.plan))
-
+    change = Change(title(scope, move.plan), Outcome.UNDER_WAY, _advice(move))
     phases = partial(_phases, move.plan)
-    latest = _await(runner, partial(_why_not_ended, move.plan), phases)
-    if latest.upgrade.to == 0:
-        raise OutcomeUnknown(f"the DCS has lost the plan of {change.title}", hint="`pgctl list` shows the members.")
-    is_done = _is_same_move(latest.upgrade, move.plan) and latest.upgrade.step == Step.DONE
-    context.outbox.settle(Outcome.DONE if is_done else Outcome.REFUSED)
-    if not is_done:
-        raise _failure(scope, latest.upgrade, move.plan)
+    with context.outbox.carrying_out(change, is_requested=move.request is None):
+        if move.request is not None:
+            if isinstance(move.request.body, Upgrade) and (new_primary := move.request.body.new_primary):
+                # The leader's agent refuses a new primary that does not stream, so give it some time after a restart.
+                runner.wait_until(partial(_why_not_streaming, new_primary), _STREAMS_WITHIN)
+            _send(context, runner, move.request, f"begin {change.title}", lambda plan: _is_same_move(plan, move.plan))
+        latest = _await(runner, partial(_why_not_ended, move.plan), phases)
+        if latest.upgrade.to == 0:
+            raise OutcomeUnknown(f"the DCS has lost the plan of {change.title}", hint="`pgctl list` shows the members.")
+        if not _is_same_move(latest.upgrade, move.plan) or latest.upgrade.step != Step.DONE:
+            raise _failure(scope, latest.upgrade, move.plan)
 
     warnings: list[str] = []
     if not move.plan.is_rollback:  # a rollback needs no new statistics and no updates of extensions
@@ -109,7 +103,7 @@ def carry_out(context: CommandContext, move: Move, login: Login) -> ExitCode:
             f"{change.title} was complete, but another change of version has followed", detail=latest.upgrade.fault
         )
     context.print_message(*major.conclusion(latest))
-    return outcome.confirm(context, latest)
+    outcome.confirm(context, latest)
 
 
 def _send(
@@ -125,7 +119,7 @@ def _send(
         raise PgctlError("there is no leader, so nothing was changed", hint="`pgctl list` shows the members.")
     result = member_operations.call(context, member, request.operation, request.body, _ANSWER_WITHIN)
     is_accepted = result.outcome in SUCCESSFUL
-    if not is_accepted and result.outcome is not RequestOutcome.UNKNOWN:
+    if not is_accepted and result.outcome is not Outcome.UNKNOWN:
         raise PgctlError(f"{member.name} did not {action}", detail=result.text)
 
     def why_not_shown(latest: Cluster) -> str | None:
@@ -185,13 +179,13 @@ def _phases(expected: UpgradePlan, seen: Observation) -> Mapping[str, str]:
     return sentences
 
 
-def _failure(scope: str, stored: UpgradePlan, expected: UpgradePlan) -> PgctlError:
+def _failure(scope: str, stored: UpgradePlan, expected: UpgradePlan) -> ChangeFailed:
     """Returns the error for a move that has ended without success. `stored` is the plan that the DCS has now."""
     is_undone = _is_same_move(stored, expected) or (stored.to == expected.former and stored.fault != "")
     if not is_undone:
         detail = f"the DCS has the plan of {title(scope, stored)} now"
-        return PgctlError(f"another request has replaced {title(scope, expected)}", detail=detail)
-    return PgctlError(
+        return ChangeFailed(f"another request has replaced {title(scope, expected)}", detail=detail)
+    return ChangeFailed(
         f"{scope} {'was not rolled back' if expected.is_rollback else 'was not upgraded'}, and runs as before",
         detail=stored.fault,
         hint="`pgctl list` shows the members. Fix what has failed, and run the same command again.",
@@ -209,38 +203,37 @@ def _advice(move: Move) -> str:
     return advice
 
 
-def cancel(context: CommandContext, before: Cluster) -> ExitCode:
+def cancel(context: CommandContext, before: Cluster) -> None:
     """Cancels the move, and waits until all members follow the leader again. Raises PgctlError if the move came first."""
     cancelled = before.upgrade
     subject = title(before.scope, cancelled)
     advice = "`pgctl list` shows whether it is still under way."
-    context.outbox.begin(Change(f"the cancellation of {subject}", True, advice, Premises.of(before)))
-    runner = Runner(context, before)
-    request = Request(operations.CANCEL, DryRun(dry_run=False))
-    _send(context, runner, request, f"cancel {subject}", lambda plan: not plan.open or plan.fault != "")
-    plan = _await(runner, partial(_why_not_ended, cancelled)).upgrade
-    if plan.to == cancelled.to and plan.step == Step.DONE:
-        context.outbox.settle(Outcome.REFUSED)
-        raise PgctlError(f"the cancellation came too late: {before.scope} runs PostgreSQL {cancelled.to}")
-    context.outbox.settle(Outcome.DONE)
+    with context.outbox.carrying_out(Change(f"the cancellation of {subject}", Outcome.UNDER_WAY, advice)):
+        runner = Runner(context, before)
+        request = Request(operations.CANCEL, DryRun(dry_run=False))
+        _send(context, runner, request, f"cancel {subject}", lambda plan: not plan.open or plan.fault != "")
+        plan = _await(runner, partial(_why_not_ended, cancelled)).upgrade
+        if plan.to == cancelled.to and plan.step == Step.DONE:
+            raise ChangeFailed(f"the cancellation came too late: {before.scope} runs PostgreSQL {cancelled.to}")
     latest = _await(runner, _why_not_following, lambda seen: {line: line for line in major.describe_cancellation(seen.keys)})
     context.print_message(f"{before.scope} runs as before.")
-    return outcome.confirm(context, latest)
+    outcome.confirm(context, latest)
 
 
 def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[MemberResult]:
     """Gives up the rollback, and has every member remove what it keeps of former versions."""
     if cluster.upgrade.keeper:
         cluster = _end_rollback(context, cluster)
+        consent.extend_to_leader(context, cluster)  # no leader needs the former version any more
     plan = cluster.upgrade
     # Extensions are not updated while a rollback is possible. So do it now, also if the rollback was given up earlier.
     if plan.step == Step.DONE and plan.rollback_step and not plan.is_rollback:
         for line in post_upgrade.run(context, cluster, login, context.warn, statistics=False):
             context.print_message(line)
-    context.outbox.begin(Change(REMOVAL, advice=major.finish_advice(cluster.scope), premises=Premises.of(cluster)))
-    results = member_operations.send(context, cluster.members, operations.FINISH, None)
+    with context.outbox.requesting(Change(REMOVAL, advice=major.finish_advice(cluster.scope))):
+        results = member_operations.send(context, cluster.members, operations.FINISH, None)
     return [
-        result.with_sentence_if(RequestOutcome.DONE, f"The upgrade is finished on {result.member}: {result.text}.")
+        result.with_sentence_if(Outcome.DONE, f"The upgrade is finished on {result.member}: {result.text}.")
         for result in results
     ]
 
@@ -248,16 +241,14 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
 def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
     """Gives up the rollback, and waits until its member is a standby of the new version. Raises PgctlError."""
     keeper = cluster.upgrade.keeper
-    context.outbox.begin(Change(END_OF_ROLLBACK, True, major.finish_advice(cluster.scope), Premises.of(cluster)))
-    runner = Runner(context, cluster)
-    request = Request(operations.FINISH, None)
-    _send(context, runner, request, "give up the rollback", lambda plan: plan.rollback_step == Step.GIVEN_UP)
-    context.print_message(f"{keeper} is cloned from {cluster.leader_name}, and becomes a standby.")
 
     def why_no_standby(latest: Cluster) -> str | None:
         is_given_up = latest.upgrade.rollback_step == Step.GIVEN_UP
         return None if is_given_up and keeper not in major.not_yet_following(latest) else f"{keeper} is not a standby yet"
 
-    latest = _await(runner, why_no_standby)
-    context.outbox.settle(Outcome.DONE)
-    return latest
+    runner = Runner(context, cluster)
+    request = Request(operations.FINISH, None)
+    with context.outbox.carrying_out(Change(END_OF_ROLLBACK, Outcome.UNDER_WAY, major.finish_advice(cluster.scope))):
+        _send(context, runner, request, "give up the rollback", lambda plan: plan.rollback_step == Step.GIVEN_UP)
+        context.print_message(f"{keeper} is cloned from {cluster.leader_name}, and becomes a standby.")
+        return _await(runner, why_no_standby)

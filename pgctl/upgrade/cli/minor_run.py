@@ -11,12 +11,12 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.restart.leader_restart import RestartBySwitchover
 from pgctl.cli.operations.restart.restart_turn import RestartOptions, RestartServer, Turn
 from pgctl.cli.procedures import member_operations, outcome
-from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Again, Observation, SentRequest, Step, TimeUp, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.cli.session import Login
@@ -102,7 +102,7 @@ class _UpgradeStep(RestartServer):
             return Turn.skipped(name, "; ".join(self.blockers))
         turns_of_member = [turn for turn in self.earlier if turn.result.member == name]
         if len(turns_of_member) > self.max_earlier_turns:
-            return Turn(MemberResult(name, RequestOutcome.FAILED, "it restarted, and still runs the former binaries"))
+            return Turn(MemberResult(name, Outcome.FAILED, "it restarted, and still runs the former binaries"))
         return super().precondition(seen)
 
 
@@ -118,14 +118,14 @@ class UpgradeStandby(_UpgradeStep):
     def end(self, seen: Observation, request: SentRequest) -> Wait | Again | Turn:
         name = self.member.name
         restart_state = super().end(seen, request)
-        has_restarted = isinstance(restart_state, Turn) and restart_state.result.outcome is RequestOutcome.DONE
+        has_restarted = isinstance(restart_state, Turn) and restart_state.result.outcome is Outcome.DONE
         if not has_restarted:
             return restart_state
         if (problem := _why_not_healthy(seen, name)) is not None:
-            unconfirmed = MemberResult(name, RequestOutcome.UNKNOWN, f"restarted, but {problem}")
+            unconfirmed = MemberResult(name, Outcome.UNKNOWN, f"restarted, but {problem}")
             return _wait_for_health(seen, problem).or_else(Turn(unconfirmed))
         text = "restarted, and streams again" if seen.picture.members[name].streams else "restarted"
-        return Turn(MemberResult(name, RequestOutcome.DONE, text, sentence=f"The server on {name} was {text}."))
+        return Turn(MemberResult(name, Outcome.DONE, text, sentence=f"The server on {name} was {text}."))
 
 
 @dataclass(frozen=True)
@@ -140,14 +140,11 @@ class UpgradeAgent(_UpgradeStep):
 
     def change(self, seen: Observation) -> Change:
         advice = f"`pgctl status {seen.keys.scope}` shows which release it runs."
-        return super().change(seen)._replace(title=agents.restart_title(self.member.name), is_followed=True, advice=advice)
+        return Change(agents.restart_title(self.member.name), Outcome.UNDER_WAY, advice)
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         refusal = agents.request_restart(context, seen.keys, self.member, self.agent, self.login)
-        return (refusal or MemberResult(self.member.name, RequestOutcome.STARTED),)
-
-    def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
-        return ()  # no command can withdraw the restart of an agent
+        return (refusal or MemberResult(self.member.name, Outcome.STARTED),)
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Turn:
         name = self.member.name
@@ -164,9 +161,9 @@ class UpgradeAgent(_UpgradeStep):
             )
         if problem is not None:
             text = f"{problem}. On its host: journalctl -u {agent_advice.unit(seen.keys, name)}"
-            return _wait_for_health(seen, problem).or_else(Turn(MemberResult(name, RequestOutcome.UNKNOWN, text)))
+            return _wait_for_health(seen, problem).or_else(Turn(MemberResult(name, Outcome.UNKNOWN, text)))
         sentence = f"The agent on {name} runs the installed release now."
-        return Turn(MemberResult(name, RequestOutcome.DONE, "its agent runs the installed release", sentence=sentence))
+        return Turn(MemberResult(name, Outcome.DONE, "its agent runs the installed release", sentence=sentence))
 
 
 def _why_not_healthy(seen: Observation, name: str) -> str | None:
@@ -189,7 +186,7 @@ def _merge_results_by_member(results: Sequence[MemberResult]) -> list[MemberResu
     merged: list[MemberResult] = []
     for result in results:
         is_same_member = bool(merged) and merged[-1].member == result.member
-        if is_same_member and result.outcome is RequestOutcome.DONE:
+        if is_same_member and result.outcome is Outcome.DONE:
             server_result = merged.pop()
             sentence = f"{member_operations.describe(server_result)} {result.sentence}"
             result = result._replace(text=f"{server_result.text}; {result.text}", sentence=sentence)

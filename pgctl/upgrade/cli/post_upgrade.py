@@ -67,27 +67,27 @@ def _analyze_in_stages(
     context: CommandContext, connect: Callable[[str], Session], databases: list[str], major: int
 ) -> Iterator[str]:
     stages = _ANALYZE_STAGES[-1:] if major >= _KEEPS_STATISTICS_SINCE else _ANALYZE_STAGES
-    context.outbox.begin(Change(STATISTICS, has_steps=True))
-    for quality, settings in stages:
-        for database in databases:
-            with connect(database) as session:
-                session.run(settings, context.budget(_QUERY_TIMEOUT))
-                try:
-                    _run_change(context, session, "ANALYZE")
-                except OutcomeUnknown as error:  # whether it still ends or not, it has to be run again
-                    context.outbox.settle(Outcome.UNFINISHED)
-                    raise SqlError(error.detail) from None
-        yield f"ANALYZE has gathered {quality} statistics for the planner."
-    context.outbox.settle(Outcome.DONE)
+    with context.outbox.carrying_out(STATISTICS):
+        for quality, settings in stages:
+            for database in databases:
+                with connect(database) as session:
+                    session.run(settings, context.budget(_QUERY_TIMEOUT))
+                    try:
+                        _run_change(context, session, "ANALYZE")
+                    except OutcomeUnknown as error:  # whether it still ends or not, it has to be run again
+                        context.outbox.observe(Outcome.UNFINISHED)
+                        raise SqlError(error.detail) from None
+            yield f"ANALYZE has gathered {quality} statistics for the planner."
 
 
 def _update_extensions(context: CommandContext, connect: Callable[[str], Session], database: str) -> Iterator[str]:
     with connect(database) as session:
         for (extension,) in session.run(_OLD_EXTENSIONS, context.budget(_QUERY_TIMEOUT)).rows:
             subject = f"extension {extension} in the database {database}"
-            context.outbox.begin(Change(f"the update of the {subject}", advice="psql's \\dx shows the version."))
+            update = Change(f"the update of the {subject}", advice="psql's \\dx shows the version.")
             try:
-                _run_change(context, session, f"ALTER EXTENSION {quoted(str(extension))} UPDATE")
+                with context.outbox.requesting(update):
+                    _run_change(context, session, f"ALTER EXTENSION {quoted(str(extension))} UPDATE")
                 yield f"The {subject} was updated."
             except SqlError as error:
                 yield f"The {subject} could not be updated: {error}"

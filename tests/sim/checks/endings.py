@@ -11,8 +11,8 @@ from tests.sim.record_procedures import Ran, RequestAccepted, Sight, StoppedOnRe
 
 ENDS_WITHIN = 2.0
 """Seconds from a deadline or a signal to the end of the command. Its last reading may take one."""
-_OPEN_CHANGES = r"(?m)^requested, and (?:may still happen|carried out all the same): (.*)"
-_SCHEDULED = r'(?m)^done: |(is |"|: |\t)scheduled'
+_OPEN_CHANGES = r"(?m)^requested, and (?:may still happen|may still be under way): (.*)"
+_SCHEDULED = r'(?m)^scheduled: |(is |"|: |\t)scheduled'
 _NOTHING_CHANGED = r"(?m)^error: .*nothing was changed"
 
 

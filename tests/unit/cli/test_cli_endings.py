@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from pgctl.cli.changes import ending
-from pgctl.cli.changes.record import Change, Entry, Outcome, Request
+from pgctl.cli.changes.record import Change, Entry, Outcome, Record, Request
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import schedules
 from pgctl.cli.procedures.procedure import TimeUp
@@ -180,8 +180,8 @@ def test_a_forced_failover_warns_of_the_wal_that_it_loses(prod, lag):
 
 def test_the_hint_of_an_error_is_not_repeated_as_advice():
     entry = Entry(Change("the end of the drain of a", advice="Look."), [Request("a", Outcome.UNKNOWN)])
-    lines = ending.decide(OutcomeUnknown("a did not answer", hint="Look."), [entry], None, None).lines
-    assert lines == ("requested, and may still happen: the end of the drain of a",)
+    lines = ending.decide(Record(entries=[entry]), OutcomeUnknown("a did not answer", hint="Look."), None).lines()
+    assert lines == ["requested, and may still happen: the end of the drain of a"]
 
 
 @pytest.mark.parametrize(("path", "times_sent"), [("/reinitialize-check", 2), ("/reinitialize", 1)])

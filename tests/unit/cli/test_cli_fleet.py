@@ -389,8 +389,9 @@ def test_an_unfit_cluster_is_skipped_and_named(pending, why):
     plan = first.run(*CRON, "--dry-run")
     assert (plan.exit_code, first.restarted) == (1, []) and why in plan.stdout and "2 clusters would be" in plan.stdout
     result = first.run(*CRON)
-    (line,) = result.output.splitlines()
+    line, done = result.output.splitlines()
     assert line.startswith("warning: app-1 is skipped: ") and why in line
+    assert done == "done: " + ", ".join(f"the restart of {name} in {scope}" for scope in ("app-2", "shop") for name in "bca")
     assert (result.exit_code, first.restarted) == (1, turns("app-2", "shop"))
 
 

@@ -5,11 +5,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from pgctl.cli import options, target
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.commands.control import reinit
 from pgctl.cli.operations.switchover import switchover_phases as phases
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
-from pgctl.cli.procedures.member_operations import RequestOutcome
 from pgctl.cli.views import cluster_view
 from pgctl.cli.views.cluster_view import MemberRow
 from pgctl.model.documents import explanation_document
@@ -273,14 +273,14 @@ def test_progress_of_a_copy() -> None:
 
     before = status(state="running", postmaster_start_time="1")
     silent = PeerStatus("b", False, problem="refused")
-    looks: list[tuple[PeerStatus, dict[str, object], RequestOutcome]] = [
-        (silent, {}, RequestOutcome.UNKNOWN),
-        (before, {}, RequestOutcome.UNKNOWN),
-        (before, {"last_failure": "the source cannot be cloned from now"}, RequestOutcome.FAILED),
-        (before, {"job": {"name": "clone", "ended": False}}, RequestOutcome.STARTED),
-        (status(state="creating replica"), {}, RequestOutcome.STARTED),
-        (status(state="stopped"), {"last_failure": "no space left"}, RequestOutcome.FAILED),
-        (status(state="running", postmaster_start_time="2"), {"job": {"name": "clone", "ended": True}}, RequestOutcome.DONE),
+    looks: list[tuple[PeerStatus, dict[str, object], Outcome]] = [
+        (silent, {}, Outcome.UNKNOWN),
+        (before, {}, Outcome.UNKNOWN),
+        (before, {"last_failure": "the source cannot be cloned from now"}, Outcome.FAILED),
+        (before, {"job": {"name": "clone", "ended": False}}, Outcome.STARTED),
+        (status(state="creating replica"), {}, Outcome.STARTED),
+        (status(state="stopped"), {"last_failure": "no space left"}, Outcome.FAILED),
+        (status(state="running", postmaster_start_time="2"), {"job": {"name": "clone", "ended": True}}, Outcome.DONE),
     ]
     assert [
         reinit.judge_progress(reinit.StateBefore(before), now, explanation_document.read(told))[0] for now, told, _ in looks

@@ -10,7 +10,7 @@ import pytest
 from pgctl.cli import signals
 from pgctl.cli.changes import ending
 from pgctl.cli.changes.outbox import Outbox
-from pgctl.cli.changes.record import Change, Outcome
+from pgctl.cli.changes.record import Change
 from pgctl.model.overview.announcement import Announcement
 from pgctl.primitives.errors import ExitCode, Interrupted, PgctlError, StoreUnreachable, TimeIsUp
 
@@ -25,27 +25,29 @@ def step(outbox):
 @pytest.mark.parametrize("error", [Interrupted("stop"), TimeIsUp("late"), PgctlError("failed"), StoreUnreachable("away")])
 def test_a_change_that_ends_between_its_steps_is_neither_done_nor_unknown(error):
     outbox = Outbox(lambda: math.inf)
+    outbox.announcement = SETUP
     with outbox.carrying_out("the files"):
         pass  # an earlier run has written them
     with suppress(PgctlError), outbox.carrying_out("the proxies"):
         step(outbox)
         raise error
-    lines = ("begun, and not finished: the proxies", "hint: Run it again.")
-    assert ending.decide(error, outbox.entries, SETUP, None) == (error.exit_code, error, lines)
+    decision = ending.decide(outbox, error, None)
+    assert (decision.code, decision.error) == (error.exit_code, error)
+    assert decision.lines() == ["begun, and not finished: the proxies", "hint: Run it again."]
 
 
 def test_the_steps_after_an_inner_change_belong_to_the_outer_one():
     outbox = Outbox(lambda: math.inf)
+    outbox.announcement = SETUP
     with outbox.carrying_out("the proxies"):
-        outbox.begin(Change("the setting"))
-        step(outbox)
-        outbox.settle(Outcome.DONE)
+        with outbox.requesting(Change("the setting")):
+            step(outbox)
         step(outbox)
     assert [(entry.change.title, len(entry.requests)) for entry in outbox.entries] == [
         ("the proxies", 1),
         ("the setting", 1),
     ]
-    assert ending.decide(ExitCode.DONE, outbox.entries, SETUP, None).code is ExitCode.DONE
+    assert ending.decide(outbox, None, None).code is ExitCode.DONE
 
 
 def test_the_service_of_the_proxies_leaves_sigterm_to_the_system(monkeypatch):

@@ -28,7 +28,7 @@ SIGNALS = ("SIGINT", "SIGTERM", "SIGHUP")
 LOSSES = ("request lost", "request late", "answer lost")
 TROUBLES = (*LOSSES, *SIGNALS, "signal after the answer", "deadline", "output fails")
 TIMEOUT = 10_000
-OPEN = ("requested, and may still happen", "requested, and carried out all the same")
+OPEN = ("requested, and may still happen", "requested, and may still be under way")
 
 
 class Script(NamedTuple):

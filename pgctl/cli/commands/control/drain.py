@@ -7,6 +7,7 @@ from functools import partial
 import click
 
 from pgctl.cli import choices, members_on_host, options, target
+from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.members_on_host import MemberOfCluster, OnHost
 from pgctl.cli.operations.drain import drain as drain_operations
@@ -18,7 +19,7 @@ from pgctl.cli.procedures import consent
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.stored import drains
-from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable, TimeIsUp, UsageError
 
 _member_argument = click.argument(
     "words", nargs=-1, metavar="[CLUSTER] [MEMBER]", shell_complete=choices.clusters_and_members
@@ -57,7 +58,7 @@ def drain(
     *,
     dry_run: bool,
     force: bool,
-) -> ExitCode:
+) -> CommandOutput:
     """Take a member out of service, so that its host can go down.
 
     It switches over if the member is the leader, moves the synchronous role, takes the member out of the read port, and
@@ -85,10 +86,10 @@ def drain(
         own_options = drain_options._replace(name=member.name, may_switch_over=may_switch_over)
         return drain_operations.drain(context, member.scope, own_options)
 
-    code = _act_on_each(context, members, drain_member, success_label="drained")
-    if host is None:
-        return code
-    return _report_whether_host_is_free(context, host, OnHost(members, doubts), code)
+    output = _act_on_each(context, members, drain_member, success_label="drained")
+    if host is not None:
+        _report_whether_host_is_free(context, host, OnHost(members, doubts))
+    return output
 
 
 def _propose(
@@ -120,18 +121,17 @@ def _propose(
     return Proposal(announcement, switching)
 
 
-def _report_whether_host_is_free(context: CommandContext, host: str, on_host: OnHost, code: ExitCode) -> ExitCode:
-    """Says whether the host may go down after its members' drains have ended with `code`. Returns the exit code."""
-    if code is not ExitCode.DONE:
+def _report_whether_host_is_free(context: CommandContext, host: str, on_host: OnHost) -> None:
+    """Says whether the host may go down after its members' drains have ended."""
+    if context.outbox.conclusions - SUCCESSFUL:
         context.print_message(f"{host} must stay up.")
     elif on_host.doubts:  # the host may have further members, which were not drained
         context.print_message(f"It is not known whether {host} may go down. Give --host its address, or drain by name.")
-        return ExitCode.UNKNOWN
+        context.outbox.conclude(Outcome.UNKNOWN)
     elif context.relayed_store is not None:  # with an access file, only one cluster's members could be found
         context.print_message(f"{on_host.members[0].scope} no longer needs {host}. An access file shows no other cluster.")
     else:
         context.print_message(f"{host} may go down now.")
-    return code
 
 
 @options.command("undrain")
@@ -139,7 +139,7 @@ def _report_whether_host_is_free(context: CommandContext, host: str, on_host: On
 @_host_option
 @click.option("--no-wait", is_flag=True, help="End the drain at once, even if the member is not back.")
 @options.yes
-def undrain(context: CommandContext, words: tuple[str, ...], host: str | None, no_wait: bool) -> ExitCode:
+def undrain(context: CommandContext, words: tuple[str, ...], host: str | None, no_wait: bool) -> CommandOutput:
     """Put a drained member back into service.
 
     It first waits up to two minutes for the member's host to be back. The command ends when the member streams and serves
@@ -155,31 +155,29 @@ def undrain(context: CommandContext, words: tuple[str, ...], host: str | None, n
 
 def _act_on_each(
     context: CommandContext, members: Sequence[MemberOfCluster], act: Callable[[MemberOfCluster], str], *, success_label: str
-) -> ExitCode:
-    """Calls `act` for one member after another, prints the sentence that it returns, and returns the exit code.
+) -> CommandOutput:
+    """Calls `act` for one member after another, prints the sentence that it returns, and returns the output for programs.
 
     If there are several members, a failure of one is a warning, and the others still have their turn. In the output for
     programs, `success_label` is the `result` of each member that did not fail.
     """
     rows = []
-    code = ExitCode.DONE
     for member in members:
         try:
             sentence = act(member)
         except PgctlError as error:
-            if len(members) == 1:
+            if len(members) == 1 or isinstance(error, (StoreUnreachable, TimeIsUp)):
                 raise
             context.warn(f"{member.scope}: {error.with_hint}")
-            failure_label = "outcome unknown" if error.exit_code is ExitCode.UNKNOWN else "failed"
-            rows.append((member.scope, member.name, failure_label, str(error)))
-            if code is ExitCode.DONE:  # the first failure gives the exit code
-                code = error.exit_code
+            failure = Outcome.UNKNOWN if isinstance(error, OutcomeUnknown) else Outcome.FAILED
+            context.outbox.conclude(failure)
+            rows.append((member.scope, member.name, str(failure), str(error)))
         else:
             context.print_message(sentence)
             rows.append((member.scope, member.name, success_label, sentence))
     fields = ("cluster", "member", "result", "detail")
     documents = [dict(zip(fields, row, strict=True)) for row in rows]
-    return context.print_output(CommandOutput(rows=Table(fields, tuple(rows)), value=documents, code=code))
+    return CommandOutput(rows=Table(fields, tuple(rows)), value=documents)
 
 
 def _select_members(context: CommandContext, words: Sequence[str], host: str | None) -> OnHost:

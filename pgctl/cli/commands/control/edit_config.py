@@ -328,8 +328,8 @@ def _store(context: CommandContext, edit: _Edit) -> CommandOutput:
     cluster, new_config, check = edit
     if edit.changes_nothing:
         return render(cluster, new_config, check, changed=False)
-    context.outbox.begin(settings_operations.change_of_settings("the change of the settings"))
-    written = context.store(cluster.scope).change_config(cluster, new_config, Change.EDIT, budget=context.budget())
+    with context.outbox.requesting(settings_operations.change_of_settings("the change of the settings")):
+        written = context.store(cluster.scope).change_config(cluster, new_config, Change.EDIT, budget=context.budget())
     if isinstance(written, Rejected):
         raise _changed_meanwhile_error()
     if not check.rejected:  # a value that a server rejects never becomes pending

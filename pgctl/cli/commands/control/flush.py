@@ -6,12 +6,12 @@ from functools import partial
 import click
 
 from pgctl.cli import choices, options, target
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.dcs.store import Rejected
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State
@@ -58,15 +58,15 @@ def flush(context: CommandContext, words: tuple[str, ...], role: str, force: boo
     else:
         results = _cancel_reinitializations(context, cluster, names, role)
     noun = "reinitialization" if request_kind == "reinit" else request_kind
-    return member_operations.render([_with_sentence(result, noun) for result in results])
+    return member_operations.report(context, [_with_sentence(result, noun) for result in results])
 
 
 def _cancel_reinitializations(
     context: CommandContext, cluster: Cluster, names: Sequence[str], role: str
 ) -> list[MemberResult]:
-    context.outbox.begin(Change("the withdrawal of the reinitialization"))
-    members = target.select_members(cluster, names, role)
-    answers = member_operations.send(context, members, operations.CANCEL_REINITIALIZE, None)
+    with context.outbox.requesting(Change("the withdrawal of the reinitialization")):
+        members = target.select_members(cluster, names, role)
+        answers = member_operations.send(context, members, operations.CANCEL_REINITIALIZE, None)
     return [_interpret_answer(answer) for answer in answers]
 
 
@@ -78,10 +78,10 @@ def _with_sentence(result: MemberResult, request_kind: str) -> MemberResult:
     # `status` is the HTTP status of an agent's answer. A result without one comes from `_delete_request`.
     dcs_note = "" if result.status is not None else " in the DCS itself, because no agent answered"
     sentences = {
-        RequestOutcome.DONE: f"The scheduled {subject} was cancelled{dcs_note}.",
-        RequestOutcome.ALREADY: f"No {subject} is {'requested' if request_kind == 'reinitialization' else 'scheduled'}.",
-        RequestOutcome.REFUSED: f"The {subject} was not withdrawn: {result.text}.",
-        RequestOutcome.UNKNOWN: f"The {subject} may still happen: {result.text}. See `pgctl status`.",
+        Outcome.DONE: f"The scheduled {subject} was cancelled{dcs_note}.",
+        Outcome.ALREADY: f"No {subject} is {'requested' if request_kind == 'reinitialization' else 'scheduled'}.",
+        Outcome.REFUSED: f"The {subject} was not withdrawn: {result.text}.",
+        Outcome.UNKNOWN: f"The {subject} may still happen: {result.text}. See `pgctl status`.",
     }
     return result._replace(sentence=sentences.get(result.outcome, ""))
 
@@ -89,13 +89,13 @@ def _with_sentence(result: MemberResult, request_kind: str) -> MemberResult:
 def _interpret_answer(result: MemberResult) -> MemberResult:
     """Rewords an agent's answer. 404 is a success, because nothing is requested any more."""
     if result.status == 404:
-        return result._replace(outcome=RequestOutcome.ALREADY)
+        return result._replace(outcome=Outcome.ALREADY)
     if result.is_unsupported:
-        return result._replace(outcome=RequestOutcome.REFUSED, text="Patroni and earlier releases of pgctl cannot do that")
+        return result._replace(outcome=Outcome.REFUSED, text="Patroni and earlier releases of pgctl cannot do that")
     if result.answer is ApiAnswer.BUSY:  # the request is past its point of no return
         return result._replace(text=request_conflicts.too_late(result.member))
-    if result.outcome is RequestOutcome.SCHEDULED:  # the agent has accepted the withdrawal, but has not confirmed it
-        return result._replace(outcome=RequestOutcome.UNKNOWN)
+    if result.outcome is Outcome.SCHEDULED:  # the agent has accepted the withdrawal, but has not confirmed it
+        return result._replace(outcome=Outcome.UNKNOWN)
     return result
 
 
@@ -119,9 +119,9 @@ def _cancel_restarts(context: CommandContext, members: Sequence[Member]) -> list
     `patronictl`, only the members with a scheduled restart are asked.
     """
     scheduled = [member for member in members if member.scheduled_restart is not None]
-    context.outbox.begin(Change("the withdrawal of the restarts"))
     members_to_ask = scheduled if context.is_patronictl else members
-    sent = member_operations.send(context, members_to_ask, operations.CANCEL_RESTART, None)
+    with context.outbox.requesting(Change("the withdrawal of the restarts")):
+        sent = member_operations.send(context, members_to_ask, operations.CANCEL_RESTART, None)
     answers = {result.member: _interpret_answer(result) for result in sent}
     unscheduled = [member for member in members if member not in scheduled]
     results = [_result_without_schedule(context, member, answers.get(member.name)) for member in unscheduled]
@@ -134,13 +134,13 @@ def _result_without_schedule(context: CommandContext, member: Member, answer: Me
     It is "no restart is scheduled", unless the agent has withdrawn a restart (200) or says that it is too late (409). If the
     member is restarting, a failure of the request is reported too.
     """
-    if answer is not None and (answer.status in (200, 409) or answer.outcome is RequestOutcome.UNKNOWN):
+    if answer is not None and (answer.status in (200, 409) or answer.outcome is Outcome.UNKNOWN):
         return answer
     if answer is not None and member.state == State.RESTARTING:
-        if answer.outcome is not RequestOutcome.ALREADY:
+        if answer.outcome is not Outcome.ALREADY:
             return answer
         context.warn(f"{member.name} was restarting, and its agent has not withdrawn that")
-    return MemberResult(member.name, RequestOutcome.ALREADY, "no restart is scheduled")
+    return MemberResult(member.name, Outcome.ALREADY, "no restart is scheduled")
 
 
 def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResult:
@@ -152,22 +152,22 @@ def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResul
     scope = cluster.scope
     pair = cluster.settings.pair
     if pair is not None and pair.step is Step.HANDED_OVER and cluster.failover_request is None:
-        return MemberResult(scope, RequestOutcome.REFUSED, f"it is too late: {scope} has handed over to {pair.partner}")
+        return MemberResult(scope, Outcome.REFUSED, f"it is too late: {scope} has handed over to {pair.partner}")
     is_to_partner = pair is not None and bool(pair.stopping)  # `stopping` names the member that stops for it
     if cluster.failover_request is None and not is_to_partner:
         if pair is not None and not pair.is_primary:
             context.warn(f"a switchover from {pair.partner} to {scope} can be withdrawn only on a member of {pair.partner}")
-        return MemberResult(scope, RequestOutcome.ALREADY, "no switchover is scheduled")
+        return MemberResult(scope, Outcome.ALREADY, "no switchover is scheduled")
     if (refusal := request_conflicts.against_withdrawal(cluster, context.local_time())) is not None:
-        return MemberResult(scope, RequestOutcome.REFUSED, refusal)
-    return _withdraw_switchover(context, cluster, is_to_partner=is_to_partner)
+        return MemberResult(scope, Outcome.REFUSED, refusal)
+    with context.outbox.requesting(Change(f"the withdrawal of the switchover of {scope}")):
+        return _withdraw_switchover(context, cluster, is_to_partner=is_to_partner)
 
 
 def _withdraw_switchover(context: CommandContext, cluster: Cluster, *, is_to_partner: bool) -> MemberResult:
     """Asks an agent to withdraw the switchover. If none does, it deletes the request from the DCS, if it can."""
     scope = cluster.scope
     is_under_way = is_to_partner or request_conflicts.under_way(cluster, context.local_time()) is not None
-    context.outbox.begin(Change(f"the withdrawal of the switchover of {scope}"))
     answer = member_operations.send_to_any(context, cluster, operations.CANCEL_SWITCHOVER, None)
     # Patroni and earlier releases know only of scheduled requests. If the switchover is under way, they either delete the
     # request without regard to its progress (200), or do not find it (404).
@@ -175,12 +175,12 @@ def _withdraw_switchover(context: CommandContext, cluster: Cluster, *, is_to_par
         is_deleted_unconfirmed = is_under_way and answer.status == 200 and answer.answer is not ApiAnswer.WITHDRAWN
         is_overlooked = is_under_way and answer.status == 404
         if is_deleted_unconfirmed:
-            return MemberResult(scope, RequestOutcome.UNKNOWN, request_conflicts.UNCONFIRMED)
+            return MemberResult(scope, Outcome.UNKNOWN, request_conflicts.UNCONFIRMED)
         if not is_overlooked:
             return _interpret_answer(answer)._replace(member=scope)
     # No agent has answered, or the one that did has overlooked the request.
     if is_to_partner:
-        return MemberResult(scope, RequestOutcome.UNKNOWN, "the leader's agent has not withdrawn it")
+        return MemberResult(scope, Outcome.UNKNOWN, "the leader's agent has not withdrawn it")
     return _delete_request(context, cluster, is_under_way=is_under_way)
 
 
@@ -189,7 +189,7 @@ def _delete_request(context: CommandContext, cluster: Cluster, *, is_under_way: 
     store = context.store(cluster.scope)
     written = store.write_failover_request(None, expect=cluster.revision("failover"), budget=context.budget())
     if isinstance(written, Rejected):
-        return MemberResult(cluster.scope, RequestOutcome.REFUSED, "the switchover changed meanwhile")
+        return MemberResult(cluster.scope, Outcome.REFUSED, "the switchover changed meanwhile")
     if is_under_way:
-        return MemberResult(cluster.scope, RequestOutcome.UNKNOWN, request_conflicts.UNCONFIRMED)
-    return MemberResult(cluster.scope, RequestOutcome.DONE, "no agent answered: cancelled in the DCS itself")
+        return MemberResult(cluster.scope, Outcome.UNKNOWN, request_conflicts.UNCONFIRMED)
+    return MemberResult(cluster.scope, Outcome.DONE, "no agent answered: cancelled in the DCS itself")

@@ -7,12 +7,12 @@ the proxies, and out of the etcd that runs on the cluster's own hosts.
 from collections.abc import Mapping, Sequence
 
 from pgctl.cli import options, own_hosts, target
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import TimeUp
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import slot_name
@@ -21,7 +21,7 @@ from pgctl.model.overview.announcement import Announcement
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, UsageError
+from pgctl.primitives.errors import PgctlError, RequestRefused, UsageError
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.rest import operations
 from pgctl.rest.operations import Forget
@@ -35,7 +35,7 @@ _KEY_EXPIRY_MARGIN = 10.0
 @options.command("forget")
 @options.cluster_and_members
 @options.force
-def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> ExitCode:
+def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> None:
     """Forget a permanently lost member, and drop its replication slot.
 
     Without this command, the other servers keep the WAL that the member lacks for the time in `member_slots_ttl`. Stop its
@@ -52,13 +52,14 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     is_etcd_member = bool(names) and named_etcd_members.issuperset(names)
     is_only_in_etcd = is_etcd_member and named_etcd_members.isdisjoint(known_names(cluster, words))
     if etcd_options and is_only_in_etcd:
-        return _remove_from_etcd(context, etcd_options, names[0], force)
-    return _forget_members(context, cluster.scope, tuple(dict.fromkeys(names)), etcd_options, force)
+        _remove_from_etcd(context, etcd_options, names[0], force)
+    else:
+        _forget_members(context, cluster.scope, tuple(dict.fromkeys(names)), etcd_options, force)
 
 
 def _forget_members(
     context: CommandContext, scope: str, names: Sequence[str], etcd_options: Mapping[str, object] | None, force: bool
-) -> ExitCode:
+) -> None:
     """Checks the request, asks for confirmation, and removes the members from the leader, the proxies and etcd."""
 
     def propose() -> Proposal[Cluster]:
@@ -77,15 +78,14 @@ def _forget_members(
 
     cluster = consent.obtain(context, propose, force=force)
     results = run(context, cluster, names)
-    code = context.print_output(member_operations.render(results))
-    forgotten = [result.member for result in results if result.outcome is RequestOutcome.DONE]
+    context.print_output(member_operations.report(context, results))
+    forgotten = [result.member for result in results if result.outcome is Outcome.DONE]
     own_hosts.forget_proxies(context, cluster, forgotten)
     for name in forgotten:
         if etcd_options and (line := own_hosts.etcd_hosts().remove(context, etcd_options, name)):
             context.print_message(line)
     for name in followers(cluster, names):
         context.warn(f"{name} is configured to replicate from a member that is forgotten: correct its tag replicatefrom")
-    return code
 
 
 def _refuse_running_members(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
@@ -111,8 +111,8 @@ def run(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> list
     results = []
     for name in names:
         timeout = cluster.settings.ttl + _ANSWER_TIMEOUT
-        context.outbox.begin(Change(_title(name)))
-        answer = member_operations.call(context, leader, operations.FORGET, Forget(name), timeout)
+        with context.outbox.requesting(Change(_title(name))):
+            answer = member_operations.call(context, leader, operations.FORGET, Forget(name), timeout)
         results.append(_result_for_member(name, answer))
     return results
 
@@ -125,13 +125,12 @@ def _no_leader_error(cluster: Cluster) -> RequestRefused:
     return RequestRefused(f"{cluster.scope} has no leader to drop the slot", hint="`pgctl explain` says why.")
 
 
-def _remove_from_etcd(context: CommandContext, etcd_options: Mapping[str, object], name: str, force: bool) -> ExitCode:
+def _remove_from_etcd(context: CommandContext, etcd_options: Mapping[str, object], name: str, force: bool) -> None:
     """Removes a host that is only an etcd member: a witness, or a member that was forgotten while its etcd ran."""
     # The removal makes its own checks, so they come after the answer.
     announcement = Announcement("removal", question=f"Remove {name} from etcd?")
     consent.obtain(context, lambda: Proposal(announcement, None), force=force)
     context.print_message(own_hosts.etcd_hosts().remove(context, etcd_options, name) or "")
-    return ExitCode.DONE
 
 
 def known_names(cluster: Cluster, words: Sequence[str]) -> frozenset[str]:
@@ -193,10 +192,10 @@ def _result_for_member(name: str, result: MemberResult) -> MemberResult:
     """Turns the leader's answer into the result for the forgotten member."""
     if result.status == 501:  # Not Implemented
         text = f"{result.member} runs Patroni, or an older pgctl, and keeps the slot for `member_slots_ttl`"
-        return MemberResult(name, RequestOutcome.REFUSED, text, result.status)
+        return MemberResult(name, Outcome.REFUSED, text, result.status)
     remark = "" if result.answer is ApiAnswer.FORGOTTEN else result.text
     sentence = f"{name} is {remark}." if remark else f"{name} is forgotten, and no longer counts as a member."
-    return result._replace(member=name, text=remark).with_sentence_if(RequestOutcome.DONE, sentence)
+    return result._replace(member=name, text=remark).with_sentence_if(Outcome.DONE, sentence)
 
 
 def followers(cluster: Cluster, names: Sequence[str]) -> tuple[str, ...]:

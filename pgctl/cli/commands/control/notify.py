@@ -39,9 +39,9 @@ def notify(context: CommandContext, cluster: str | None, test: bool) -> CommandO
         raise PgctlError(f"no agent of pgctl answers in {current.scope}", hint="`pgctl doctor` says why.")
     sender = min(senders, key=lambda member: member.name)  # this member would send a real alert too
     failure_message = f"{sender.name} could not send the alert"
-    context.outbox.begin(Change("the test alert"))
-    answers = context.client.ask(
-        sender, operations.NOTIFY, None, budget=context.budget(_SEND_TIMEOUT), otherwise=failure_message
-    ).answers
+    with context.outbox.requesting(Change("the test alert")):
+        answers = context.client.ask(
+            sender, operations.NOTIFY, None, budget=context.budget(_SEND_TIMEOUT), otherwise=failure_message
+        ).answers
     value = {"cluster": current.scope, "action": "notify", "result": "done", "member": sender.name, "answers": list(answers)}
     return formats.single_result("; ".join((f"{sender.name} has sent a test alert", *answers)), value)

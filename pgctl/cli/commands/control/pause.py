@@ -3,6 +3,7 @@
 import shlex
 
 from pgctl.cli import options
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.output.formats import CommandOutput, Table
@@ -11,7 +12,7 @@ from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.primitives.errors import PgctlError
 
 
 @options.command("pause")
@@ -52,6 +53,7 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
         # None deletes the setting.
         detail = settings_operations.change(context, cluster, {"pause": True if paused else None}, title)
     late_members = _await_agents(context, cluster, paused) if wait else ()
+    context.outbox.conclude(Outcome.UNKNOWN if late_members else Outcome.DONE)
     sentence = _describe(cluster.scope, paused=paused, is_already_so=is_already_so, remark=detail)
     is_leader_unaware = acting_leader.without_dcs(cluster) in acting_leader.yet_to_apply_pause(cluster, paused=paused)
     if late_members or (is_leader_unaware and not wait):
@@ -96,5 +98,4 @@ def render(scope: str, line: str, result: str, detail: str, late_members: tuple[
     value = {"cluster": scope, "result": result, "detail": detail, "late": list(late_members)}
     warning = (f"these members have not applied that yet: {', '.join(late_members)}",) if late_members else ()
     table = Table(("Cluster", "Result", "Detail"), ((scope, result, detail),))
-    code = ExitCode.UNKNOWN if late_members else ExitCode.DONE
-    return CommandOutput((line,), table, value, warnings=warning, code=code)
+    return CommandOutput((line,), table, value, warnings=warning)

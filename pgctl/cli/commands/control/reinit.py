@@ -5,23 +5,20 @@ user, sends the requests, and with --wait follows the clones until the members s
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
 import click
 
 from pgctl.cli import options, target
-from pgctl.cli.changes.record import Change, Outcome
+from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.cli.procedures import consent, jobs, member_operations, outcome, permission
+from pgctl.cli.procedures import consent, jobs, member_operations, outcome, permission, runner
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.jobs import JobState
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Step
-from pgctl.cli.procedures.runner import Runner
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.members.member import Member, State, is_failed_start, state_phrase
 from pgctl.model.overview import acting_leader
@@ -33,7 +30,6 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server import clone_plan
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import is_streaming
-from pgctl.model.stored.premises import Premises
 from pgctl.primitives.errors import PgctlError, RequestRefused, UsageError
 from pgctl.rest import operations, schema
 from pgctl.rest.client import ApiCall
@@ -72,42 +68,6 @@ class StateBefore(NamedTuple):
     attempt: Event | None = None
 
 
-@dataclass(frozen=True)
-class Reinitialization(Step[list[MemberResult]]):
-    """The step that has the members begin their clones, all at once.
-
-    A `Runner` calls these methods. The step ends as soon as the members have answered, and does not wait for the clones.
-    """
-
-    members: Sequence[Member]
-    body: Reinitialize
-    plans: ClonePlans
-    is_followed: bool
-
-    def change(self, seen: Observation) -> Change:
-        title = f"the reinitialization of {', '.join(member.name for member in self.members)}"
-        return Change(title, is_followed=self.is_followed, premises=Premises.of(seen.keys))
-
-    def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
-        """Returns the arguments of the `pgctl flush` that withdraws the requests. Patroni, which has no plans, cannot."""
-        return () if self.plans.without_plan else (*(member.name for member in self.members), "reinit")
-
-    def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
-        """Sends the requests. A member may delete its data first only if it has planned that, and the user was told."""
-        calls = []
-        for member in self.members:
-            body = self.body._replace(keep_data=member.name not in self.plans.data_go_first)
-            calls.append(ApiCall.for_operation(member, operations.REINITIALIZE, body))
-        answers = context.client.call_all(calls, budget=context.budget(35.0))
-        return [member_operations.read_answer(answer) for answer in answers]
-
-    def sources(self, seen: Observation, request: SentRequest) -> Sources:
-        return Sources(Detail.KEYS)
-
-    def end(self, seen: Observation, request: SentRequest) -> list[MemberResult]:
-        return [_busy_as_refusal(answer) for answer in request.answers]
-
-
 @options.command("reinit")
 @options.cluster_and_members
 @options.force_with("Do not ask, and cancel what the member's agent is doing now.")
@@ -134,21 +94,39 @@ def reinit(
     The command returns once the work has begun. With --wait it ends when the member streams and commits work.
     """
     body = Reinitialize(force=force, from_leader=from_leader, accept_data_loss=accept_data_loss)
-    propose = partial(_propose, context, words, body, is_dry_run=dry_run, wait=wait)
+    propose = partial(_propose, context, words, body, is_dry_run=dry_run)
     if dry_run:
-        announcement, (cluster, _step) = propose()
+        announcement, (cluster, _members, _plans) = propose()
         return consent.dry_run(cluster.scope, announcement)
-    cluster, step = consent.obtain(context, propose, force=force)
-    before = _read_states_before(context, step.members) if wait else {}
-    results = Runner(context, cluster).take(step)
-    if wait:
-        return member_operations.render(_await_clones(context, cluster, step.members, results, before))
-    return member_operations.render([_with_started_sentence(result) for result in results])
+    cluster, members, plans = consent.obtain(context, propose, force=force)
+    before = _read_states_before(context, members) if wait else {}
+    names = [member.name for member in members]
+    # Patroni, which has no plans, cannot withdraw the request.
+    advice = runner.withdrawal_advice(cluster.scope, () if plans.without_plan else (*names, "reinit"))
+    title = f"the reinitialization of {', '.join(names)}"
+    with context.outbox.requesting(Change(title, Outcome.UNDER_WAY if wait else Outcome.STARTED, advice)):
+        context.print_status(f"waiting for {title}")
+        results = _request_clones(context, members, body, plans)
+        if wait:
+            return member_operations.report(context, _await_clones(context, cluster, members, results, before))
+    return member_operations.report(context, [_with_started_sentence(result) for result in results])
+
+
+def _request_clones(
+    context: CommandContext, members: Sequence[Member], body: Reinitialize, plans: ClonePlans
+) -> list[MemberResult]:
+    """Sends the requests. A member may delete its data first only if it has planned that, and the user was told."""
+    calls = []
+    for member in members:
+        own_body = body._replace(keep_data=member.name not in plans.data_go_first)
+        calls.append(ApiCall.for_operation(member, operations.REINITIALIZE, own_body))
+    answers = context.client.call_all(calls, budget=context.budget(35.0))
+    return [_busy_as_refusal(member_operations.read_answer(answer)) for answer in answers]
 
 
 def _propose(
-    context: CommandContext, words: Sequence[str], body: Reinitialize, *, is_dry_run: bool, wait: bool
-) -> Proposal[tuple[Cluster, Reinitialization]]:
+    context: CommandContext, words: Sequence[str], body: Reinitialize, *, is_dry_run: bool
+) -> Proposal[tuple[Cluster, Sequence[Member], ClonePlans]]:
     """Asks the members for their plans, and returns what happens to the data of each. Raises PgctlError."""
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, names)
@@ -174,7 +152,7 @@ def _propose(
     )
     cloned = [member.name for member in members if member.name not in unready]
     announcement = stop_costs.of_replacing_data(announcement, reading, cloned, "until a clone streams")
-    return Proposal(announcement, (cluster, Reinitialization(members, body, plans, is_followed=wait)))
+    return Proposal(announcement, (cluster, members, plans))
 
 
 def _check_leader_answers(context: CommandContext, reading: Reading, plans: ClonePlans, body: Reinitialize) -> list[str]:
@@ -213,25 +191,20 @@ def _await_clones(
     before: Mapping[str, StateBefore],
 ) -> list[MemberResult]:
     """Follows the clones of the members that have accepted the request, and returns each member's final result."""
-    started = [
-        member for member, result in zip(members, results, strict=True) if result.outcome in member_operations.SUCCESSFUL
-    ]
+    started = [member for member, result in zip(members, results, strict=True) if result.outcome in SUCCESSFUL]
 
     def judge_member(status: PeerStatus, explanation: Explanation) -> JobState:
         return judge_progress(before[status.name], status, explanation)
 
     job_results = jobs.follow(context, cluster, started, judge_member)
     clone_results = [job_results.get(result.member, result) for result in results]
-    if all(result.outcome is not RequestOutcome.UNKNOWN for result in clone_results):
-        has_cloned = any(result.outcome is RequestOutcome.DONE for result in clone_results)
-        context.outbox.settle(Outcome.DONE if has_cloned else Outcome.REFUSED)
     final_results = _await_streams(context, cluster, clone_results)
-    return [result.with_sentence_if(RequestOutcome.DONE, f"{result.member} {result.text}.") for result in final_results]
+    return [result.with_sentence_if(Outcome.DONE, f"{result.member} {result.text}.") for result in final_results]
 
 
 def _await_streams(context: CommandContext, before: Cluster, results: Sequence[MemberResult]) -> list[MemberResult]:
     """Waits until the members that were cloned stream. If that is not seen, their outcome is unknown."""
-    cloned = [result.member for result in results if result.outcome is RequestOutcome.DONE]
+    cloned = [result.member for result in results if result.outcome is Outcome.DONE]
     if not cloned:
         return list(results)
     what_is_missing = outcome.await_service(context, before, cloned)
@@ -241,7 +214,7 @@ def _await_streams(context: CommandContext, before: Cluster, results: Sequence[M
     def with_stream_state(result: MemberResult) -> MemberResult:
         if what_is_missing is not None:
             text = f"has a new clone, but {what_is_missing}"
-            return MemberResult(result.member, RequestOutcome.UNKNOWN, text, sentence=f"{result.member} {text}.")
+            return MemberResult(result.member, Outcome.UNKNOWN, text, sentence=f"{result.member} {text}.")
         if is_streaming(latest.member(result.member)):
             return result._replace(text=f"{result.text} and streams")
         return result
@@ -310,15 +283,15 @@ def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]
 
 def _busy_as_refusal(result: MemberResult) -> MemberResult:
     """Reports a busy member as a refusal, with the option that overrides it."""
-    if result.outcome is RequestOutcome.FAILED and result.answer is ApiAnswer.BUSY:
-        return MemberResult(result.member, RequestOutcome.REFUSED, f"{result.text}; --force cancels it", result.status)
+    if result.outcome is Outcome.FAILED and result.answer is ApiAnswer.BUSY:
+        return MemberResult(result.member, Outcome.REFUSED, f"{result.text}; --force cancels it", result.status)
     return result
 
 
 def _with_started_sentence(result: MemberResult) -> MemberResult:
     """Reports to people that the clone has only started, as it may still fail. For programs the request is `done`."""
     sentence = f"The reinitialization of {result.member} has started. With --wait the command reports how it ends."
-    return result.with_sentence_if(RequestOutcome.DONE, sentence)
+    return result.with_sentence_if(Outcome.DONE, sentence)
 
 
 def judge_progress(before: StateBefore, status: PeerStatus, explanation: Explanation) -> JobState:
@@ -328,19 +301,19 @@ def judge_progress(before: StateBefore, status: PeerStatus, explanation: Explana
     STARTED means that the work is under way. UNKNOWN means that there is no sign of it, so the caller waits a limited time.
     """
     if not status.answered:
-        return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem})" if status.problem else "is unreachable"
+        return Outcome.UNKNOWN, f"is unreachable ({status.problem})" if status.problem else "is unreachable"
     if (job := member_operations.describe_job(explanation)) is not None:
-        return RequestOutcome.STARTED, job
+        return Outcome.STARTED, job
     attempt = _last_attempt(explanation)
     failure = explanation.last_failure
     is_new_attempt = attempt != before.attempt  # an older event says nothing about this request
     if attempt is not None and is_new_attempt:
         if attempt.what == EventKind.CANCELLED:
-            return RequestOutcome.FAILED, str(ApiAnswer.WITHDRAWN)
+            return Outcome.FAILED, str(ApiAnswer.WITHDRAWN)
         if attempt.failed:  # its server may run again by now, on the former data
-            return RequestOutcome.FAILED, failure or attempt.failed
+            return Outcome.FAILED, failure or attempt.failed
     if explanation.withheld:  # the agent holds back a step that cannot be undone
-        return RequestOutcome.STARTED, f"waits, because {explanation.withheld}"
+        return Outcome.STARTED, f"waits, because {explanation.withheld}"
     return _judge_by_server_state(before, status, failure)
 
 
@@ -348,17 +321,17 @@ def _judge_by_server_state(before: StateBefore, status: PeerStatus, failure: str
     """Returns how far a reinitialization has got, if no job or event shows that. `failure` is the agent's last failure."""
     # Patroni reports neither jobs nor events, so only its state shows a failure.
     if status.patroni and is_failed_start(status.state):
-        return RequestOutcome.FAILED, f"its server {state_phrase(status.state)}"
+        return Outcome.FAILED, f"its server {state_phrase(status.state)}"
     if status.patroni and status.state == State.STARTING:  # Patroni also reports this while it retries a failing start
-        return RequestOutcome.UNKNOWN, status.state
+        return Outcome.UNKNOWN, status.state
     if status.state != "running":
         # While a clone is being made, the last failure is that of an earlier attempt.
         if failure and status.state != "creating replica":
-            return RequestOutcome.FAILED, failure
-        return RequestOutcome.STARTED, status.state
+            return Outcome.FAILED, failure
+        return Outcome.STARTED, status.state
     # The server runs. If it was started after the request, it runs on the new clone. Otherwise it is still the old one.
     if status.report.postmaster_start_time != before.status.report.postmaster_start_time:
-        return RequestOutcome.DONE, "is reinitialized"
+        return Outcome.DONE, "is reinitialized"
     if failure:  # such as a source that does not answer: then nothing is removed
-        return RequestOutcome.FAILED, f"{failure}; its data is as it was"
-    return RequestOutcome.UNKNOWN, "has not begun yet"
+        return Outcome.FAILED, f"{failure}; its data is as it was"
+    return Outcome.UNKNOWN, "has not begun yet"

@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 
 from pgctl.cli import options, target
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.model.members.member import Member
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.reports.api_answers import ApiAnswer
@@ -34,9 +34,9 @@ def reload(context: CommandContext, words: tuple[str, ...], role: str, force: bo
         return Proposal(Announcement("reload", question=question, costs=costs, cluster=cluster), members)
 
     members = consent.obtain(context, propose, force=force)
-    context.outbox.begin(Change("the reload", advice="A reload may be repeated."))
-    results = member_operations.send(context, members, operations.RELOAD, None)
-    return member_operations.render([explain_result(result) for result in results])
+    with context.outbox.requesting(Change("the reload", advice="A reload may be repeated.")):
+        results = member_operations.send(context, members, operations.RELOAD, None)
+    return member_operations.report(context, [explain_result(result) for result in results])
 
 
 def explain_result(result: MemberResult) -> MemberResult:
@@ -44,9 +44,9 @@ def explain_result(result: MemberResult) -> MemberResult:
 
     An agent answers 202, or 200 if there is nothing to apply. Patroni answers before it reloads.
     """
-    if result.outcome not in (RequestOutcome.SCHEDULED, RequestOutcome.DONE):
+    if result.outcome not in (Outcome.SCHEDULED, Outcome.DONE):
         return result
-    result = result._replace(outcome=RequestOutcome.DONE)
+    result = result._replace(outcome=Outcome.DONE)
     if result.answer is ApiAnswer.RELOAD_SCHEDULED:
         return result._replace(text="reads its file again now", sentence=f"{result.member} is reloading its configuration.")
     sentence = f"{result.member} has reloaded its configuration"

@@ -14,6 +14,7 @@ from typing import Any
 import click
 
 from pgctl.cli import options, target
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.restart import restart_forecast, rolling_restart
 from pgctl.cli.operations.restart.fleet_restart import FleetRestart
@@ -28,7 +29,7 @@ from pgctl.cli.procedures.runner import Runner
 from pgctl.model.overview import acting_leader, restarts
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
+from pgctl.primitives.errors import RequestRefused, UsageError
 from pgctl.primitives.units import parse_duration
 from pgctl.rest import schema
 
@@ -57,7 +58,7 @@ def restart(
     everything: bool,
     patterns: Sequence[str],
     **other_options: Any,
-) -> CommandOutput | ExitCode:
+) -> CommandOutput | None:
     """Restart the servers, the leader's last.
 
     The named members, by default all, restart one after another. A member that does not answer is skipped. If a server does
@@ -89,7 +90,7 @@ def _restart_cluster(
     *,
     is_unattended: bool,
     dry_run: bool,
-) -> CommandOutput | ExitCode:
+) -> CommandOutput | None:
     """Plans and carries out the restart in one cluster. `words` are the command's arguments: the cluster and its members."""
     cluster, names = target.read_target(context, words)
     chosen_names = {member.name for member in target.select_members(cluster, names, role)}
@@ -120,20 +121,18 @@ def _restart_cluster(
     _report_nothing_to_restart(context, cluster, role, pending=restart_options.pending)
     # With --pending it is normal that nothing is to be done. Otherwise the user has chosen a role that no member has.
     if not restart_options.pending:
-        return ExitCode.FAILED
-    restarted_by_others = runner.seen.restarted
-    if restarted_by_others and not dry_run:
-        return outcome.confirm(context, plan.before, restarted_by_others)
-    return ExitCode.DONE
+        context.outbox.conclude(Outcome.REFUSED)
+    elif runner.seen.restarted and not dry_run:  # by somebody else
+        outcome.confirm(context, plan.before, runner.seen.restarted)
+    return member_operations.report(context, ())
 
 
 def _restart_members(context: CommandContext, plan: RollingRestart, runner: Runner) -> CommandOutput:
     """Restarts the servers, and waits until commits work."""
     results = plan.run(context, runner)
-    output = member_operations.render(results, already_printed=True)
-    if output.code is ExitCode.DONE and plan.options.scheduled_at is None:
-        return output._replace(code=rolling_restart.await_service(context, plan.before, results))
-    return output
+    if member_operations.have_succeeded(results) and plan.options.scheduled_at is None:
+        rolling_restart.await_service(context, plan.before, results)
+    return member_operations.report(context, results, already_printed=True)
 
 
 def _report_nothing_to_restart(context: CommandContext, cluster: Cluster, role: str, *, pending: bool) -> None:
@@ -141,7 +140,6 @@ def _report_nothing_to_restart(context: CommandContext, cluster: Cluster, role: 
     # A standby cluster cannot lower a limit such as max_connections below the value on its remote primary.
     if pending and (held_limits := restarts.held_by_remote_primary(cluster)):
         context.print_message(f"In {cluster.scope} {held_limits}: {restarts.LOWER_THERE_FIRST}.")
-    context.print_output(member_operations.render((), already_printed=True))
 
 
 def _plan_restart(
@@ -176,7 +174,7 @@ def _plan_restart(
 
 def _restart_fleet(
     context: CommandContext, patterns: Sequence[str], role: str, restart_options: RestartOptions, *, dry_run: bool
-) -> CommandOutput | ExitCode:
+) -> CommandOutput | None:
     """Carries out the pending restarts of all clusters that match the patterns, for --all and --match."""
     option = "--match" if patterns else "--all"
     if not restart_options.pending:
@@ -198,7 +196,7 @@ def _restart_fleet(
         return read_fleet().predict()
     fleet_restart = consent.obtain(context, lambda: read_fleet().propose(), force=restart_options.force)
     output = fleet_restart.run()
-    return output.code if context.quiet else output
+    return None if context.quiet else output
 
 
 def _check_options(options: RestartOptions, now: datetime) -> None:

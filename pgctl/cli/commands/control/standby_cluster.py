@@ -27,8 +27,7 @@ from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement, Cost, leader_premise
 from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.stored.premises import Premises
-from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
+from pgctl.primitives.errors import RequestRefused, UsageError
 
 _STOP_TIMEOUT = 300.0
 """Seconds that a primary may take to shut down."""
@@ -177,22 +176,26 @@ def _carry_out(context: CommandContext, plan: _Plan, change: RoleChange) -> Comm
     cluster = plan.cluster
     started = context.clock.now()
     advice = "`pgctl status` shows how far it is."
-    context.outbox.begin(Change(change.title(cluster.scope), is_followed=True, advice=advice, premises=Premises.of(cluster)))
-    is_stored = plan.remote.can_be_repeated and other_site.remote().promote(context, cluster, plan.remote)
-    remark = "" if is_stored else settings_operations.store(context, cluster, {"standby_cluster": change.section})
-    # This allows for two leases of the leader and half a minute, and in a demotion also for the primary's shutdown.
-    patience = 2 * cluster.settings.ttl + 30 + (0 if change.is_promotion else _STOP_TIMEOUT)
-    runner = Runner(context, cluster)
-    latest = runner.wait_until(partial(find_missing, cluster, change), patience, partial(describe_phases, cluster, change))
-    seconds = f"{context.clock.now() - started:.1f} s"
-    if isinstance(latest, TimeUp):
-        detail = f"after {seconds} {latest.reason}; `pgctl explain` says why, and it may still happen"
-        return render(runner.seen.keys, change, "unknown", detail, ExitCode.UNKNOWN)
-    context.outbox.settle(Outcome.DONE)
+    with context.outbox.requesting(Change(change.title(cluster.scope), Outcome.UNDER_WAY, advice)):
+        is_stored = plan.remote.can_be_repeated and other_site.remote().promote(context, cluster, plan.remote)
+        remark = "" if is_stored else settings_operations.store(context, cluster, {"standby_cluster": change.section})
+        # This allows for two leases of the leader and half a minute, and in a demotion also for the primary's shutdown.
+        patience = 2 * cluster.settings.ttl + 30 + (0 if change.is_promotion else _STOP_TIMEOUT)
+        runner = Runner(context, cluster)
+        latest = runner.wait_until(
+            partial(find_missing, cluster, change), patience, partial(describe_phases, cluster, change)
+        )
+        seconds = f"{context.clock.now() - started:.1f} s"
+        if isinstance(latest, TimeUp):
+            detail = f"after {seconds} {latest.reason}; `pgctl explain` says why, and it may still happen"
+            context.outbox.conclude(Outcome.UNKNOWN)
+            return render(runner.seen.keys, change, "unknown", detail)
+        context.outbox.observe(Outcome.DONE)
     if change.is_promotion:  # data that came from a plain server lack the password of the agents' superuser
         other_site.remote().finish(context, latest)
     detail = f"{latest.leader_name} is the {change.leader_title} after {seconds}"
-    return render(latest, change, "done", f"{detail}, {remark}" if remark else detail, outcome.confirm(context, latest))
+    outcome.confirm(context, latest)
+    return render(latest, change, "done", f"{detail}, {remark}" if remark else detail)
 
 
 def check_possible(cluster: Cluster, change: RoleChange) -> None:
@@ -270,7 +273,7 @@ def find_missing(before: Cluster, change: RoleChange, latest: Cluster) -> str | 
     return ", ".join(f"{name} does not follow {leader.name}" for name in not_streaming) or None
 
 
-def render(cluster: Cluster, change: RoleChange, result: str, detail: str, code: ExitCode = ExitCode.DONE) -> CommandOutput:
+def render(cluster: Cluster, change: RoleChange, result: str, detail: str) -> CommandOutput:
     present_role = "it is not a standby cluster" if change.is_promotion else "it follows that primary already"
     line = formats.describe_change(f"{change.action} of {cluster.scope}", result, detail or present_role)
     value = {
@@ -280,4 +283,4 @@ def render(cluster: Cluster, change: RoleChange, result: str, detail: str, code:
         "leader": cluster.leader_name,
         "detail": detail or None,
     }
-    return formats.single_result(line, value, code)
+    return formats.single_result(line, value, is_warning=result == "unknown")

@@ -8,12 +8,13 @@ from functools import partial
 from itertools import chain
 
 from pgctl.cli import options, other_site
+from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import stop_and_start
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.cli.procedures import consent, member_operations, outcome, permission
 from pgctl.cli.procedures.consent import Proposal
-from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import State
 from pgctl.model.overview import acting_leader, pictures
@@ -21,7 +22,7 @@ from pgctl.model.overview.announcement import Announcement
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, RequestRefused
+from pgctl.primitives.errors import RequestRefused
 from pgctl.rest import operations
 from pgctl.rest.operation import DryRun
 from pgctl.verdict import availability
@@ -45,14 +46,14 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> CommandOu
     results = list(last_result_by_member.values())
     # These members have no key in the runner's last reading of the DCS, so they could not be asked to stop.
     unreachable = membership.silent_members(runner.seen.keys)
-    results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in unreachable]
+    results += [MemberResult(name, Outcome.UNREACHABLE, "its server may still run") for name in unreachable]
     were_down = {member.name for member in current.members if member.state == State.STOPPED}
 
     def with_sentence(result: MemberResult) -> MemberResult:
         what = "is stopped" if result.member in were_down else "was stopped"
-        return result.with_sentence_if(RequestOutcome.DONE, f"The server on {result.member} {what}.")
+        return result.with_sentence_if(Outcome.DONE, f"The server on {result.member} {what}.")
 
-    return member_operations.render([with_sentence(result) for result in results])
+    return member_operations.report(context, [with_sentence(result) for result in results])
 
 
 def _propose_stop(context: CommandContext, scope: str | None) -> Proposal[Cluster]:
@@ -91,21 +92,18 @@ def start(context: CommandContext, cluster: str | None) -> CommandOutput:
     results_by_step = Runner(context, current).run(stop_and_start.next_start) if current.settings.pause else ()
     results = list(chain.from_iterable(results_by_step))
     # An agent refuses to start data that needs a rewind or a clone. Now that maintenance mode is off, it repairs that data.
-    code = member_operations.exit_code([result for result in results if not _was_not_tried(result)])
-    if code is ExitCode.DONE:
-        # This waits until the cluster serves again.
-        code = outcome.confirm(context, current, [result.member for result in results])
+    if member_operations.have_succeeded([result for result in results if not _was_not_tried(result)]):
+        outcome.confirm(context, current, [result.member for result in results])
     cluster_after_start = context.read_cluster(current.scope)
     results = [_unless_started_by_agent(result, cluster_after_start) for result in results]
     context.warn(*availability.problems(pictures.draw(cluster_after_start)))
-    output = member_operations.render([*results, *_results_of_unasked_members(current, results)])
-    return output._replace(code=code) if output.code is ExitCode.DONE else output
+    return member_operations.report(context, [*results, *_results_of_unasked_members(current, results)])
 
 
 def _was_not_tried(result: MemberResult) -> bool:
     """Returns whether the agent has declined to start its server. It may do so with the status of a failed start."""
     has_tried = result.answer in (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING)
-    return result.outcome in (RequestOutcome.REFUSED, RequestOutcome.FAILED) and not has_tried
+    return result.outcome in (Outcome.REFUSED, Outcome.FAILED) and not has_tried
 
 
 def _unless_started_by_agent(result: MemberResult, cluster: Cluster) -> MemberResult:
@@ -115,16 +113,14 @@ def _unless_started_by_agent(result: MemberResult, cluster: Cluster) -> MemberRe
         return result
     how = "for another request" if result.answer is ApiAnswer.BUSY else "by its agent, after maintenance mode had ended"
     sentence = f"The server on {result.member} was started {how}."
-    return MemberResult(result.member, RequestOutcome.DONE, "started", sentence=sentence)
+    return MemberResult(result.member, Outcome.DONE, "started", sentence=sentence)
 
 
 def _results_of_unasked_members(cluster: Cluster, results: list[MemberResult]) -> list[MemberResult]:
     """Returns a result for each member that got no request to start, and so is missing from `results`."""
     asked_names = {result.member for result in results}
     return [
-        MemberResult(
-            member.name, RequestOutcome.ALREADY, sentence=f"The server on {member.name} did not have to be started."
-        )
+        MemberResult(member.name, Outcome.ALREADY, sentence=f"The server on {member.name} did not have to be started.")
         for member in cluster.members
         if member.name not in asked_names
     ]

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import click
 
 from pgctl.cli import choices, options, other_site, target
+from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import schedules
 from pgctl.cli.operations.switchover import switchover as switchover_operations
@@ -26,7 +27,7 @@ from pgctl.model.overview.forecast import describe_new_leader, of_switchover
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
-from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
+from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.rest import schema
 
 
@@ -66,7 +67,7 @@ def switchover(
     allow_hazard: bool,
     to_cluster: str | None,
     **flags: bool,
-) -> CommandOutput | ExitCode:
+) -> CommandOutput:
     """Make another member the leader, without losing data.
 
     MEMBER is the new leader: `pgctl switchover db3` is the same as `pgctl switchover --candidate db3`. The leader's server
@@ -151,10 +152,10 @@ def _request(
         return consent.dry_run(plan.cluster.scope, announcement)
     cluster, request, statuses = consent.obtain(context, propose, force=force)
     result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
-    output = render(cluster.scope, action, request, result)
-    if result.result == "done":
-        return output._replace(code=_await_service(context, cluster, request, statuses, result))
-    return output
+    context.outbox.conclude(result.outcome)
+    if result.outcome is Outcome.DONE:
+        _await_service(context, cluster, request, statuses, result)
+    return render(cluster.scope, action, request, result)
 
 
 def _propose(
@@ -214,8 +215,8 @@ def _await_service(
     request: FailoverRequest,
     statuses: Mapping[str, PeerStatus],
     result: SwitchoverResult,
-) -> ExitCode:
-    """Waits until commits work on the new leader, and returns the exit code. `statuses` are from before the request.
+) -> None:
+    """Waits until commits work on the new leader. `statuses` are from before the request.
 
     After a switchover the outcome is unknown if a member that answered before is late to follow the new leader. After a
     failover the former primary may need a rewind or a clone, which is not part of the result.
@@ -225,10 +226,11 @@ def _await_service(
     expected_back = statuses.keys() - {leader_without_dcs(cluster, statuses)}
     expected_but_late = [name for name in result.late if name in expected_back]
     if request.switchover and any(statuses[name].answered for name in expected_but_late):
-        return ExitCode.UNKNOWN
+        context.outbox.conclude(Outcome.UNKNOWN)
+        return
     members_not_late = tuple(member for member in cluster.members if member.name not in result.late)
     # The late members are left out, so that they are not awaited a second time.
-    return outcome.confirm(context, cluster._replace(members=members_not_late))
+    outcome.confirm(context, cluster._replace(members=members_not_late))
 
 
 def render(scope: str, action: str, request: FailoverRequest, result: SwitchoverResult) -> CommandOutput:
@@ -243,4 +245,5 @@ def render(scope: str, action: str, request: FailoverRequest, result: Switchover
         "scheduled_at": times.to_text(request.scheduled_at) if request.scheduled_at else None,
         "detail": result.detail,
     }
-    return formats.single_result(switchover_operations.describe(scope, action, result), value, result.code)
+    line = switchover_operations.describe(scope, action, result)
+    return formats.single_result(line, value, is_warning=result.outcome not in SUCCESSFUL)

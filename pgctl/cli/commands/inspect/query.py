@@ -79,8 +79,8 @@ def query(
     def query_and_print() -> tuple[ExitCode, Cluster | None]:
         current = context.read_keys(cluster)
         servers = target.server_addresses(current, member, role)
-        context.outbox.begin(Change("the statement", advice="Look at the data before you run it again."))
-        result = _query_first_usable_server(context, servers, role, login, sql, own_limit)
+        with context.outbox.requesting(Change("the statement", advice="Look at the data before you run it again.")):
+            result = _query_first_usable_server(context, servers, role, login, sql, own_limit)
         if interval is not None:  # SQL that is watched may be repeated, and a watch must end when nobody reads it
             context.outbox.forget()
         output = render(result, format_value)

@@ -2,9 +2,10 @@
 
 from typing import Any
 
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Again, Observation, Wait
 from pgctl.dcs.store import Rejected
 from pgctl.model.overview import acting_leader, agent_advice
@@ -20,13 +21,13 @@ _CONTENTION_TIMEOUT = 15.0
 
 def send(context: CommandContext, cluster: Cluster, name: str, operation: Operation[Q, Any], request: Q) -> MemberResult:
     """Sends the request to the agent of member `name`, or else to the first other agent that answers and supports drains."""
-    failure = MemberResult(name, RequestOutcome.UNREACHABLE, "no agent answers that knows drains")
+    failure = MemberResult(name, Outcome.UNREACHABLE, "no agent answers that knows drains")
     with_dcs = (member for member in cluster.members if member.name != acting_leader.without_dcs(cluster))
     for member in sorted(with_dcs, key=lambda candidate: candidate.name != name):
         result = member_operations.call(context, member, operation, request)
         if result.status == 401:  # Patroni does not know pgctl's access files, so another agent may accept the login
             failure = result
-        elif result.outcome is not RequestOutcome.UNREACHABLE and not result.is_unsupported:
+        elif result.outcome is not Outcome.UNREACHABLE and not result.is_unsupported:
             return result
     return failure
 
@@ -39,12 +40,12 @@ def remove(context: CommandContext, cluster: Cluster, name: str) -> MemberResult
     is_denied = result.status in (401, 403) and agent_advice.programs(cluster, result.member) != (agent_advice.PATRONI,)
     # With a relayed store, this command reaches the DCS only through an agent, so it has no other way to try.
     # A request that may still arrive must not be overtaken either, because it could then end a later drain.
-    if result.outcome in (RequestOutcome.DONE, RequestOutcome.UNKNOWN) or is_denied or context.relayed_store is not None:
+    if result.outcome in (Outcome.DONE, Outcome.UNKNOWN) or is_denied or context.relayed_store is not None:
         return result
     write_outcome = context.store(cluster.scope).change_drain(cluster, name, None, budget=context.budget())
     if isinstance(write_outcome, Rejected):
-        return MemberResult(name, RequestOutcome.REFUSED, "the drains have changed", status=DRAINS_CHANGED)
-    return MemberResult(name, RequestOutcome.DONE, "it was removed in the DCS")
+        return MemberResult(name, Outcome.REFUSED, "the drains have changed", status=DRAINS_CHANGED)
+    return MemberResult(name, Outcome.DONE, "it was removed in the DCS")
 
 
 def again_if_contended(seen: Observation, result: MemberResult, problem: str) -> Again | None:
@@ -59,7 +60,7 @@ def again_if_contended(seen: Observation, result: MemberResult, problem: str) ->
 
 def require_done(result: MemberResult, problem: str) -> None:
     """Raises OutcomeUnknown if there was no answer, and RequestRefused with `problem` if the request was not carried out."""
-    if result.outcome is RequestOutcome.UNKNOWN:
+    if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown(f"{result.member} did not answer", detail=result.text, hint="`pgctl list` shows the drains.")
-    if result.outcome is not RequestOutcome.DONE:
+    if result.outcome is not Outcome.DONE:
         raise RequestRefused(problem, detail=result.text)

@@ -17,11 +17,11 @@ from pgctl.cli.operations.drain import drain_marks
 from pgctl.cli.operations.switchover import switchover
 from pgctl.cli.operations.switchover.switchover import StepBySwitchover, Switchover
 from pgctl.cli.procedures import member_operations, outcome
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
-from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_count, show_duration, show_list
 from pgctl.rest import operations
 from pgctl.rest.client import PendingCall
@@ -167,17 +167,17 @@ class MovePrimary(StepBySwitchover[Reached], DrainStep):
         obstacle = self.await_replay(seen) if self.options.may_switch_over else _BECAME_LEADER
         return Reached(Stage.NOT_MOVED, problem=obstacle) if isinstance(obstacle, str) else obstacle
 
-    def outcome(self, result: Reached) -> Outcome:
-        return Outcome.DONE if result.stage is Stage.MOVED else Outcome.REFUSED
+    def outcome(self, result: Reached) -> tuple[Outcome, str]:
+        return (Outcome.DONE if result.stage is Stage.MOVED else Outcome.FAILED), ""
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Reached:
         result = self.switchover_step.end(seen, request)
         if isinstance(result, Wait):
             return result
         problem = switchover.describe(seen.keys.scope, "switchover", result)
-        if result.code is ExitCode.UNKNOWN:
+        if result.outcome is Outcome.UNKNOWN:
             raise OutcomeUnknown(problem)
-        return Reached(self.reaches) if result.code is ExitCode.DONE else Reached(Stage.NOT_MOVED, problem=problem)
+        return Reached(self.reaches) if result.outcome is Outcome.DONE else Reached(Stage.NOT_MOVED, problem=problem)
 
 
 @dataclass(frozen=True)
@@ -256,7 +256,7 @@ class SendClientsAway(DrainStep):
 
     def end(self, seen: Observation, request: SentRequest) -> Reached:
         clients = request.answers[0].read(operations.END_SESSIONS)
-        if request.answers[0].outcome is RequestOutcome.UNKNOWN:
+        if request.answers[0].outcome is Outcome.UNKNOWN:
             raise OutcomeUnknown(f"{self.name} did not answer", detail=request.answers[0].text)
         if clients is None:
             raise PgctlError(f"could not end the sessions on {self.name}", detail=str(request.answers[0].failure))

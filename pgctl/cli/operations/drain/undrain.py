@@ -65,8 +65,8 @@ class _RemoveMark(Step[Stage]):
     def change(self, seen: Observation) -> Change:
         return Change(f"the end of the drain of {self.undraining.name}", advice="`pgctl list` shows the drains.")
 
-    def outcome(self, result: Stage) -> Outcome:
-        return Outcome.DONE
+    def outcome(self, result: Stage) -> tuple[Outcome, str]:
+        return Outcome.DONE, ""
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         return (drain_marks.remove(context, seen.keys, self.undraining.name),)

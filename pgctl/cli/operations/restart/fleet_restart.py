@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from pgctl.cli import fleet, target
+from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.operations.restart import fleet_restart_checks, restart_forecast, restart_turn, rolling_restart
@@ -21,7 +22,7 @@ from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.procedures import member_operations, outcome, permission
 from pgctl.cli.procedures.consent import Proposal
-from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Observation, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.failover import request_conflicts
@@ -42,18 +43,18 @@ class ClusterResult(NamedTuple):
     """This is the result for one cluster. `why_stop` says why no further cluster may be restarted."""
 
     scope: str
-    outcome: RequestOutcome
+    outcome: Outcome
     detail: str = ""
     members: Sequence[MemberResult] = ()
     why_stop: str | None = None
 
     @property
     def line(self) -> str:
-        return f"{self.scope}{' is skipped' if self.outcome is RequestOutcome.SKIPPED else ''}: {self.detail}"
+        return f"{self.scope}{' is skipped' if self.outcome is Outcome.SKIPPED else ''}: {self.detail}"
 
 
 def _skipped(scope: str, why: str) -> ClusterResult:
-    return ClusterResult(scope, RequestOutcome.SKIPPED, why)
+    return ClusterResult(scope, Outcome.SKIPPED, why)
 
 
 class FleetRestart:
@@ -170,6 +171,7 @@ class FleetRestart:
                 context.warn(f"the run has stopped, because {result.why_stop}. Not restarted: {', '.join(later_scopes)}.")
                 results += [_skipped(later_scope, result.why_stop) for later_scope in later_scopes]
                 break
+        context.outbox.conclude(*(result.outcome for result in results))
         return _render(results)
 
     def _restart_cluster(self, scope: str) -> ClusterResult:
@@ -180,7 +182,7 @@ class FleetRestart:
             runner = Runner(context, Cluster(scope))
             restart = self._plan_restart(runner.wait(self._await_stable_cluster))
             if not restart.members:
-                return ClusterResult(scope, RequestOutcome.ALREADY)
+                return ClusterResult(scope, Outcome.ALREADY)
             stopped = (runner.seen.answer(name) for name in sorted({member.name for member in restart.members}))
             context.warn(*strays.stop_warnings(restart.before, stopped))
             return self._restart_members(restart, runner)
@@ -236,7 +238,7 @@ class FleetRestart:
         if why_not_serving is not None:
             detail = f"the command stopped waiting for its result: {why_not_serving}"
             why_stop = f"{scope} is not known to serve as before"
-            return ClusterResult(scope, RequestOutcome.UNKNOWN, detail, members=results, why_stop=why_stop)
+            return ClusterResult(scope, Outcome.UNKNOWN, detail, members=results, why_stop=why_stop)
         return _summarize_members(scope, results, why_stop)
 
     # --- whether a cluster may be restarted ---
@@ -348,13 +350,13 @@ def _summarize_members(scope: str, results: Sequence[MemberResult], why_stop: st
     """Returns the result for a cluster from those for its members. The first member that has not succeeded decides."""
     if failures := [result for result in results if result.outcome not in SUCCESSFUL]:
         # The cluster as a whole was tried, so a skipped member makes it a failure.
-        cluster_outcome = RequestOutcome.FAILED if failures[0].outcome is RequestOutcome.SKIPPED else failures[0].outcome
+        cluster_outcome = Outcome.FAILED if failures[0].outcome is Outcome.SKIPPED else failures[0].outcome
         detail = " ".join(map(member_operations.describe, failures))
         return ClusterResult(scope, cluster_outcome, detail, members=results, why_stop=why_stop)
     if why_stop is not None:
-        return ClusterResult(scope, RequestOutcome.FAILED, detail=why_stop, members=results, why_stop=why_stop)
-    has_restarted = any(result.outcome is RequestOutcome.DONE for result in results)
-    return ClusterResult(scope, RequestOutcome.DONE if has_restarted else RequestOutcome.ALREADY, members=results)
+        return ClusterResult(scope, Outcome.FAILED, detail=why_stop, members=results, why_stop=why_stop)
+    has_restarted = any(result.outcome is Outcome.DONE for result in results)
+    return ClusterResult(scope, Outcome.DONE if has_restarted else Outcome.ALREADY, members=results)
 
 
 def _why_stop(cluster: Cluster, results: Sequence[MemberResult]) -> str | None:
@@ -372,11 +374,11 @@ def _render(results: Sequence[ClusterResult]) -> CommandOutput:
             "cluster": result.scope,
             "result": result.outcome,
             "detail": result.detail,
-            "members": member_operations.render(result.members).value,
+            "members": list(map(member_operations.as_json, result.members)),
         }
         for result in results
     ]
-    restarted_count = sum(result.outcome is RequestOutcome.DONE for result in results)
+    restarted_count = sum(result.outcome is Outcome.DONE for result in results)
     unsuccessful_count = sum(result.outcome not in SUCCESSFUL for result in results)
     unsuccessful_note = f", skipped or failed: {unsuccessful_count}" if unsuccessful_count else ""
     total = f"Clusters restarted: {restarted_count}{unsuccessful_note}."
@@ -384,5 +386,4 @@ def _render(results: Sequence[ClusterResult]) -> CommandOutput:
         (total if restarted_count or unsuccessful_count else _NOTHING_PENDING,),
         Table(("Cluster", "Result", "Detail"), tuple((result.scope, result.outcome, result.detail) for result in results)),
         value,
-        code=member_operations.exit_code([MemberResult(result.scope, result.outcome) for result in results]),
     )

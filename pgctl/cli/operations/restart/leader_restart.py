@@ -10,12 +10,12 @@ its time is up, and then a `TimeUp` (see `procedure`).
 
 from dataclasses import dataclass
 
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.operations.restart.restart_turn import RestartServer, Turn, current_cluster
 from pgctl.cli.operations.switchover import switchover
 from pgctl.cli.operations.switchover.switchover import StepBySwitchover, Switchover
 from pgctl.cli.operations.switchover.switchover_course import SwitchoverResult
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Again, Observation, SentRequest, Wait
 from pgctl.model.event_history.events import EventKind, WriteDowntime
 from pgctl.model.failover import sync_eligibility
@@ -24,7 +24,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.membership import is_streaming
 from pgctl.model.wal import lsns
-from pgctl.primitives.errors import ExitCode, PgctlError
+from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import show_duration, version_number
 
 _CATCH_UP_PATIENCE = 20.0
@@ -45,7 +45,7 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
         return Switchover(FailoverRequest(self.member.name))
 
     def change(self, seen: Observation) -> Change:
-        return RestartServer.change(self, seen)._replace(is_followed=True)
+        return RestartServer.change(self, seen)._replace(once_accepted=Outcome.UNDER_WAY)
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         """Returns None if the switchover may be requested now, a Wait, or the turn of a leader that is not restarted."""
@@ -61,7 +61,7 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
         why = blocker(seen) or self.await_replay(seen)
         if isinstance(why, Wait):
             return why
-        return None if why is None else Turn(MemberResult(name, RequestOutcome.REFUSED, why))
+        return None if why is None else Turn(MemberResult(name, Outcome.REFUSED, why))
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Again | Turn:
         """Waits for the switchover to end, and turns its result into that of a restart."""
@@ -69,13 +69,13 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
         result = self.switchover_step.end(seen, request)
         if isinstance(result, Wait):
             return result
-        if result.code is ExitCode.DONE:
+        if result.outcome is Outcome.DONE:
             return self._end_after_switchover(seen, request, result)
         # The switchover has failed. If another `pgctl restart` has moved the primary meanwhile, the step is chosen again.
         has_other_leader = seen.keys.leader_name not in (None, name)
         if has_other_leader and (wait := seen.wait_at_most("faster", "another run was faster", 1.0)):
             return Again(wait)
-        outcome = RequestOutcome.UNKNOWN if result.code is ExitCode.UNKNOWN else RequestOutcome.FAILED
+        outcome = Outcome.UNKNOWN if result.outcome is Outcome.UNKNOWN else Outcome.FAILED
         return Turn.of(MemberResult(name, outcome, switchover.describe(seen.keys.scope, "switchover", result)))
 
     def _end_after_switchover(
@@ -85,12 +85,12 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
         name = self.member.name
         if name in result.late:  # the former leader does not stream from the new one
             text = f"{ApiAnswer.RESTART_FAILED}: {result.detail}"
-            return Turn.of(MemberResult(name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED))
+            return Turn.of(MemberResult(name, Outcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED))
         is_standby_cluster = request.keys.settings.standby_cluster is not None
         # In a standby cluster, only Patroni restarts the former leader's server during a switchover.
         has_kept_running = is_standby_cluster and not request.before.answer_by_name[name].patroni
         if has_kept_running and (wait := seen.wait_at_most("standby", f"{name} is a standby now", 1.0)):
-            return Again(wait)  # the procedure now chooses an ordinary restart for it
+            return Again(wait, Outcome.UNFINISHED)  # the procedure now chooses an ordinary restart for it
         downtime = _write_downtime(request.keys, seen.keys)
         is_recorded = downtime.min_s == downtime.max_s  # the two bounds meet once the new leader has recorded it
         if not is_recorded:
@@ -148,4 +148,4 @@ def _success_result(name: str, result: SwitchoverResult, downtime: float | None)
     if downtime is not None:
         text += f"; writes waited {show_duration(downtime)}"
         sentence += f" Writes paused for about {show_duration(downtime)}."
-    return MemberResult(name, RequestOutcome.DONE, text, sentence=sentence)
+    return MemberResult(name, Outcome.DONE, text, sentence=sentence)

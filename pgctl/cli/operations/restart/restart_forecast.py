@@ -7,6 +7,7 @@ restart. A *limit* is a parameter such as max_connections, which a standby can l
 from collections.abc import Mapping, Sequence
 
 from pgctl.cli import own_hosts
+from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import schedules
 from pgctl.cli.operations.restart import leader_restart
@@ -14,7 +15,7 @@ from pgctl.cli.operations.restart.restart_turn import RestartOptions, RestartSer
 from pgctl.cli.operations.restart.rolling_restart import RollingRestart
 from pgctl.cli.output import times
 from pgctl.cli.procedures import permission, procedure
-from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome, ask_status
+from pgctl.cli.procedures.member_operations import MemberResult, ask_status
 from pgctl.cli.procedures.procedure import Observation, Step, Wait
 from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts
@@ -208,7 +209,7 @@ def _why_skipped(restart: RollingRestart, seen: Observation, unready: Mapping[st
 
     def assumed_turn(step: Step[Turn]) -> Turn:
         assert isinstance(step, RestartServer)
-        outcome = RequestOutcome.REFUSED if step.member.name in unready else RequestOutcome.DONE
+        outcome = Outcome.REFUSED if step.member.name in unready else Outcome.DONE
         return Turn.of(MemberResult(step.member.name, outcome), restart.before)
 
     # Only the planned turns are previewed. Whether a standby needs a further one is known only after the leader's restart.

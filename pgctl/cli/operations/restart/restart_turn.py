@@ -19,10 +19,10 @@ from datetime import datetime
 from functools import partial
 from typing import NamedTuple
 
-from pgctl.cli.changes.record import Change, Outcome
+from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext, local_user
 from pgctl.cli.procedures import jobs, member_operations, outcome, runner
-from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Again, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.event_history.events import Event, EventKind, stamp
 from pgctl.model.failover import request_conflicts
@@ -32,7 +32,6 @@ from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import Explanation
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.stored.premises import Premises
 from pgctl.primitives.units import parse_duration, parse_seconds
 from pgctl.rest import operations
 from pgctl.rest.client import PendingCall
@@ -110,40 +109,40 @@ class Turn(NamedTuple):
     @classmethod
     def skipped(cls, name: str, why: str, *, stops: bool = False) -> "Turn":
         """Returns the turn of a member that is not restarted. With `stops`, no later member is restarted either."""
-        return cls(MemberResult(name, RequestOutcome.SKIPPED, why), why_stop=why if stops else None)
+        return cls(MemberResult(name, Outcome.SKIPPED, why), why_stop=why if stops else None)
 
     @classmethod
     def not_needed(cls, name: str, status: int | None = None) -> "Turn":
         """Returns the turn of a member that does not meet the conditions of the restart, such as --pending."""
         text = "nothing to do: the conditions are not met"
         sentence = f"The server on {name} does not need a restart."
-        return cls(MemberResult(name, RequestOutcome.ALREADY, text, status, sentence=sentence))
+        return cls(MemberResult(name, Outcome.ALREADY, text, status, sentence=sentence))
 
     @classmethod
     def deferred(cls, name: str) -> "Turn":
         """Returns the turn of a standby that cannot restart with the lowered limits yet, which is no failure."""
         text = "nothing to do yet: it cannot have the lowered limits until it has replayed them"
         sentence = f"The server on {name} gets the lowered limits by a later restart, once it has replayed them."
-        return cls(MemberResult(name, RequestOutcome.ALREADY, text, sentence=sentence))
+        return cls(MemberResult(name, Outcome.ALREADY, text, sentence=sentence))
 
     @classmethod
     def of(cls, result: MemberResult, before: Cluster | None = None) -> "Turn":
         """Returns the turn that ends with this result. `before` is the cluster as it was before the request."""
         if result.answer is ApiAnswer.WITHDRAWN:
             return cls(result, why_stop=f"the restart of {result.member} was withdrawn")
-        if result.outcome is RequestOutcome.UNKNOWN:
+        if result.outcome is Outcome.UNKNOWN:
             return cls(result, why_stop=f"it is not known whether the server on {result.member} runs")
         if may_have_left_server_down(result):
             return cls(result, why_stop=f"{result.member} did not come up as configured")
         member = before.member(result.member) if before else None
-        if before is None or member is None or result.outcome is not RequestOutcome.DONE:
+        if before is None or member is None or result.outcome is not Outcome.DONE:
             return cls(result)
         return cls(result, tried=restarts.testable_changes(member), was_leader=member.name == before.leader_name)
 
 
 def may_have_left_server_down(result: MemberResult) -> bool:
     """Returns whether the server may have been stopped and not started again."""
-    return result.answer in (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING) or result.outcome is RequestOutcome.UNKNOWN
+    return result.answer in (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING) or result.outcome is Outcome.UNKNOWN
 
 
 def current_cluster(seen: Observation) -> Cluster:
@@ -202,10 +201,10 @@ class RestartServer(Step[Turn]):
     """These standbys did not stream before the first turn, so no turn waits for them to stream."""
 
     def change(self, seen: Observation) -> Change:
-        return Change(self.options.title(seen.keys.scope, self.member.name), premises=Premises.of(seen.keys))
+        return Change(self.options.title(seen.keys.scope, self.member.name))
 
-    def outcome(self, result: Turn) -> Outcome:
-        return member_operations.settled_outcome(result.result)
+    def outcome(self, result: Turn) -> tuple[Outcome, str]:
+        return result.result.outcome, result.result.text
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
         return () if seen.answer(self.member.name).patroni else (self.member.name, "restart")
@@ -328,9 +327,7 @@ class RestartServer(Step[Turn]):
             context, self.member, operations.RESTART, self.options.request, timeout, reports_end
         )
         # If the answer is lost, the event has the result, as for a restart that has outlasted its request.
-        return (
-            result or MemberResult(name, RequestOutcome.UNKNOWN, "its answer was lost", answer=ApiAnswer.RESTART_UNFINISHED),
-        )
+        return (result or MemberResult(name, Outcome.UNKNOWN, "its answer was lost", answer=ApiAnswer.RESTART_UNFINISHED),)
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         is_unfinished = request.answers[0].answer is ApiAnswer.RESTART_UNFINISHED
@@ -372,7 +369,7 @@ class RestartServer(Step[Turn]):
         text = f"a restart is still pending for {', '.join(sorted(parameter for parameter, _ in still_pending))}"
         sentence = f"The server on {name} was restarted, but {text}."
         wait = seen.wait_at_most("effect", f"on {name} {text}", 2 * seen.keys.settings.loop_wait)
-        return wait or Turn(MemberResult(name, RequestOutcome.FAILED, text, sentence=sentence))
+        return wait or Turn(MemberResult(name, Outcome.FAILED, text, sentence=sentence))
 
     def _verify_nothing_pending(self, seen: Observation, answer: MemberResult) -> Wait | Again | Turn:
         """Accepts the agent's answer that no restart is pending only once its server serves.
@@ -390,7 +387,7 @@ class RestartServer(Step[Turn]):
         wait = seen.wait("own answer", f"{name} {text}", longest, notes={name: _AWAITING_RESTART})
         if may_still_start and isinstance(wait, Wait):
             return wait
-        return Turn.of(MemberResult(name, RequestOutcome.FAILED, f"it {text}", answer=ApiAnswer.RESTART_FAILED))
+        return Turn.of(MemberResult(name, Outcome.FAILED, f"it {text}", answer=ApiAnswer.RESTART_FAILED))
 
     def _repeat_if_limit_pending(self, seen: Observation) -> Again | Turn | None:
         """Repeats the request while a lowered limit is still pending, or returns None if none is.
@@ -448,11 +445,11 @@ def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
     event = min(new_events, key=lambda new_event: new_event.at, default=None)
     if event is None:
         wait = seen.wait("event", f"{name} has not reported its restart", DEFAULT_TIMEOUT)
-        return wait.or_else(answer._replace(outcome=RequestOutcome.UNKNOWN))
+        return wait.or_else(answer._replace(outcome=Outcome.UNKNOWN))
     if event.failed:
         text = f"{ApiAnswer.RESTART_FAILED}: {event.failed}"
-        return MemberResult(name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)
-    return MemberResult(name, RequestOutcome.DONE, "restarted successfully")
+        return MemberResult(name, Outcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)
+    return MemberResult(name, Outcome.DONE, "restarted successfully")
 
 
 def _reports_own_restart(user: str, sent_at: str, earlier: set[Event], explanation: Explanation) -> bool:
@@ -485,4 +482,4 @@ def _with_sentence(result: MemberResult) -> MemberResult:
         return result._replace(
             sentence=f"The server on {name} failed to restart: {member_operations.describe_answer(result)}"
         )
-    return result.with_sentence_if(RequestOutcome.DONE, f"The server on {name} was restarted.")
+    return result.with_sentence_if(Outcome.DONE, f"The server on {name} was restarted.")

@@ -8,19 +8,20 @@ pending change is *testable*: a standby restarts with it before the leader, whic
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
+from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.restart.leader_restart import RestartBySwitchover
 from pgctl.cli.operations.restart.restart_turn import RestartOptions, RestartServer, Turn, current_cluster
 from pgctl.cli.operations.restart.scheduled_restart import ScheduleRestart
 from pgctl.cli.procedures import member_operations, outcome
-from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Detail, Observation, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, Role, State
 from pgctl.model.overview import restarts
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import is_leading
-from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
+from pgctl.primitives.errors import RequestRefused, UsageError
 
 _PATRONI_RELOAD_TIMEOUT = 2.0
 """Seconds for Patroni to find out whether settings that it has read need a restart."""
@@ -226,7 +227,7 @@ def _pending_after_restart(seen: Observation, turns: Sequence[Turn]) -> list[Mem
     Patroni reports such a restart as a success, although the server has kept its former limit.
     """
     outcomes = {turn.result.member: turn.result.outcome for turn in turns}
-    restarted = (member for member in current_cluster(seen).members if outcomes.get(member.name) is RequestOutcome.DONE)
+    restarted = (member for member in current_cluster(seen).members if outcomes.get(member.name) is Outcome.DONE)
     answering = (
         member for member in restarted if seen.answer(member.name).patroni and restarts.is_serving(seen.answer(member.name))
     )
@@ -243,17 +244,17 @@ def _fail_if_still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Mem
         if seen.picture.may_be_delayed(seen.answer(member.name)):  # a later run restarts it, once it has replayed the change
             results[index] = results[index]._replace(sentence=sentence)
         else:
-            results[index] = MemberResult(member.name, RequestOutcome.FAILED, _STILL_PENDING_TEXT, sentence=sentence)
+            results[index] = MemberResult(member.name, Outcome.FAILED, _STILL_PENDING_TEXT, sentence=sentence)
     return results
 
 
-def await_service(context: CommandContext, before: Cluster, results: Sequence[MemberResult]) -> ExitCode:
-    """Waits until the cluster serves again, unless it was down before and only standbys were restarted."""
-    restarted_names = {result.member for result in results if result.outcome is RequestOutcome.DONE}
+def await_service(context: CommandContext, before: Cluster, results: Sequence[MemberResult]) -> bool:
+    """Waits as `outcome.confirm` does, unless the cluster was down before and only standbys were restarted."""
+    restarted_names = {result.member for result in results if result.outcome is Outcome.DONE}
     restarted = [member for member in before.members if member.name in restarted_names]
     leader = before.leader_member
     had_leader = leader is not None and (is_leading(leader) or leader.state == State.RESTARTING)
     if not had_leader and not any(member == leader or member.role == Role.PRIMARY for member in restarted):
-        return ExitCode.DONE
+        return True
     were_down = [member.name for member in restarted if member.state != State.RUNNING]
     return outcome.confirm(context, before, were_down)

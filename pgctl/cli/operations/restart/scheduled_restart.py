@@ -4,12 +4,12 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.restart.restart_turn import RestartServer, Turn
 from pgctl.cli.output import times
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Wait
 from pgctl.rest import operations
 from pgctl.rest.operations import Restart
@@ -30,10 +30,7 @@ class ScheduleRestart(RestartServer):
     def change(self, seen: Observation) -> Change:
         flush = shlex.join(("pgctl", "flush", seen.keys.scope, self.member.name, "restart"))
         advice = f"`pgctl list` shows what is scheduled, and `{flush}` cancels it."
-        return Change(self.options.title(seen.keys.scope, self.member.name), advice=advice)
-
-    def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
-        return ()
+        return Change(self.options.title(seen.keys.scope, self.member.name), Outcome.SCHEDULED, advice)
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         why_stop = next((turn.why_stop for turn in self.earlier if turn.why_stop), None)
@@ -48,8 +45,9 @@ class ScheduleRestart(RestartServer):
             # An agent gives this answer last, so the former schedule is deleted only for a request that is valid.
             if answer.status != _ALREADY_SCHEDULED or not self.options.force:
                 return answer
-            cancellation = self._cancel_former_schedule(context, seen)
-            if cancellation.outcome is RequestOutcome.UNKNOWN:  # it could arrive late, and delete the new schedule
+            with context.outbox.requesting(Change(f"the cancellation of the former schedule of {self.member.name}")):
+                cancellation = member_operations.call(context, self.member, operations.CANCEL_RESTART, None)
+            if cancellation.outcome is Outcome.UNKNOWN:  # it could arrive late, and delete the new schedule
                 return cancellation
             return member_operations.call(context, self.member, operations.RESTART, request, timeout)
 
@@ -60,7 +58,7 @@ class ScheduleRestart(RestartServer):
         if not in_turn or first_answer.status != _UNKNOWN_FIELD:
             return (first_answer,)
         second_answer = ask(request)
-        if self._takes_turns and second_answer.outcome is RequestOutcome.SCHEDULED:
+        if self._takes_turns and second_answer.outcome is Outcome.SCHEDULED:
             context.warn(
                 f"{second_answer.member} runs Patroni or an earlier pgctl, so it will not wait for its turn. "
                 f"Give it a time of its own: `pgctl restart {second_answer.member} --force --scheduled TIME`."
@@ -73,12 +71,6 @@ class ScheduleRestart(RestartServer):
         is_for_standbys = seen.keys.leader_name is not None and seen.keys.leader_name not in names
         return self.options.request._replace(role="replica") if is_for_standbys else self.options.request
 
-    def _cancel_former_schedule(self, context: CommandContext, seen: Observation) -> MemberResult:
-        context.outbox.begin(Change(f"the cancellation of the former schedule of {self.member.name}"))
-        answer = member_operations.call(context, self.member, operations.CANCEL_RESTART, None)
-        context.outbox.begin(self.change(seen))
-        return answer
-
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(Detail.KEYS)
 
@@ -87,7 +79,7 @@ class ScheduleRestart(RestartServer):
         answer = request.answers[-1]
         if answer.status == _ALREADY_SCHEDULED:
             return Turn(answer._replace(text="another restart is scheduled; --force replaces it"))
-        if answer.outcome is not RequestOutcome.SCHEDULED:
+        if answer.outcome is not Outcome.SCHEDULED:
             return Turn.of(answer)
         time_text = times.to_text(self.options.scheduled_at)
         waits_for_turn = self._takes_turns and len(request.answers) == 1  # a second request was sent without `in_turn`

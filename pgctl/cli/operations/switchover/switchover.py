@@ -11,14 +11,14 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from pgctl.cli import target
-from pgctl.cli.changes.record import Change, Outcome
+from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.operations.switchover import switchover_course as course
 from pgctl.cli.operations.switchover import switchover_phases as phases
 from pgctl.cli.operations.switchover.switchover_course import SwitchoverResult
 from pgctl.cli.output import times
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Detail, Observation, R, SentRequest, Sources, Step, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.dcs.store import Rejected
@@ -30,8 +30,7 @@ from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
-from pgctl.model.stored.premises import Premises
-from pgctl.primitives.errors import ExitCode, PgctlError, RequestRefused, StoreUnreachable
+from pgctl.primitives.errors import PgctlError, RequestRefused, StoreUnreachable
 from pgctl.primitives.spelling import did_you_mean
 from pgctl.primitives.units import Seconds
 from pgctl.rest import operations
@@ -161,25 +160,25 @@ class Switchover(Step[SwitchoverResult]):
         refusal = course.find_refusal(sent)
         # A refusal that comes after the request was stored is left to `course.follow`, because the DCS shows how it ends.
         if refusal is not None and (sent.was_answered_at_once or scheduled_at is not None):
-            return SwitchoverResult(ExitCode.FAILED, "refused", course.describe_refusal(refusal))
+            return SwitchoverResult("refused", course.describe_refusal(refusal))
         if scheduled_at is None and self.is_followed:
             return None
         is_accepted = any(answer.outcome in SUCCESSFUL for answer in sent.answers)
         if not is_accepted and not course.has_arrived(self.request, sent.keys, seen.keys):
             if refusal is not None:
-                return SwitchoverResult(ExitCode.FAILED, "refused", course.describe_refusal(refusal))
+                return SwitchoverResult("refused", course.describe_refusal(refusal))
             return course.await_arrival(seen, sent)
         if scheduled_at is not None:
-            return SwitchoverResult(ExitCode.DONE, "scheduled", f"for {times.to_text(scheduled_at)}")
-        return SwitchoverResult(ExitCode.DONE, "ordered", "not waited for")
+            return SwitchoverResult("scheduled", f"for {times.to_text(scheduled_at)}")
+        return SwitchoverResult("ordered", "not waited for")
 
     def change(self, seen: Observation) -> Change:
         action = "switchover" if self.request.switchover else "failover"
         time = f" at {times.to_text(self.request.scheduled_at)}" if self.request.scheduled_at else ""
-        return Change(f"the {action} of {seen.keys.scope}{time}", is_followed=True, premises=Premises.of(seen.keys))
+        return Change(f"the {action} of {seen.keys.scope}{time}", Outcome.SCHEDULED if time else Outcome.UNDER_WAY)
 
-    def outcome(self, result: SwitchoverResult) -> Outcome | None:
-        return {ExitCode.DONE: Outcome.DONE, ExitCode.FAILED: Outcome.REFUSED}.get(result.code)
+    def outcome(self, result: SwitchoverResult) -> tuple[Outcome, str] | None:
+        return None if result.outcome is Outcome.UNKNOWN else (result.outcome, "")
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return course.sources(seen, request)
@@ -237,7 +236,7 @@ def _send(
         knows_only_failover = isinstance(sent, MemberResult) and sent.status == 501  # Not Implemented
         if operation is operations.SWITCHOVER and knows_only_failover:
             sent = _post(context, cluster, request, ApiCall.for_operation(member, operations.FAILOVER, request))
-        if isinstance(sent, PendingCall) or sent.outcome is not RequestOutcome.UNREACHABLE:
+        if isinstance(sent, PendingCall) or sent.outcome is not Outcome.UNREACHABLE:
             return sent
     if request.restored_to:
         raise PgctlError(f"the agent of the leader, {cluster.leader_name}, does not answer", hint="Nothing was requested.")
@@ -289,20 +288,10 @@ def _write_to_dcs(context: CommandContext, cluster: Cluster, request: FailoverRe
             "nothing was requested: another user requested a switchover or failover meanwhile",
             hint="`pgctl list` shows it.",
         )
-    return MemberResult(cluster.scope, RequestOutcome.DONE)
+    return MemberResult(cluster.scope, Outcome.DONE)
 
 
 def describe(scope: str, action: str, result: SwitchoverResult) -> str:
     """Returns the outcome for people. A success is a sentence, and anything else is worded to follow `warning:`."""
-    subject = f"{action} of {scope}"
-    reason = api_answers.reason(result.detail)
-    outcomes = {
-        "done": f"The {subject} is complete: {reason}.",
-        "scheduled": f"The {subject} is scheduled {reason}.",
-        "ordered": f"The {subject} was requested. `pgctl status` shows how it proceeds.",
-        "refused": f"the {subject} was refused: {reason}",
-        "failed": f"the {subject} failed: {reason}",
-        "elsewhere": f"the {subject} did not go as requested: {reason}",
-        "unknown": f"the outcome of the {subject} is not known: {reason}",
-    }
-    return outcomes[result.result]
+    _, sentence = course.RESULTS[result.result]
+    return sentence.format(subject=f"{action} of {scope}", reason=api_answers.reason(result.detail))

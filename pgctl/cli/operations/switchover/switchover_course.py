@@ -10,9 +10,10 @@ leader lock expires meanwhile, so the DCS shows no leader.
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.operations.switchover import switchover_phases as phases
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
+from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Wait
 from pgctl.model.event_history.events import LEADER_CHANGES, Event, EventKind
 from pgctl.model.failover import holdups
@@ -25,7 +26,7 @@ from pgctl.model.server.error_messages import Subject
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.wal import replay
-from pgctl.primitives.errors import ExitCode, Failure
+from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_bytes
 
 _WAIT_TEXT_BY_RULE = {
@@ -49,20 +50,32 @@ _ASK_STANDBYS_AFTER = 5.0
 """Seconds after the promotion, from which on the standbys are asked why they do not stream."""
 _REJOIN = "rejoin"
 """The subject of the wait for the standbys. That wait begins when the promotion is seen."""
+RESULTS = {
+    "done": (Outcome.DONE, "The {subject} is complete: {reason}."),
+    "scheduled": (Outcome.SCHEDULED, "The {subject} is scheduled {reason}."),
+    "ordered": (Outcome.STARTED, "The {subject} was requested. `pgctl status` shows how it proceeds."),
+    "refused": (Outcome.REFUSED, "the {subject} was refused: {reason}"),
+    "failed": (Outcome.FAILED, "the {subject} failed: {reason}"),
+    "elsewhere": (Outcome.FAILED, "the {subject} did not go as requested: {reason}"),
+    "unknown": (Outcome.UNKNOWN, "the outcome of the {subject} is not known: {reason}"),
+}
 
 
 @dataclass(frozen=True, slots=True)
 class SwitchoverResult:
     """How a switchover ended. `seconds` is the time from the request to the promotion."""
 
-    code: ExitCode
     result: str
-    """One of "done", "scheduled", "ordered", "refused", "failed", "elsewhere" and "unknown"; see `switchover.describe`."""
+    """A key of `RESULTS`, as programs read it."""
     detail: str = ""
     leader: str | None = None
     seconds: float | None = None
     late: tuple[str, ...] = ()
     """These members did not stream from the new leader in time."""
+
+    @property
+    def outcome(self) -> Outcome:
+        return RESULTS[self.result][0]
 
 
 def leader_without_dcs(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> str | None:
@@ -92,7 +105,7 @@ def await_replay_under_patroni(request: FailoverRequest, seen: Observation) -> W
     notes = dict.fromkeys(backlogs, "waiting until it has replayed its WAL, while writes continue")
     detail = f"{reason}, and writes would pause meanwhile. Try again when it has caught up, or name another candidate"
     wait = seen.wait(_BACKLOG, reason, replay.STALLED_AFTER_S, distances=backlogs, notes=notes)
-    return wait.or_else(SwitchoverResult(ExitCode.FAILED, "refused", detail))
+    return wait.or_else(SwitchoverResult("refused", detail))
 
 
 def _replays_soon(seen: Observation, name: str, backlog: int) -> bool:
@@ -118,7 +131,7 @@ def await_arrival(seen: Observation, sent: SentRequest) -> Wait | SwitchoverResu
     why = next((answer.text for answer in sent.answers), "the agent did not answer")
     detail = f"{why}; the DCS does not show the request, but it may still arrive"
     wait = seen.wait_for_details("arrival", "the request is not confirmed", _ARRIVAL_TIMEOUT)
-    return wait or SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail)
+    return wait or SwitchoverResult("unknown", detail)
 
 
 def follow(request: FailoverRequest, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
@@ -129,7 +142,7 @@ def follow(request: FailoverRequest, seen: Observation, sent: SentRequest) -> Wa
     if _REJOIN in seen.waits and seen.keys.leader_name == before.leader_name:  # as by a colleague's switchover
         promoted = (seen.since(_REJOIN).reading.cluster or seen.keys).leader_name
         detail = f"{promoted} was promoted, but {before.leader_name} is the leader again"
-        return SwitchoverResult(ExitCode.FAILED, "elsewhere", detail, before.leader_name)
+        return SwitchoverResult("elsewhere", detail, before.leader_name)
     if _is_given_up(seen.keys, sent):
         return _await_failure_reason(seen, sent)
     has_no_trace = seen.keys.revision("failover") == before.revision("failover") and seen.keys.leader == before.leader
@@ -145,7 +158,7 @@ def follow(request: FailoverRequest, seen: Observation, sent: SentRequest) -> Wa
     detail = f"the command stopped waiting for {missing}, but the request may still be carried out"
     new_leader = seen.keys.leader_name if phases.has_new_leader(before, seen.keys) else None
     wait = seen.wait("promotion", reason, patience, is_at_work=is_at_work)
-    return wait.or_else(SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, new_leader))
+    return wait.or_else(SwitchoverResult("unknown", detail, new_leader))
 
 
 def sources(seen: Observation, sent: SentRequest) -> Sources:
@@ -218,7 +231,7 @@ def _doubt_about_handover(seen: Observation, sent: SentRequest, seconds: float) 
     risk = f"{new_leader} has taken over, and commits that only {former_leader} had are lost"
     if lossy_failover(before, seen.keys) is not None:
         detail = f"{former_leader} was lost before it had handed over. {risk}: see `pgctl history`"
-        return SwitchoverResult(ExitCode.FAILED, "failed", detail, new_leader, seconds)
+        return SwitchoverResult("failed", detail, new_leader, seconds)
     is_recorded = any(event.what in LEADER_CHANGES for event in _new_events(before, seen.keys))
     has_all_commits = before.synchronous and before.sync.is_standby(new_leader)
     is_expected_to_expire = leader_without_dcs(before, sent.before.answer_by_name) is not None
@@ -229,7 +242,7 @@ def _doubt_about_handover(seen: Observation, sent: SentRequest, seconds: float) 
     has_lease_passed = seconds >= before.settings.ttl - before.settings.loop_wait
     if keys_at_promotion.member(former_leader) is None or (has_lease_passed and not has_answered):
         detail = f"{former_leader} may have been lost before it had handed over. If so, {risk}"
-        return SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, new_leader, seconds)
+        return SwitchoverResult("unknown", detail, new_leader, seconds)
     return None
 
 
@@ -244,15 +257,15 @@ def _promotion_result(candidate: str | None, latest: Cluster, seconds: float | N
     leader = latest.leader_name
     if candidate not in (None, leader):
         detail = f"{leader} was promoted instead of {candidate}{remark}"
-        return SwitchoverResult(ExitCode.FAILED, "elsewhere", detail, leader, seconds)
-    return SwitchoverResult(ExitCode.DONE, "done", f"{leader} is the leader{remark}", leader, seconds)
+        return SwitchoverResult("elsewhere", detail, leader, seconds)
+    return SwitchoverResult("done", f"{leader} is the leader{remark}", leader, seconds)
 
 
 # --- a request that ends without a promotion --------------------------------------------------------------------------
 
 
 def is_refusal(answer: MemberResult) -> bool:
-    return answer.outcome not in (*SUCCESSFUL, RequestOutcome.UNKNOWN)
+    return answer.outcome not in (*SUCCESSFUL, Outcome.UNKNOWN)
 
 
 def find_refusal(sent: SentRequest) -> MemberResult | None:
@@ -267,7 +280,7 @@ def describe_refusal(answer: MemberResult) -> str:
 
 def _is_unconfirmed(sent: SentRequest) -> bool:
     """Returns whether the request's outcome became unknown before the DCS had shown it."""
-    return sent.was_answered_at_once and any(answer.outcome is RequestOutcome.UNKNOWN for answer in sent.answers)
+    return sent.was_answered_at_once and any(answer.outcome is Outcome.UNKNOWN for answer in sent.answers)
 
 
 def _is_given_up(latest: Cluster, sent: SentRequest) -> bool:
@@ -309,7 +322,7 @@ def _await_failure_reason(seen: Observation, sent: SentRequest) -> Wait | Switch
     if not reason:
         reason = answer.text if answer else "the leader's agent gave it up; `pgctl explain` says why"
     detail = reason + _describe_failed_promotions(sent.keys, seen.keys)
-    return SwitchoverResult(ExitCode.FAILED, "failed", detail, seen.keys.leader_name)
+    return SwitchoverResult("failed", detail, seen.keys.leader_name)
 
 
 def _recorded_failure_reason(before: Cluster, latest: Cluster) -> str | None:

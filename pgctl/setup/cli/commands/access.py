@@ -101,8 +101,8 @@ def _create_file(context: CommandContext, names: Sequence[str], may_operate: boo
     )
     # The file comes first, so that a full disk leaves no valid token that nobody has.
     context.print_text(access_file.write(cluster.scope, section, comment))
-    context.outbox.begin(Change(f"the access file of {grant.name}", advice=_LIST_ADVICE))
-    _change_grants(context, cluster.scope, lambda grants: _with_grant(grants, grant, now))
+    with context.outbox.requesting(Change(f"the access file of {grant.name}", advice=_LIST_ADVICE)):
+        _change_grants(context, cluster.scope, lambda grants: _with_grant(grants, grant, now))
     with context.writing():
         messages.write_lines(sys.stderr, f"{summary} To end that sooner: `pgctl access revoke {grant.name}`")
         # A lifetime that is not whole days may be a mistake: 30 means seconds, not days, and the m of 1y6m means minutes.
@@ -208,8 +208,8 @@ def _revoke(context: CommandContext, names: Sequence[str]) -> None:
         return tuple(grant for grant in grants if not is_named(grant))
 
     scope = _read_scope(context)
-    context.outbox.begin(Change(f"the revocation of {', '.join(names)}", advice=_LIST_ADVICE))
-    former_grants = _change_grants(context, scope, without_named)
+    with context.outbox.requesting(Change(f"the revocation of {', '.join(names)}", advice=_LIST_ADVICE)):
+        former_grants = _change_grants(context, scope, without_named)
     revoked = tuple(filter(is_named, former_grants))
     lines = tuple(f"The file {grant.id} of {grant.name} is revoked." for grant in revoked)
     table = Table(("Name", "ID"), tuple((grant.name, grant.id) for grant in revoked))

@@ -16,7 +16,7 @@ from typing import NamedTuple
 import click
 
 from pgctl.cli import options
-from pgctl.cli.changes.record import Change, Outcome
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.procedures import consent
@@ -27,7 +27,7 @@ from pgctl.model.overview.announcement import Announcement
 from pgctl.model.settings import memory_limits
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError, ExitCode, PeerError, StoreUnreachable, UsageError
+from pgctl.primitives.errors import ConfigError, PeerError, StoreUnreachable, UsageError
 from pgctl.setup.certificates import admission, ca
 from pgctl.setup.cli import first_host, hosts, outcome, proxies
 from pgctl.setup.etcd import etcd_members, etcd_program
@@ -88,7 +88,7 @@ def join(
     ignored: tuple[str, ...],
     yes: bool,
     dry_run: bool,
-) -> ExitCode:
+) -> None:
     """Make this host a member of a cluster that `setup` has made.
 
     HOST is one of its members. `pgctl setup` prints the whole command line there, and `pgctl token new` prints another one.
@@ -129,15 +129,14 @@ def join(
 
     if dry_run:
         _print_dry_run(context, examine(), sponsor, host_placement)
-        return ExitCode.DONE
+        return
     findings = consent.obtain(context, partial(_propose, examine, earlier_config), force=yes, ask=consent.ask_with_steps)
     newcomer = findings.newcomer
     with context.outbox.carrying_out("the join of this host"):
         config_text = _prepare_host(context, findings, earlier_config, sponsor, parsed_token, ignored)
         _start_etcd_and_agent(context, config_text, findings.this_host, newcomer, sponsor, host_placement)
-    if newcomer.witness:
-        return ExitCode.DONE
-    return outcome.confirm(context, context.read_cluster(event_history=False), newcomer.name)
+    if not newcomer.witness:
+        outcome.confirm(context, context.read_cluster(event_history=False), newcomer.name)
 
 
 def _propose(examine: Callable[[], _Findings], earlier_config: str | None) -> Proposal[_Findings]:
@@ -291,9 +290,8 @@ def _record_witness_site(context: CommandContext, name: str, site: str) -> None:
     cluster = context.read_cluster(event_history=False)
     _warn_of_site(context, cluster, name, site)
     if cluster.settings.witness_sites.get(name) != site:
-        context.outbox.begin(Change("the change of witness_sites"))
-        settings_operations.write(context, cluster, {"witness_sites": {name: site}}, "a witness has no agent")
-        context.outbox.settle(Outcome.DONE)
+        with context.outbox.requesting(Change("the change of witness_sites")):
+            settings_operations.write(context, cluster, {"witness_sites": {name: site}}, "a witness has no agent")
 
 
 def _warn_of_site(context: CommandContext, cluster: Cluster, name: str, site: str | None) -> None:

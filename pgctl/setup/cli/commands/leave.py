@@ -17,6 +17,7 @@ from typing import NamedTuple
 import click
 
 from pgctl.cli import options
+from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.commands.control import forget
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.doctor.survey import ask_members
@@ -33,7 +34,6 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import (
     ConfigError,
-    ExitCode,
     OutcomeUnknown,
     PgctlError,
     RequestRefused,
@@ -99,7 +99,7 @@ class _Departure(NamedTuple):
 @click.option("--local", is_flag=True, help="Change only this host, and tell the cluster nothing.")
 @hosts.yes
 @hosts.dry_run
-def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> ExitCode:
+def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> None:
     """Take this host out of its cluster.
 
     A primary switches over first. The host's data are set aside, and its keys and passwords are deleted. The passphrase of
@@ -116,7 +116,7 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
     # A key without a configuration is left from an interrupted `setup` or `join`, and has to be removed too.
     if not config_text and not os.path.exists(layout.key):
         context.print_message("This host is in no cluster.")
-        return ExitCode.DONE
+        return
     if not dry_run:
         hosts.require_root()
     hosts.use_file_of_agent(context)
@@ -128,14 +128,13 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
         context.warn(*announcement.warnings)
         steps = (*departure.proxy_steps, leaving.STOP_AGENT, *departure.data_steps, *departure.cleanup_steps)
         hosts.print_steps(context, steps)
-        return ExitCode.DONE
+        return
     departure = consent.obtain_aloud(context, propose, force=yes)
-    code = _depart(context, departure)
+    _depart(context, departure)
     advice = ""
     if config_text and local:
         advice = f" If the cluster still lists it, on another host: pgctl forget {departure.name}"
     context.print_message(f"This host has left.{advice}")
-    return code
 
 
 def _plan_departure(context: CommandContext, config_text: str, suffix: str, *, local: bool) -> _Departure:
@@ -228,20 +227,19 @@ def _propose(context: CommandContext, config_text: str, suffix: str, *, local: b
     return Proposal(stop_costs.with_warnings(announcement, departure.warnings), departure)
 
 
-def _depart(context: CommandContext, departure: _Departure) -> ExitCode:
-    """Takes this host out of the cluster and out of etcd, and returns the command's exit code. Raises PgctlError."""
+def _depart(context: CommandContext, departure: _Departure) -> None:
+    """Takes this host out of the cluster and out of etcd. Raises PgctlError."""
     if departure.cluster and departure.needs_switchover:
         _switch_over(context, departure.cluster)
     with context.outbox.carrying_out(_STOP):
         _stop_proxies_and_agent(context, departure)
-    code = _leave_other_members(context, departure)
+    _leave_other_members(context, departure)
     with context.outbox.carrying_out(_DATA):
         hosts.run_steps(context, departure.data_steps)
     with context.outbox.carrying_out(_DCS):
         _leave_dcs(context, departure)
     with context.outbox.carrying_out(_CLEANUP):
         hosts.run_steps(context, departure.cleanup_steps)
-    return code
 
 
 def _stop_proxies_and_agent(context: CommandContext, departure: _Departure) -> None:
@@ -258,15 +256,16 @@ def _stop_proxies_and_agent(context: CommandContext, departure: _Departure) -> N
         raise RequestRefused("the server still runs without its agent", hint="Stop it by pg_ctl, and run this again.")
 
 
-def _leave_other_members(context: CommandContext, departure: _Departure) -> ExitCode:
-    """Has the other members, if any, forget this one. The exit code says whether they serve without its server."""
+def _leave_other_members(context: CommandContext, departure: _Departure) -> None:
+    """Has the other members, if any, forget this one, and waits until they serve without its server."""
     cluster = departure.cluster
     if not cluster or not departure.other_names:
-        return ExitCode.DONE
+        return
     # The cluster may keep nothing of this member any more, as after an interrupted run.
     if departure.name in forget.known_names(cluster, [departure.name]):
         _forget(context, departure.name)
-    return outcome.confirm(context, cluster) if departure.has_data else ExitCode.DONE
+    if departure.has_data:
+        outcome.confirm(context, cluster)
 
 
 def _leave_dcs(context: CommandContext, departure: _Departure) -> None:
@@ -486,17 +485,17 @@ def _is_running(member: Member) -> bool:
 def _switch_over(context: CommandContext, cluster: Cluster) -> None:
     request = FailoverRequest(leader=cluster.leader_name, candidate=None)
     result = switchover.run(context, cluster, request, member_operations.ask_cluster(context, cluster))
-    if result.code is ExitCode.UNKNOWN:
+    if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown("this host is still a member: the outcome of the switchover is not known", detail=result.detail)
-    if result.code is not ExitCode.DONE:
+    if result.outcome is not Outcome.DONE:
         raise PgctlError("this host is still a member: the switchover did not succeed", detail=result.detail)
 
 
 def _forget(context: CommandContext, name: str) -> None:
     (result,) = forget.run(context, context.read_cluster(), [name])
-    if result.outcome is member_operations.RequestOutcome.UNKNOWN:
+    if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown(f"the leader has not confirmed that it has forgotten {name}", detail=result.text)
-    if result.outcome not in member_operations.SUCCESSFUL:
+    if result.outcome not in SUCCESSFUL:
         raise PgctlError(f"the leader has not forgotten {name}", detail=result.text, hint=hosts.CONTINUE)
 
 

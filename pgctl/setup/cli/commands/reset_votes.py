@@ -23,7 +23,6 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import (
     ConfigError,
-    ExitCode,
     OutcomeUnknown,
     PgctlError,
     RequestRefused,
@@ -55,7 +54,7 @@ _RESET = "the rebuild of etcd"
 @options.command("reset-votes", formatted=False)
 @hosts.yes
 @hosts.dry_run
-def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
+def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     """Rebuild etcd from this host after a permanent loss of quorum.
 
     The new etcd keeps the data that this host's etcd has: the cluster's settings, members and history. Choose the host
@@ -77,7 +76,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     if dry_run:
         context.print_message(*propose().announcement.lines)
         _print_dry_run(context, backup_steps, own_endpoint, wait_step)
-        return ExitCode.DONE
+        return
     hosts.require_root()
     consent.obtain_aloud(context, propose, force=yes)
     with context.outbox.carrying_out(_COPY):
@@ -92,9 +91,8 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
         host.Worker(layout).run([plan.ordinary_etcd_file(etcd_text, layout)])
         raise
     context.print_message(f"etcd: {describe_tolerance((EtcdStatus(name, own_endpoint),))}")
-    if not configuration.section(config_text, "postgresql"):  # a witness, which has no server
-        return ExitCode.DONE
-    return _confirm_cluster_serves(context, name)
+    if configuration.section(config_text, "postgresql"):  # a witness has no server
+        _confirm_cluster_serves(context, name)
 
 
 def _propose(context: CommandContext, config_text: str, own_endpoint: str) -> Proposal[None]:
@@ -142,12 +140,12 @@ def _print_dry_run(context: CommandContext, backup_steps: Sequence[Step], own_en
     hosts.print_steps(context, (*backup_steps, *reset_steps))
 
 
-def _confirm_cluster_serves(context: CommandContext, name: str) -> ExitCode:
-    """Waits until the cluster has a primary and commits work, and returns the exit code. `name` is this host's member."""
+def _confirm_cluster_serves(context: CommandContext, name: str) -> None:
+    """Waits until the cluster has a primary and commits work. `name` is this host's member."""
     hosts.use_file_of_agent(context)
     leader = _await_primary(context, name)
     context.print_message(f"{leader} is the leader. `pgctl token new` prints the line by which another host joins.")
-    return outcome.confirm(context, context.read_cluster(event_history=False))
+    outcome.confirm(context, context.read_cluster(event_history=False))
 
 
 def _back_up_etcd(context: CommandContext, steps: Sequence[Step]) -> None:

@@ -14,7 +14,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.procedures import consent
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.model.overview.announcement import Announcement
-from pgctl.primitives.errors import ConfigError, ExitCode, RequestRefused, StoreUnreachable, UsageError
+from pgctl.primitives.errors import ConfigError, RequestRefused, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
 from pgctl.setup.certificates import ca, x509
 from pgctl.setup.certificates.admission import Request
@@ -60,7 +60,7 @@ class _SuppliedCa(NamedTuple):
 @hosts.yes
 def rotate(
     context: CommandContext, what: str, cert: str | None, key: str | None, witness: tuple[str, str] | None, yes: bool
-) -> ExitCode:
+) -> None:
     """Change the cluster's own passwords, or its CA, on all hosts.
 
     Run it on any one member; clients keep working. `passwords` are those of the agents' roles and of the REST API, not
@@ -81,14 +81,14 @@ def rotate(
     hosts.use_file_of_agent(context)
     if witness:
         _renew_witness_certificate(context, config_text, *witness)
-        return ExitCode.DONE
+        return
     cluster_before = context.read_cluster(event_history=False)
     if what == Secret.CA:
         _rotate_ca(context, supplied_ca, yes=yes)
     else:
         _rotate_passwords(context, yes=yes)
     context.reopen()  # it still has the old passwords and certificates
-    return outcome.confirm(context, cluster_before)
+    outcome.confirm(context, cluster_before)
 
 
 def _read_supplied_ca(context: CommandContext, *, key_path: str, certificate_path: str) -> _SuppliedCa:

@@ -28,7 +28,7 @@ from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ConfigError, ExitCode, StoreUnreachable
+from pgctl.primitives.errors import ConfigError, StoreUnreachable
 from pgctl.setup.cli import applications, first_host, hosts, outcome, proxies
 from pgctl.setup.cli.origin import Origin
 from pgctl.setup.files import configuration, defaults, placement
@@ -138,7 +138,7 @@ def setup(
     yes: bool,
     dry_run: bool,
     **other_options: Any,
-) -> ExitCode:
+) -> None:
     """Make this host the first one of a cluster.
 
     It checks the host first, and changes nothing while there are obstacles: it lists them all, each with its fix.
@@ -175,7 +175,7 @@ def setup(
     origins_answer = _ask_origin(request, earlier_config)
     if dry_run:
         _print_dry_run(context, request, origins_answer, earlier_config)
-        return ExitCode.DONE
+        return
     propose = partial(_propose, context, request, origins_answer, earlier_config, ask=not yes)
     findings = consent.obtain(context, propose, force=yes, ask=partial(_ask_user, request.origin))
     with context.outbox.carrying_out("the setup"):
@@ -184,7 +184,7 @@ def setup(
         _check_outcome(context, member, has_proxies=origins_answer.all_proxies.asks_for_proxies)
         cluster = context.read_cluster(event_history=False)
         _admit_application(context, cluster, database, request.networks)
-    return _finish(context, cluster, member.name, has_site=site is not None)
+    _finish(context, cluster, member.name, has_site=site is not None)
 
 
 def _print_dry_run(
@@ -306,14 +306,13 @@ def _admit_application(context: CommandContext, cluster: Cluster, database: str 
         _print_connection_string(context, cluster, database, password)
 
 
-def _finish(context: CommandContext, cluster: Cluster, name: str, *, has_site: bool) -> ExitCode:
-    """Waits until the cluster serves, prints how the next hosts join if it needs more, and returns the exit code."""
+def _finish(context: CommandContext, cluster: Cluster, name: str, *, has_site: bool) -> None:
+    """Waits until the cluster serves, and prints how the next hosts join if it needs more."""
     awaits_restart = any(member.pending_restart for member in cluster.members if member.name == name)
     # The proxies may be unable to reach an adopted server before its restart, so the wait is skipped then.
-    code = ExitCode.DONE if awaits_restart else outcome.confirm(context, cluster)
-    if code is ExitCode.DONE and len(membership.with_silent(cluster)) <= _MORE_HOSTS:
+    is_ready = awaits_restart or outcome.confirm(context, cluster)
+    if is_ready and len(membership.with_silent(cluster)) <= _MORE_HOSTS:
         _invite_next_hosts(context, cluster, has_site=has_site)
-    return code
 
 
 def _ask_origin(request: _Request, earlier_config: str | None) -> _OriginsAnswer:

@@ -48,9 +48,9 @@ def _revoke_tokens(context: CommandContext, ids: tuple[str, ...]) -> None:
         if token_id not in known_ids:
             raise UsageError(f'there is no token "{token_id}"', hint="`pgctl token` lists them by their ID.")
     remaining_tokens = tuple(join_token for join_token in tokens if join_token.id not in ids)
-    context.outbox.begin(Change(f"the revocation of {', '.join(ids)}", advice="`pgctl token` lists the tokens."))
-    if not isinstance(store.write_tokens(remaining_tokens, expect=revision, budget=context.budget()), Applied):
-        raise RequestRefused("a token was made or used at this moment", hint="Look at the list, and try again.")
+    with context.outbox.requesting(Change(f"the revocation of {', '.join(ids)}", advice="`pgctl token` lists the tokens.")):
+        if not isinstance(store.write_tokens(remaining_tokens, expect=revision, budget=context.budget()), Applied):
+            raise RequestRefused("a token was made or used at this moment", hint="Look at the list, and try again.")
     context.print_message(f"revoked: {', '.join(ids)}")
 
 

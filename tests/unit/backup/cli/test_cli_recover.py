@@ -8,7 +8,7 @@ from pgctl.backup.cli import follow, plan
 from pgctl.backup.cli.follow import Recovery
 from pgctl.backup.cli.plan import RecoveryPlan
 from pgctl.backup.rules.catalog import Backup
-from pgctl.cli.procedures.member_operations import RequestOutcome
+from pgctl.cli.changes.record import Outcome
 from pgctl.model.documents import explanation_document, report_document
 from pgctl.model.members.member import Member, MemberName, Tags
 from pgctl.model.reports.explanation import NO_EXPLANATION
@@ -29,18 +29,18 @@ def said(state="running", restored_to="", **explanation):
 
 def test_how_far_it_is():
     running = {"ended": False, "name": "recover", "progress": "3 MB of 9 MB restored"}
-    assert said("creating replica", job=running) == (RequestOutcome.STARTED, "recover: 3 MB of 9 MB restored")
-    assert said("restored", "2026-12-18T15:05:00+01:00")[0] is RequestOutcome.DONE
-    assert said("starting", TO.isoformat())[0] is RequestOutcome.STARTED
+    assert said("creating replica", job=running) == (Outcome.STARTED, "recover: 3 MB of 9 MB restored")
+    assert said("restored", "2026-12-18T15:05:00+01:00")[0] is Outcome.DONE
+    assert said("starting", TO.isoformat())[0] is Outcome.STARTED
 
 
 def test_why_it_failed():
-    assert said("start failed", TO.isoformat(), last_failure="no WAL") == (RequestOutcome.FAILED, "no WAL")
+    assert said("start failed", TO.isoformat(), last_failure="no WAL") == (Outcome.FAILED, "no WAL")
     deeds = [{"what": "recover", "at": "1", "failed": "no room"}, {"what": "clone", "at": "2"}]
-    assert said(deeds=deeds) == (RequestOutcome.FAILED, "no room")
+    assert said(deeds=deeds) == (Outcome.FAILED, "no room")
     assert "cut short" in said()[1]
-    assert said("restored", "2026-12-17T14:05:00+00:00")[0] is RequestOutcome.FAILED
-    assert follow.read_progress(PeerStatus("b", False, problem="gone"), NO_EXPLANATION, TO)[0] is RequestOutcome.UNKNOWN
+    assert said("restored", "2026-12-17T14:05:00+00:00")[0] is Outcome.FAILED
+    assert follow.read_progress(PeerStatus("b", False, problem="gone"), NO_EXPLANATION, TO)[0] is Outcome.UNKNOWN
 
 
 def test_data_at_the_target_are_no_success_if_this_recovery_has_failed():
@@ -49,7 +49,7 @@ def test_data_at_the_target_are_no_success_if_this_recovery_has_failed():
     outcomes = [
         follow.read_progress(status, explanation_document.read(explanation), TO, before)[0] for before in ("1", "2", None)
     ]
-    assert outcomes == [RequestOutcome.FAILED, RequestOutcome.DONE, RequestOutcome.DONE]
+    assert outcomes == [Outcome.FAILED, Outcome.DONE, Outcome.DONE]
 
 
 def member(name, **tags):
@@ -105,8 +105,8 @@ def test_only_its_own_event_ends_the_recovery_of_an_only_member():
         explanation = explanation_document.read({"deeds": [{"what": "recover", "why": f"to {TO.isoformat()}", **event}]})
         return follow.read_progress_of_leader(recovery, PeerStatus("a", True), explanation)[0]
 
-    assert outcome(at="2") is RequestOutcome.DONE and outcome(at="2", failed="no WAL") is RequestOutcome.FAILED
-    assert outcome(at="1") is outcome(at="2", why="to 2020-01-01T00:00:00+00:00") is RequestOutcome.UNKNOWN
+    assert outcome(at="2") is Outcome.DONE and outcome(at="2", failed="no WAL") is Outcome.FAILED
+    assert outcome(at="1") is outcome(at="2", why="to 2020-01-01T00:00:00+00:00") is Outcome.UNKNOWN
 
 
 def test_a_member_that_does_not_answer_is_the_last_choice():
