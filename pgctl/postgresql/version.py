@@ -32,6 +32,8 @@ def major_of(version: int) -> int:
 def parse_major(text: str) -> int:
     """Returns the major version in the text of PG_VERSION. Raises ServerError if that version is not supported."""
     word = text.strip()
+    if not word:
+        raise ServerError("PG_VERSION is missing or empty", hint="Copy that file from another member's data directory.")
     major = int(word) if word.isdigit() else 0
     if major < OLDEST:
         raise ServerError(

@@ -231,7 +231,7 @@ def _remedy(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | No
     has_timed_wait = waits.of_member(reading, name).ends_in_s is not None and not _is_in_service(cluster.member(name))
     timed_wait = waits.advice(reading, name) if has_timed_wait else None
     additions = [part for part in (_last_resort(cluster, reading, name, fix), timed_wait) if part and part not in fix]
-    return waits.sentences(fix, *additions) if additions else fix
+    return waits.sentences(fix, *additions)
 
 
 def _last_resort(cluster: Cluster, reading: Reading, name: str, fix: str) -> str | None:
@@ -261,8 +261,11 @@ def _is_damaged_standby(cluster: Cluster, reading: Reading, member: Member) -> b
     failure = _blocking_failure(cluster, reading, member.name)
     if failure is not None and failure.work not in ("start", "restart"):  # a clone or rewind also reads the leader's files
         return False
-    own_problems = member.problems if member.agent_has_no_session else ()
-    return any(map(error_messages.shows_damage, (*_cause(cluster, reading, member.name).splitlines(), *own_problems)))
+    failed_trials = (trial for answer in reading.answers for trial in answer.report.failed_trials or ())
+    # Another member's login may have been told more. It counts only while the agent here is refused too, as it may be old.
+    refusals = (trial.message for trial in failed_trials if trial.target == member.name and member.agent_has_no_session)
+    messages = (*_cause(cluster, reading, member.name).splitlines(), *member.problems, *refusals)
+    return any(map(error_messages.shows_damage, messages))
 
 
 def _fix(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | None) -> str:

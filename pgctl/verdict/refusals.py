@@ -8,6 +8,7 @@ from collections.abc import Callable
 from ipaddress import ip_address
 from typing import NamedTuple
 
+from pgctl.model.server import error_messages
 from pgctl.model.values import pg_syntax
 from pgctl.verdict.reading import Reading
 
@@ -37,6 +38,8 @@ def fix(login: Refusal, member: str, reading: Reading, password_advice: str = ""
     for pattern, suggest_fix in _FIX_BY_MESSAGE:
         if re.search(pattern, login.message):
             return suggest_fix(login, reading)
+    if error_messages.shows_damage(login.message):
+        return "repair or replace the damaged data of the server that refuses it"
     if login.expired:
         sql = f"ALTER ROLE {pg_syntax.quoted(login.role)} VALID UNTIL $$infinity$$"
         return reading.command("query", "-r", "leader", "-c", sql)

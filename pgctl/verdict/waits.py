@@ -35,6 +35,9 @@ def advice(reading: Reading, name: str) -> str | None:
     return quoting.clean(f"{name} {wait.reason}{limit}{how_to_end}")
 
 
-def sentences(*parts: str | None) -> str:
-    """Joins pieces of advice, and leaves out those that are None."""
-    return ". ".join(part.removesuffix(".") for part in parts if part)
+def sentences(first: str, *others: str | None) -> str:
+    """Joins pieces of advice with full stops, and leaves out those that are None."""
+    text = first
+    for other in filter(None, others):
+        text = f"{text.removesuffix('.')}. {other}"
+    return text

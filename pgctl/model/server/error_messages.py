@@ -20,6 +20,7 @@ _DAMAGE = (
     r"invalid page in block|references to invalid pages|could not locate (a valid|required) checkpoint record"
     r"|incorrect checksum|contains invalid data|has wrong magic number|checksum mismatch|is corrupt|corrupted "
     r"|could not access status of transaction|read (only )?\d+ of \d+|is not a valid data directory"
+    r'|PG_VERSION is missing|database subdirectory "base/\d+" is missing'
     r'|could not open (file|directory) "(base|global|pg_(?!tblspc|wal)[a-z]+\b(?!\.))[^"]*": No such file'
 )
 """PostgreSQL says this of its own files. A missing tablespace or pg_wal is left out, because it may only be unmounted."""

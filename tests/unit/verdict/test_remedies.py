@@ -1,5 +1,6 @@
 """A finding's advice fits its cause."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -10,7 +11,7 @@ from pgctl.model.members.member import PendingParameter, Tags
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.sync import SyncState
-from pgctl.verdict import blockers, checks, judge
+from pgctl.verdict import blockers, checks, judge, refusals
 from pgctl.verdict import cluster as cluster_checks
 from tests.docs import finding_examples
 from tests.unit.agent import site
@@ -43,6 +44,33 @@ def test_a_job_without_progress_is_judged_by_its_step(step, severity, advice):
 def test_each_blocker_has_a_fix_that_names_the_member(reason):
     fix = blockers.fix(read(healthy()), "c", Blocker(reason, "has {a} reason"))
     assert "c" in fix.replace(":", " ").replace(",", " ").split() and "pgctl explain" not in fix
+    assert re.search(r"`(pgctl|journalctl) |(within|every) \d+ s", fix), "it names neither a command nor a time"
+
+
+@pytest.mark.parametrize(
+    ("message", "is_damage"),
+    [
+        ("PANIC: WAL contains references to invalid pages", True),
+        ("FATAL: invalid page in block 3 of relation base/5/16384", True),
+        ('FATAL: could not open file "global/pg_filenode.map": No such file or directory', True),
+        ('FATAL: could not open directory "pg_notify": No such file or directory', True),
+        ('FATAL: could not open directory "pg_tblspc/16384/PG_15": No such file or directory', False),
+        ('FATAL: could not open file "global/pg_filenode.map": Permission denied', False),
+        ('FATAL: could not open file "pg_hba.conf": No such file or directory', False),
+        ("FATAL: could not connect to the primary server: invalid page in block 0 of relation global/1260", False),
+    ],
+)
+def test_only_a_standby_whose_own_files_are_damaged_is_led_to_reinit(message, is_damage):
+    report = {"quotes": [{"subject": "server", "message": message}]}
+    for name in ("a", "c"):
+        found = findings(site.changed(healthy(), name, state="start failed"), **{name: report})
+        assert any(f"`pgctl reinit prod {name}`" in each.remedy for each in found) == (is_damage and name == "c")
+
+
+@pytest.mark.parametrize("message", ['role "repl" does not exist', 'password authentication failed for user "repl"'])
+def test_a_missing_replication_role_is_created_with_that_attribute(message):
+    fix = refusals.fix(refusals.Refusal("repl", message, replication=True), "c", read(healthy()))
+    assert '`CREATE ROLE "repl" LOGIN REPLICATION`' in fix and "\\password" in fix
 
 
 def test_a_server_that_is_down_in_maintenance_mode_needs_a_command():
