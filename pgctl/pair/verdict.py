@@ -23,7 +23,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.pair import readiness
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
-from pgctl.verdict import failures
+from pgctl.verdict import failures, waits
 from pgctl.verdict.checks import Check, Extension, Impact, needing_dcs
 from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.reading import Reading
@@ -210,10 +210,11 @@ def _leader_not_streaming(cluster: Cluster, reading: Reading) -> Iterator[Findin
             error_messages.of_last_attempt(reading.failures(leader.name, Subject.SERVER)), reading.now
         )
         check_remote = f"check that the remote primary runs, and that it admits {leader.name} for replication"
+        fix = failures.KEEPS_TRYING.format(member=leader.name) if cause else check_remote
         yield Finding(
             f"the standby cluster receives no WAL from {remote.host or 'localhost'}",
             f"its leader {leader.name} does not stream",
-            failures.KEEPS_TRYING.format(member=leader.name) if cause else check_remote,
+            waits.way_out(reading, leader.name) or fix,
             leader.name,
             cause=cause,
             follows=(("pair-waits", ANY_MEMBER), ("pair-link", ANY_MEMBER), ("primary-cluster", ANY_MEMBER)),

@@ -97,6 +97,8 @@ def _for_members_without_data(cluster: Cluster, reading: Reading) -> str | None:
         )
     if cluster.known_identifier is None:
         return _timed_wait(reading) or f"if no member is creating the cluster any more, `{remove}` lets another one try"
+    if cluster.settings.standby_cluster is not None and (until_clone := _timed_wait(reading)):
+        return until_clone
     if absent:
         start = agent_advice.how_to_start(cluster, " or ".join(absent), reading.answers)
         find_data = f"{start}, because no other member has data"
@@ -157,12 +159,14 @@ def _lossless_recovery(cluster: Cluster, reading: Reading) -> str | None:
     """Returns how to bring back the last leader or a synchronous standby, or None if none may still have all commits."""
     sync_standbys = cluster.sync.standbys if cluster.synchronous else ()
     names = dict.fromkeys((reading.last_leader or "the former primary", *sync_standbys))
-    if absent := [name for name in names if _is_absent(reading, name)]:
+    refusing = [name for name in names if reading.agent_start_failure(name) is not None]
+    if absent := [name for name in names if _is_absent(reading, name) and name not in refusing]:
         return f"{agent_advice.how_to_start(cluster, ' or '.join(absent), reading.answers)}, which loses nothing"
     statuses = (reading.statuses[name] for name in names if name in reading.statuses)
-    if down := [status.name for status in statuses if not status.reachable and status.role != Role.UNINITIALIZED]:
-        return f"fix what keeps {' or '.join(down)} from becoming the leader, which loses nothing if its data is intact"
-    return None
+    down = refusing or [status.name for status in statuses if not status.reachable and status.role != Role.UNINITIALIZED]
+    if not down:
+        return None
+    return f"fix what keeps {' or '.join(down)} from becoming the leader, which loses nothing if its data is intact"
 
 
 def _manual_election(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Election:
@@ -214,6 +218,8 @@ def _without_eligible_member(cluster: Cluster, reading: Reading) -> str:
             return waits.sentences(
                 blockers.fix(reading, member.name, blocker), _loss(cluster, reading.statuses, member.name)
             )
+    if cloning := [member.name for member in members if member.state == State.CREATING_REPLICA]:
+        return f"wait for the clone of {show_list(cloning)}"
     reasons = "; ".join(election.explain(manual_election, members))
     last_resort = f"if no member's data can be used, {_RESTORE_BACKUP}. That loses what was not archived"
     return f"{last_resort}. At present {reasons}" if reasons else last_resort

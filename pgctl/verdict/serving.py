@@ -9,7 +9,7 @@ from pgctl.model.server import serving
 from pgctl.model.server.observations import ProbeTrouble
 from pgctl.model.server.serving import Cause, Holder, Wraparound
 from pgctl.primitives.units import show_bytes, show_duration
-from pgctl.verdict import members
+from pgctl.verdict import members, waits
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading
 
@@ -31,10 +31,11 @@ def probes(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
         probe = answer.report.probe or ProbeTrouble()
         if answer.probe_failure:
+            fix = _FIX_BY_PROBE_FAILURE.get(answer.probe_failure, reading.explain_command(answer.name))
             yield Finding(
                 f"{answer.name} runs but does not serve clients",
                 f"for {show_duration(probe.for_s or 0)}: {probe.why}",
-                _FIX_BY_PROBE_FAILURE.get(answer.probe_failure, reading.explain_command(answer.name)),
+                waits.sentences(fix, waits.advice(reading, answer.name)),
                 answer.name,
             )
         elif why_busy := probe.busy:

@@ -19,6 +19,7 @@ from pgctl.ha.types.jobs import Bootstrap
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
+from pgctl.primitives.errors import Failure
 
 
 def bootstrap(view: ReadView) -> Plan:
@@ -85,6 +86,13 @@ def await_record(view: ReadView) -> Plan:
     return Plan((write_identifier,), wake_in=0.0, reason=why)
 
 
-def quit_alien(view: View) -> Plan:
-    """Ends the agent, because its data directory belongs to another cluster."""
-    return Plan((Quit(f"this data directory belongs to another cluster: {cluster_facts.show_identifiers(view)}"),))
+def quit_alien(view: ReadView) -> Plan:
+    """Ends the agent, because its data directory belongs to another cluster, and says how to keep either cluster."""
+    hint = "Check scope and data_dir. If this member is to clone the leader, move its data away and start the agent."
+    if not view.another_leads:
+        hint += (
+            f" If this data is to replace the cluster, stop all agents, run `pgctl remove {view.cluster.scope}`, which "
+            "deletes its settings and history, and start this agent first."
+        )
+    failure = Failure("this data directory belongs to another cluster", cluster_facts.show_identifiers(view), hint)
+    return Plan((Quit(failure.line),))

@@ -29,11 +29,13 @@ class Creation(NamedTuple):
     """Remembers what this agent has seen of the key `initialize`, which serves as the lock for the bootstrap."""
 
     initialized_at: Instant | None = None
-    """This is when the DCS last knew the cluster's system identifier. It is None if no member had data then."""
+    """This is when the DCS last knew the cluster's system identifier."""
     bootstrapping: bool = False
     """This member holds `initialize`, and has not yet written an identifier into it."""
     bootstrap_lock_seen: tuple[int, Instant] | None = None
     """An empty `initialize` shows that a member creates the cluster. This is its revision, and when it was first seen."""
+    is_data_gone: bool = False
+    """No member had data at `initialized_at`, as before a fresh start. So none can return and record the cluster."""
 
 
 def observe(view: View) -> Creation:
@@ -43,8 +45,11 @@ def observe(view: View) -> Creation:
     if cluster is None:
         return creation
     if cluster.known_identifier is not None:
-        initialized_at = None if _is_all_data_gone(cluster) else view.now
-        return Creation(initialized_at, bootstrapping=creation.bootstrapping and cluster.leader is None)
+        return Creation(
+            initialized_at=view.now,
+            bootstrapping=creation.bootstrapping and cluster.leader is None,
+            is_data_gone=_is_all_data_gone(cluster, was_gone=creation.is_data_gone),
+        )
     if cluster.initialize != "":  # only an empty value is the bootstrap lock
         return creation._replace(bootstrap_lock_seen=None)
     revision = cluster.revision("initialize")
@@ -58,15 +63,16 @@ def observe(view: View) -> Creation:
     return creation._replace(bootstrap_lock_seen=(revision, view.now), bootstrapping=still_holds_lock)
 
 
-def _is_all_data_gone(cluster: Cluster) -> bool:
-    """Returns whether every member that the DCS knows of reports an empty data directory, including the last leader.
+def _is_all_data_gone(cluster: Cluster, *, was_gone: bool) -> bool:
+    """Returns whether every member that the DCS knows of has reported an empty data directory, including the last leader.
 
-    If the keys are removed then, as for a fresh start, no member is left that could return and record the cluster.
+    Only a sign of data revokes that. A missing key does not, because `pgctl remove` may delete one key after another.
     """
     are_empty = all(member.role == Role.UNINITIALIZED and member.timeline is None for member in cluster.members)
-    if not are_empty or membership.silent_members(cluster):
+    if not are_empty or cluster.leader is not None:
         return False
-    return cluster.member(membership.last_leader(cluster)) is not None
+    all_report = not membership.silent_members(cluster) and cluster.member(membership.last_leader(cluster)) is not None
+    return was_gone or all_report
 
 
 def _show_initialize(view: View) -> str:
@@ -94,7 +100,7 @@ def why_no_bootstrap(view: ReadView) -> str | None:
 def seconds_to_await_record(view: View) -> float:
     """Returns the seconds left in which a member whose host is down may return and record a cluster that the DCS lost."""
     initialized_at = view.recall(Creation).initialized_at
-    if initialized_at is None:
+    if initialized_at is None or view.recall(Creation).is_data_gone:
         return 0.0
     return max(0.0, initialized_at + view.settings.primary_start_timeout + 2 * view.settings.ttl - view.now)
 

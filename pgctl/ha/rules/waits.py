@@ -91,7 +91,9 @@ def for_probe(view: ReadView) -> RuleWait:
     reason = "waits for its server to serve again"
     if (seconds := serving.time_left(view)) > 0:
         return timed(reason, seconds)
-    return RuleWait(reason, way_out=f"check its disks and its load. {ways_out.give_up_leader(_scope(view), view.me)}")
+    return RuleWait(
+        reason, way_out=f"it will neither restart it nor fail over. {ways_out.give_up_leader(_scope(view), view.me)}"
+    )
 
 
 def for_sync_release(view: View) -> RuleWait:
@@ -140,6 +142,10 @@ def for_remote_primary(view: ReadView) -> RuleWait:
 
 def for_source(view: ReadView) -> RuleWait:
     """Says what keeps a member without data from creating the cluster. Once that exists, it needs a leader."""
+    if cluster.standby_cluster(view) and creation.initialized(view):
+        return timed(
+            "waits for a leader before it clones the remote primary", 2 * view.settings.ttl - vacancy.duration(view)
+        )
     if not creation.never_initialized(view) or creation.data_elsewhere(view):
         return for_leader(view)
     if view.host.bootstrap is None or view.host.tags.nofailover:

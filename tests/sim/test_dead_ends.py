@@ -1,0 +1,322 @@
+"""A cluster is brought into a dead end, and the operator does what `pgctl status` says. The first leader is a."""
+
+import json
+import re
+import shlex
+from contextlib import ExitStack
+from dataclasses import replace
+
+import pytest
+
+from pgctl.model.members.member import Tags
+from tests.sim import history, shortcuts, substitutes
+from tests.sim.command_line import Run
+from tests.sim.generators import Plan
+from tests.sim.modes import Mode
+from tests.sim.node import SOUND
+from tests.sim.postgres_model import Server
+from tests.sim.remote_model import Remote
+from tests.sim.world import World
+
+pytestmark = pytest.mark.sim
+TTL = 9.0
+
+
+class Operator:
+    def __init__(self, world):
+        self.world = world
+        self.a = world.nodes["a"]
+        self.b = world.nodes["b"]
+
+    def wait(self, seconds):
+        self.world.run(self.world.now + seconds)
+
+    def run(self, *words):
+        run = Run(self.world, words)
+        while run.alive:
+            self.wait(0.2)
+        return run
+
+    def advice(self, member=""):
+        """Returns the fix for that member, or for the missing leader."""
+        verdict = json.loads(self.run("status", "-f", "json").stdout.getvalue())
+        findings = (each for each in verdict["findings"] if each["check"] in ("leader", "standby", "remote-primary"))
+        (remedy,) = (each["remedy"] for each in findings if each["member"] == member)
+        return remedy
+
+    def follow(self, advice, *commands):
+        """Runs these commands, as the advice spells them."""
+        for command in commands:
+            words = shlex.split(re.search(rf"`pgctl ({command} [^`]*)`", advice)[1])
+            run = self.run(*words, *(["--yes"] if command == "remove" else []))
+            assert run.code == 0, run.output.getvalue()
+
+    def wait_as_told(self, advice):
+        """Waits for the announced time, and checks that the wait had not ended long before."""
+        seconds = int(re.search(r"for at most (\d+) s more", advice)[1])
+        self.wait(seconds - 2)
+        assert not self.primaries()
+        self.wait(2)
+
+    def primaries(self, after=0.0):
+        self.wait(after)
+        return [name for name, node in self.world.nodes.items() if node.server.writable]
+
+    def lose(self, *nodes):
+        for node in nodes:
+            node.lose_host()
+        self.wait(2 * TTL + 3)
+
+    def boot(self, *nodes, empty=False):
+        for node in nodes:
+            if empty:
+                node.server.empty()
+            node.boot()
+        self.wait(TTL + 3)
+
+    def restart_agent(self, node):
+        node.kill_agent()
+        node.start_agent()
+        self.wait(3)
+
+    def empty_dcs(self):
+        self.follow(f"`pgctl remove {self.world.scope}`", "remove")
+
+
+@pytest.fixture
+def start():
+    with ExitStack() as stack:
+
+        def start_cluster(**shape):
+            world = World(1)
+            stack.enter_context(shortcuts.taken())
+            stack.enter_context(substitutes.in_place(world))
+            plan = replace(Plan(TTL, "", (), first="a", members=("a", "b"), primary_start_timeout=40.0), **shape)
+            remote = Remote(world, plan.members) if plan.mode is Mode.STANDBY else None
+            history.Watchers(world, history._nodes(world, plan, SOUND))
+            world.replication.begin(world.now)
+            operator = Operator(world)
+            assert operator.primaries(after=15) == ([] if remote else ["a"])
+            return operator
+
+        yield start_cluster
+
+
+PROGRAMS = pytest.mark.parametrize("patroni", [(), (("a", "4.1.0"), ("b", "4.1.0"))], ids=["pgctl", "patroni"])
+
+
+@PROGRAMS
+def test_a_fresh_start_needs_only_the_removal_of_the_keys(start, patroni):
+    op = start(patroni=patroni)
+    op.lose(op.a, op.b)
+    op.boot(op.a, op.b, empty=True)
+    advice = op.advice()
+    assert "no member has data" in advice and "loses nothing" not in advice and not op.primaries(after=60)
+    op.follow(advice, "remove")
+    assert len(op.primaries(after=10)) == 1
+
+
+@pytest.mark.parametrize("way", ["start a", "wait", "restart the agent"])
+def test_an_empty_member_waits_for_one_that_may_have_data(start, way):
+    op = start()
+    op.lose(op.a, op.b)
+    op.boot(op.b, empty=True)
+    advice = op.advice()
+    assert "on the host of a" in advice
+    if way == "start a":
+        op.boot(op.a)
+        assert op.primaries() == ["a"]
+        return
+    op.follow(advice, "remove")
+    op.wait(4)
+    advice = op.advice()
+    assert "restart the agent of b" in advice
+    if way == "wait":
+        op.wait_as_told(advice)
+    else:
+        op.restart_agent(op.b)
+    assert op.primaries(after=8) == ["b"]
+
+
+@PROGRAMS
+@pytest.mark.parametrize(("mode", "commands"), [(Mode.ASYNCHRONOUS, []), (Mode.SYNCHRONOUS, ["failover"])])
+def test_the_only_standby_has_the_tag_nofailover(start, patroni, mode, commands):
+    op = start(mode=mode, count=1, nofailover="b", tags=(("b", "nosync", True),), patroni=patroni)
+    op.lose(op.a)
+    advice = op.advice()
+    assert "remove the tag nofailover" in advice and "may be lost" in advice
+    assert "remove the tag nofailover" in op.run("failover", "--candidate", "b", "--force").output.getvalue()
+    op.b.tags = Tags()
+    op.restart_agent(op.b)  # a reload is not simulated
+    op.follow(advice, *commands)
+    assert op.primaries(after=5) == ["b"]
+
+
+def test_the_only_standby_is_drained(start):
+    op = start()
+    assert op.run("drain", "sim", "b", "--force").code == 0
+    op.lose(op.a)
+    op.follow(op.advice(), "undrain")
+    assert op.primaries(after=5) == ["b"]
+
+
+@PROGRAMS
+def test_the_former_primary_returns_without_data_to_a_standby_that_was_not_synchronous(start, patroni):
+    op = start(mode=Mode.SYNCHRONOUS, count=1, tags=(("b", "nosync", True),), patroni=patroni)
+    op.lose(op.a)
+    op.boot(op.a, empty=True)
+    advice = op.advice()
+    assert "loses nothing" not in advice
+    op.follow(advice, "failover")
+    assert op.primaries() == ["b"]
+
+
+def test_a_leader_that_cannot_start_keeps_the_lock_from_an_ineligible_standby(start):
+    op = start(mode=Mode.SYNCHRONOUS, count=1, tags=(("b", "nosync", True),))
+    op.a.fail_jobs = True
+    op.a.crash_server()
+    op.wait(60)
+    assert "If a cannot be repaired, stop its agent" in op.advice("a")
+    op.a.agent.real.loop.stop()
+    op.wait(TTL + 3)
+    op.follow(op.advice(), "failover")
+    assert op.primaries() == ["b"]
+
+
+def test_failsafe_mode_does_not_list_the_last_member(start):
+    op = start(mode=Mode.FAILSAFE)
+    op.lose(op.b)
+    op.lose(op.a)
+    op.boot(op.b)
+    assert not op.primaries(after=60)
+    op.follow(op.advice(), "edit-config")
+    assert op.primaries(after=5) == ["b"]
+
+
+def test_check_timeline_keeps_out_the_last_member(start):
+    op = start(members=("a", "b", "c"))
+    assert op.run("edit-config", "-s", "check_timeline=true", "--force").code == 0
+    op.lose(op.b)
+    op.lose(op.a)
+    op.lose(op.world.nodes["c"])
+    op.boot(op.b)
+    op.follow(op.advice(), "edit-config", "failover")
+    assert op.primaries() == ["b"]
+
+
+@pytest.mark.parametrize("winner", ["a", "b"])
+def test_an_emptied_dcs_needs_the_vote_of_a_lost_member(start, winner):
+    op = start(mode=Mode.SYNCHRONOUS, count=1)
+    op.lose(op.a, op.b)
+    op.empty_dcs()
+    op.boot(op.b)
+    op.wait_as_told(op.advice())
+    op.wait(5)
+    advice = op.advice()
+    assert "start a, which loses nothing" in advice
+    if winner == "a":
+        op.boot(op.a)
+    else:
+        op.follow(advice, "failover")
+    assert len(op.primaries(after=5)) == 1
+
+
+def test_the_last_member_is_on_a_foreign_timeline(start):
+    op = start()
+    op.lose(op.a, op.b)
+    op.b.server.restore(7, op.world.replication.of_another_cluster())
+    op.boot(op.b)
+    assert "`pg_ctl promote`" in op.advice()
+    op.b.server.promote()
+    assert op.primaries(after=2 * TTL) == ["b"]
+
+
+@pytest.mark.parametrize("is_patient", [True, False])
+def test_a_member_with_more_wal_does_not_finish_its_recovery(start, is_patient):
+    op = start()
+    op.b.lose_host()
+    op.wait(3)
+    op.lose(op.a)
+    op.a.server.dirty = 1000.0
+    op.boot(op.a, op.b)
+    advice = op.advice()
+    assert "b waits for a" in advice
+    if is_patient:
+        op.wait_as_told(advice)
+    else:
+        op.run(*shlex.split(re.search(r"`pgctl (failover [^`]*)`", advice)[1]))
+    assert op.primaries(after=3) == ["b"]
+
+
+def test_a_former_primary_has_diverged_in_maintenance_mode(start):
+    op = start()
+    op.b.lose_host()
+    op.wait(3)
+    op.lose(op.a)
+    op.boot(op.b)
+    assert op.primaries(after=TTL) == ["b"] and op.run("pause").code == 0
+    op.boot(op.a)
+    op.follow(op.advice("a"), "resume")
+    op.wait(20)
+    assert op.a.server.streams
+
+
+def test_a_standby_has_diverged_and_may_not_be_replaced(start, monkeypatch):
+    op = start(rewinds=False)
+    forbid_new_clones(monkeypatch)
+    op.b.server.restore(7, op.world.replication.of_another_cluster())
+    op.wait(60)
+    op.follow(op.advice("b"), "reinit")
+    op.wait(20)
+    assert op.b.server.streams
+
+
+def test_a_standby_cluster_has_diverged_from_its_remote_primary(start, monkeypatch):
+    op = start(mode=Mode.STANDBY, rewinds=False)
+    forbid_new_clones(monkeypatch)
+    op.a.server.restore(7, op.world.replication.of_another_cluster())
+    op.wait(60)
+    assert "empty its data directory" in op.advice("a")
+    op.lose(op.a, op.b)
+    op.boot(op.a, op.b, empty=True)
+    assert "remove" not in op.advice()
+    op.wait(40)
+    assert op.a.server.streams and op.b.server.streams
+
+
+def forbid_new_clones(monkeypatch):
+    look = Server.look
+    monkeypatch.setattr(Server, "look", lambda *args: replace(look(*args), replace_diverged=False, replace_unrewound=False))
+
+
+def test_the_last_standby_lacks_its_watchdog(start):
+    op = start(mode=Mode.WATCHED, ttl=15.0)
+    op.b.device.broken = True
+    op.lose(op.a)
+    assert "give the agent of b a watchdog" in op.advice()
+    op.b.device.broken = False
+    assert op.primaries(after=2 * TTL) == ["b"]
+
+
+def test_a_backup_replaces_the_data_that_all_members_have_lost(start):
+    op = start(mode=Mode.SYNCHRONOUS, count=1)
+    backup = op.a.server.snapshot()
+    op.lose(op.a, op.b)
+    op.boot(op.b, empty=True)
+    assert "restore a backup into its data directory" in op.advice()
+    op.b.kill_agent()
+    op.b.server.put_back(backup)
+    op.b.server.restored = True
+    op.restart_agent(op.b)
+    op.wait_as_told(op.advice())
+    assert op.primaries(after=10) == ["b"]
+
+
+def test_the_data_of_another_cluster_replaces_the_one_in_the_dcs(start):
+    op = start()
+    op.lose(op.a, op.b)
+    op.a.server.identifier = "7000000000000000001"
+    op.boot(op.a)
+    op.follow(op.a.agent.real.driver.quit_reason, "remove")
+    op.boot(op.a)
+    assert op.primaries(after=2 * TTL) == ["a"]
