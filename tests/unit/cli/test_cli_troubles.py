@@ -4,6 +4,7 @@ import pytest
 
 from pgctl.cli.command_table import CONTROL, RARE_CONTROL
 from pgctl.model.settings.proxy_setting import READ_CHECK
+from pgctl.model.stored.premises import Premises
 from pgctl.model.values import merge
 from tests.unit.cli import troubles
 from tests.unit.cli.agent_replies import DONE, hand_over
@@ -172,6 +173,13 @@ def test_no_withdrawal_is_advised_that_patroni_cannot_make(prod, words):
 def test_a_withdrawal_is_advised_that_the_agent_can_make(prod, words, flush):
     given(runs_pgctl)(prod)
     assert f"`pgctl flush prod {flush}` withdraws it" in run_command(prod, words, Run("SIGTERM", 1)).stderr
+
+
+@pytest.mark.parametrize("words", ["stop", "drain b", "restart b", "restart b --scheduled +2h", "reinit b", "failover b"])
+def test_a_request_that_takes_a_server_away_names_the_leader_that_it_assumes(prod, words):
+    given(drains)(prod)
+    run = run_command(prod, words)
+    assert {premises for path, premises in run.premises.items() if path != "/config"} == {Premises("a")}, run
 
 
 def test_an_unanswered_restart_is_not_called_a_failed_start(prod):

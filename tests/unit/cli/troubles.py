@@ -48,6 +48,8 @@ class Run:
     trouble: str = ""
     number: int = 0
     requests: list[str] = field(default_factory=list)
+    premises: dict[str, object] = field(default_factory=dict)
+    """Those of the last request to each path."""
     has_struck: bool = False
     code: int | None = None
     stdout: str = ""
@@ -95,6 +97,7 @@ class _Context(PatientContext):
 
             if not call.may_change_something:
                 return deliver()
+            self._run.premises[call.path] = call.premises
             unanswered = CallResult(call, problem="the connection broke", unknown=True)
             return self._run.send(f"{call.method} {call.path} to {call.name}", deliver, lambda: unanswered)
 
