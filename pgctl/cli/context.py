@@ -72,6 +72,8 @@ class CommandContext:
     """Whether progress messages are suppressed. That is for cron, which mails all output."""
     show_value: Callable[[object], str] | None = None
     """If a subclass sets this function, `pgctl query` formats each value of its result with it."""
+    is_report: bool = False
+    """Whether the command shows what it has learned by --timeout. Any other must not decide by half a reading."""
     is_patronictl: bool = False
     """Whether the program was called as `patronictl`. Tables, questions and checks are then as its scripts expect."""
     dsn_lists_all_servers: bool = True
@@ -133,6 +135,8 @@ class CommandContext:
         """The client of the members' REST APIs. Raises ConfigError when a certificate cannot be used."""
         client = self._open_client()
         client.admit_change = self.outbox.admit_call
+        client.time_limit = self.deadline(math.inf)
+        client.accepts_partial_results = self.is_report
         return client
 
     def _open_client(self) -> "MemberClient":

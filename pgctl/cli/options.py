@@ -20,6 +20,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 ROLES = ("leader", "primary", "standby-leader", "replica", "standby", "any")
 _READ_ONLY_COMMANDS = frozenset({"status", "list", "topology", "history", "doctor", "explain", "show-config", "version"})
 """In these commands an empty value can do no harm, and stands for the default."""
+_REPORTS = _READ_ONLY_COMMANDS | {"may-reboot", "dsn", "psql", "haproxy"}
 _MAY_BE_EMPTY = frozenset({"delimiter", "username", "dbname"})
 """An empty delimiter is a value, and libpq takes an empty user or database for the default."""
 
@@ -58,6 +59,7 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
         @wraps(function)
         def run(**parameters: Any) -> Any:
             context: CommandContext = click.get_current_context().obj
+            context.is_report = name in _REPORTS and parameters.get("interval") is None  # a watch ends at --timeout
             if not context.is_patronictl and name not in _READ_ONLY_COMMANDS:
                 _refuse_empty_values(click.get_current_context())
             # `everything` is the parameter of --all, and `patterns` that of --match.

@@ -3,17 +3,18 @@
 import io
 import sys
 from collections.abc import Callable
-from contextlib import redirect_stderr, redirect_stdout
+from contextlib import redirect_stderr, redirect_stdout, suppress
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
 from pgctl.cli.output.formats import Format
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, StoreUnreachable
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.errors import ExitCode, StoreUnreachable, TimeIsUp
 
 _PAUSE_AFTER_CHANGE = 0.2
 """Seconds to wait after a change, so that keys that change together are drawn together."""
+_SHORTEST_READING = 0.5
+"""With fewer seconds until --timeout, a further output would call sound servers silent."""
 
 _CLEAR_SCREEN = "\x1b[2J"
 _CURSOR_HOME = "\x1b[H"
@@ -58,20 +59,26 @@ def _screen_height() -> int:
 
 
 def repeat(context: CommandContext, draw: Draw, interval: float | None) -> ExitCode:
-    """Draws once, or with an `interval` until Ctrl-C, which then counts as success."""
+    """Draws once, or with an `interval` until Ctrl-C or --timeout, which then counts as success."""
     if interval is None:
         exit_code, _ = draw()
         return exit_code
     redraw = _Screen().redraw if is_on_terminal(context) else _draw_or_warn
-    try:
-        while True:
-            cluster = redraw(context, draw)
-            if cluster is None:  # there is no single cluster whose changes could be awaited
-                context.clock.sleep(Seconds(interval))
-            elif context.wait_for_change(cluster, interval):
-                context.clock.sleep(Seconds(min(_PAUSE_AFTER_CHANGE, interval)))
-    except KeyboardInterrupt:
-        return ExitCode.DONE
+    with suppress(KeyboardInterrupt):
+        cluster = redraw(context, draw)
+        with suppress(TimeIsUp):
+            while _await_next_output(context, cluster, interval):
+                cluster = redraw(context, draw)
+    return ExitCode.DONE
+
+
+def _await_next_output(context: CommandContext, cluster: Cluster | None, interval: float) -> bool:
+    """Waits for a change in the cluster, if there is a single one, or for `interval`. Returns whether time is left."""
+    if cluster is None:
+        context.clock.sleep(context.budget(interval))
+    elif context.wait_for_change(cluster, context.budget(interval)):
+        context.clock.sleep(context.budget(min(_PAUSE_AFTER_CHANGE, interval)))
+    return context.seconds_until_timeout() > _SHORTEST_READING
 
 
 def _draw_or_warn(context: CommandContext, draw: Draw) -> Cluster | None:

@@ -15,6 +15,7 @@ A call passes through `begin` (the thread), `_call_intended_member` (the identit
 """
 
 import json
+import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -33,7 +34,16 @@ from pgctl.model.stored.premises import Premises
 from pgctl.model.values import addresses, json_codec, json_values
 from pgctl.primitives import net
 from pgctl.primitives.clock import Clock, SystemClock
-from pgctl.primitives.errors import CertificateRefused, ConfigError, Failure, NoReply, NotSent, OutcomeUnknown, PeerError
+from pgctl.primitives.errors import (
+    CertificateRefused,
+    ConfigError,
+    Failure,
+    NoReply,
+    NotSent,
+    OutcomeUnknown,
+    PeerError,
+    TimeIsUp,
+)
 from pgctl.primitives.net import Http, Response, Tls, basic_auth_header, json_body
 from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Instant, Seconds
@@ -48,6 +58,8 @@ _SHARE_TO_IDENTIFY = 0.9
 
 The remainder ensures that the caller is still waiting, and learns that the request itself was not sent.
 """
+_MEANINGFUL_SILENCE_S = 2.0
+"""If the time limit of the caller ends a wait sooner than this, the silence says nothing about the member."""
 _CERTIFICATE_HAS_EXPIRED = 10
 """OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
 _PROBE_TIMEOUT = Seconds(0.5)
@@ -208,6 +220,10 @@ class MemberClient:
         self._logins = _logins(section)
         self.admit_change: Callable[[ApiCall], Passage] = lambda _call: Passage()
         """This is called before each call that may change something. It may raise an error, and then nothing is sent."""
+        self.time_limit = math.inf
+        """When the command's --timeout expires. A call that this leaves too little time for raises TimeIsUp."""
+        self.accepts_partial_results = False
+        """Such a call then fails instead, with that reason. This is for a report, which can say what is unknown."""
 
     @classmethod
     def of_member(cls, section: CtlSection, clock: Clock | None = None) -> "MemberClient":
@@ -300,7 +316,8 @@ class MemberClient:
 
         results = self._wait_for_results(pending_calls, deadline)
         statuses = tuple(
-            _peer_status(result or _timed_out(call, budget)) for call, result in zip(calls, results, strict=True)
+            _peer_status(result or self._timed_out(call, deadline, budget))
+            for call, result in zip(calls, results, strict=True)
         )
         if not any(status.answered for status in statuses):
             return statuses, frozenset()
@@ -360,7 +377,7 @@ class MemberClient:
     def call_all(
         self, calls: Sequence[ApiCall], *, budget: Seconds, optional: frozenset[str] = frozenset(), grace: float = 0.0
     ) -> tuple[CallResult, ...]:
-        """Makes all calls at once, and returns their results in order within `budget`. Only `admit_change` raises.
+        """Makes all calls at once, and returns their results in order within `budget`. Raises only TimeIsUp.
 
         The calls to the members in `optional` have only `grace` more seconds once all others have ended.
         """
@@ -370,13 +387,29 @@ class MemberClient:
         self._wait_for_results(required or pending_calls, deadline)  # if all are optional, all get the whole budget
         grace_end = min(deadline, self._clock.now() + grace)
         results = self._wait_for_results(pending_calls, grace_end)
-        return tuple(result or _timed_out(call, budget) for call, result in zip(calls, results, strict=True))
+        return tuple(result or self._timed_out(call, deadline, budget) for call, result in zip(calls, results, strict=True))
 
     def begin(self, call: ApiCall, *, budget: Seconds) -> PendingCall:
         """Sends a call without waiting for its answer, for callers who can watch its effect meanwhile."""
         deadline = Instant(self._clock.now() + budget)
         passage = self.admit_change(call) if call.may_change_something else Passage()
-        return PendingCall(call, lambda: self._call_intended_member(call, deadline, passage))
+        return PendingCall(
+            call, lambda: self._unless_cut_short(self._call_intended_member(call, deadline, passage), deadline - budget)
+        )
+
+    def _timed_out(self, call: ApiCall, deadline: float, budget: Seconds) -> CallResult:
+        problem = f"no answer within {budget:.1f} s from {call.address}"
+        return self._unless_cut_short(CallResult(call, problem=problem, unknown=call.method != "GET"), deadline - budget)
+
+    def _unless_cut_short(self, result: CallResult, began: float) -> CallResult:
+        """Returns the result, unless it would blame the member for the caller's `time_limit`."""
+        has_news = result.response or result.connection_refused or result.access_problem or result.other_agent
+        waited = self._clock.now() - began
+        if has_news or waited >= _MEANINGFUL_SILENCE_S or waited < _SHARE_TO_IDENTIFY * (self.time_limit - began):
+            return result
+        if self.accepts_partial_results or (result.unknown and result.call.may_change_something):
+            return replace(result, problem="--timeout has expired before its answer")
+        raise TimeIsUp("--timeout has expired")
 
     def close(self) -> None:
         self._http.close()
@@ -549,10 +582,6 @@ def _expiry_message(certfile: str, clock: Clock) -> str | None:
     except (OSError, ValueError, IndexError):
         return None
     return f"expired on {expiry:%Y-%m-%d}" if expiry.timestamp() < clock.wall() else None
-
-
-def _timed_out(call: ApiCall, budget: Seconds) -> CallResult:
-    return CallResult(call, problem=f"no answer within {budget:.1f} s from {call.address}", unknown=call.method != "GET")
 
 
 def _peer_status(result: CallResult) -> PeerStatus:

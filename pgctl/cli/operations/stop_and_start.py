@@ -127,7 +127,7 @@ class ChangeMaintenanceMode(Step[Results]):
             return ()
         problem = f"{late_members} has not followed the change of maintenance mode"
         # An agent reads the setting in one cycle, and shows it in its key by the next.
-        if isinstance(wait := seen.wait("agents", problem, 2 * seen.keys.settings.loop_wait + 10), Wait):
+        if isinstance(wait := seen.wait("agents", problem, 2 * seen.keys.settings.loop_wait + 10, blames=True), Wait):
             return wait
         raise seen.store_error or (PgctlError(problem) if self.turns_on else OutcomeUnknown(problem))
 
@@ -142,7 +142,7 @@ class ResumeWithPrimary(ChangeMaintenanceMode):
         needs_no_primary = seen.keys.settings.standby_cluster is not None  # any of its servers may become the leader
         if needs_no_primary or membership.is_leading(seen.keys.leader_member):
             return None
-        if isinstance(wait := seen.wait("primary", "the primary has not started", DEFAULT_TIMEOUT), Wait):
+        if isinstance(wait := seen.wait("primary", "the primary has not started", DEFAULT_TIMEOUT, blames=True), Wait):
             return wait
         failed = [member_operations.describe(result) for result in self.started if result.outcome not in SUCCESSFUL]
         raise seen.store_error or PgctlError(

@@ -168,16 +168,20 @@ class Observation:
         *,
         distances: Mapping[str, int] | None = None,
         is_at_work: bool = False,
+        blames: bool = False,
         notes: Mapping[str, str] | None = None,
     ) -> Wait | TimeUp:
         """Returns a Wait, or a TimeUp once there was no progress for `patience` seconds. --timeout replaces that limit.
 
         `distances` says how far each member is from the goal, such as the bytes of WAL to replay. It is progress if one of
         them is smaller than ever before, or if the caller passes `is_at_work` because an agent reports ongoing work.
+        If the caller `blames` a member for the TimeUp, an earlier --timeout gives none, but ends the command.
         `subject`, `reason` and `notes` become the fields of the Wait.
         """
         progress = self._progress(subject, distances or {}, is_at_work=is_at_work)
         deadline = progress.at + patience if self.time_limit is None else self.time_limit
+        if blames:
+            deadline = max(deadline, progress.at + patience)
         return Wait(subject, reason, progress, notes or {}) if self.now < deadline else TimeUp(reason)
 
     def wait_at_most(

@@ -216,13 +216,26 @@ class Runner:
         self._context.print_status(f"waiting, because {wait.reason}")
 
     def _observe(self, sources: Sources) -> Observation:
-        """Reads the cluster, and replaces `self.seen`. While the DCS does not answer, the last keys are kept."""
+        """Reads the cluster, and replaces `self.seen`. If --timeout cuts that short, the last such reading stays."""
+        try:
+            self.seen = self._read(sources)
+        except TimeIsUp:
+            if sources != self._last_sources:
+                raise
+            self.seen = replace(self.seen, now=self._context.deadline())
+        self._last_sources = sources
+        return self.seen
+
+    def _read(self, sources: Sources) -> Observation:
+        """Returns a new observation. While the DCS does not answer, it has the last keys. Raises TimeIsUp."""
         context = self._context
         keys = self.seen.keys
         store_error = None
         try:
             keys = context.read_cluster(keys.scope)
         except StoreUnreachable as error:
+            if context.seconds_until_timeout() <= 0 and sources == self._last_sources:
+                raise TimeIsUp("--timeout has expired") from error
             store_error = error
         reading = self._ask_members(keys, sources)
         answers = member_operations.explain(context, *sources.explained)
@@ -230,13 +243,7 @@ class Runner:
             str(member.name): explanation for member, explanation in zip(sources.explained, answers, strict=True)
         }
         now = context.clock.now()
-        latest = replace(self.seen, reading=reading, now=now, store_error=store_error, explanations=explanations)
-        # A reading that --timeout has cut short does not show that the DCS or a member has stopped answering.
-        is_incomplete = store_error is not None or not all(answer.answered for answer in reading.answers)
-        is_cut_short = latest.is_time_up and is_incomplete and sources == self._last_sources
-        self.seen = replace(self.seen, now=now) if is_cut_short else latest
-        self._last_sources = sources
-        return self.seen
+        return replace(self.seen, reading=reading, now=now, store_error=store_error, explanations=explanations)
 
     def _ask_members(self, keys: Cluster, sources: Sources) -> Reading:
         """Adds to the keys as much of the members' answers as `sources.detail` asks for."""

@@ -2,6 +2,9 @@
 
 import json
 
+import pytest
+
+from pgctl.primitives.errors import NoReply
 from tests.unit.cli.agent_replies import record_order
 from tests.unit.cli.troubles import Run, run_command
 
@@ -35,3 +38,51 @@ def test_a_clone_whose_end_was_not_seen_is_not_called_carried_out(prod):
     run = run_command(prod, "reinit b --wait", Run("deadline", 1))
     assert run.code == 3 and "may still be under way: the reinitialization of b" in run.stderr, run
     assert "carried out" not in run.stdout + run.stderr
+
+
+def run_out_of_time_at_status(prod, run, name, *, after=0.0):
+    """Has the last second before --timeout pass while the member is asked for its status."""
+    answers = prod.agent(name).answers
+    status = answers["GET", "/patroni"]
+
+    def answer(_body):
+        if run.clock.skipped < after:
+            return status
+        run.clock.skipped = max(run.clock.skipped, after + 1)
+        raise NoReply("timed out")
+
+    answers["GET", "/patroni"] = answer
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["switchover b --force", "switchover b --dry-run", "restart --force", "reinit b --force", "pause", "stop --force"],
+)
+def test_an_expired_timeout_is_no_evidence_against_the_leader(prod, words):
+    run = Run()
+    run_out_of_time_at_status(prod, run, "a")
+    run_command(prod, f"--timeout 1 {words}", run)
+    assert (run.code, run.stdout, run.stderr) == (1, "", "error: --timeout has expired, and nothing was changed\n"), run
+
+
+def test_a_report_shows_what_it_has_learned_in_time(prod):
+    run = Run()
+    run_out_of_time_at_status(prod, run, "c")
+    run_command(prod, "--timeout 1 status", run)
+    assert "Leader" in run.stdout and "--timeout has expired before its answer" in run.stdout, run
+
+
+def test_an_expired_timeout_is_no_evidence_that_a_server_stays_down(prod):
+    all_pending(prod)
+    prod.member("b", state="restarting", pending_restart=True)
+    run = run_command(prod, "--timeout 5 restart --pending --force")
+    assert "--timeout has expired" in run.stderr and "did not come up" not in run.stderr, run
+
+
+@pytest.mark.parametrize("is_cut_short", [False, True])
+def test_a_watch_ends_at_the_timeout(prod, is_cut_short):
+    run = Run()
+    run_out_of_time_at_status(prod, run, "a", after=4 if is_cut_short else 100)
+    run_command(prod, "--timeout 5 status --watch 2", run)
+    verdicts = [line for line in run.stdout.splitlines() if line.startswith("prod: ")]
+    assert (run.code, len(verdicts)) == (0, 2 if is_cut_short else 3), run

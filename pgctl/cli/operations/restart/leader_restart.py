@@ -126,7 +126,7 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
     }
     patience = _CATCH_UP_PATIENCE + 2 * cluster.settings.loop_wait
     notes = {cluster.leader_name or "": "waiting until a standby is synchronous again"}
-    wait = seen.wait("synchronous standby", "no standby is synchronous", patience, distances=lags, notes=notes)
+    wait = seen.wait("synchronous standby", "no standby is synchronous", patience, distances=lags, notes=notes, blames=True)
     return wait.or_else(None)  # `blocker` then says why no standby can take over
 
 

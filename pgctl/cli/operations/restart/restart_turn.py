@@ -178,7 +178,7 @@ def await_others(seen: Observation, options: RestartOptions) -> Wait | str | Non
         may_retry_forever = name not in seen.restarted or (answer.patroni and answer.state == State.STARTING)
         patience = restarts.longest_start(cluster) if may_retry_forever else options.longest_restart(cluster)
         subject = f"{'start' if may_retry_forever else 'restart'} of {name}"
-        wait = seen.wait(subject, f"{name} restarts", patience, notes={name: _AWAITING_RESTART})
+        wait = seen.wait(subject, f"{name} restarts", patience, notes={name: _AWAITING_RESTART}, blames=True)
         return wait.or_else(f"{name} did not come up again")
     if (down_member := restarts.member_left_down(cluster, seen.restarted)) is not None:
         return f"{down_member} did not come up again"
@@ -267,7 +267,8 @@ class RestartServer(Step[Turn]):
         if not without_stream or not membership.is_leading(seen.picture.cluster.leader_member):
             return None
         reason = f"{without_stream[0]} does not stream"
-        return seen.wait("stream", reason, outcome.NO_PROGRESS_TIMEOUT, distances=outcome.replay_lags(seen)).or_else(reason)
+        wait = seen.wait("stream", reason, outcome.NO_PROGRESS_TIMEOUT, distances=outcome.replay_lags(seen), blames=True)
+        return wait.or_else(reason)
 
     def _skip_primary_if_untried(self, seen: Observation, member: Member) -> Turn | None:
         """Keeps the primary from being the first to try a change that a standby could have tried."""
@@ -384,7 +385,7 @@ class RestartServer(Step[Turn]):
         longest = restarts.longest_start(seen.keys)
         # A member that has not answered has no state. One that says "running" has yet to answer a query.
         may_still_start = status.state in (*restarts.IN_TRANSITION, State.RUNNING, "")
-        wait = seen.wait("own answer", f"{name} {text}", longest, notes={name: _AWAITING_RESTART})
+        wait = seen.wait("own answer", f"{name} {text}", longest, notes={name: _AWAITING_RESTART}, blames=True)
         if may_still_start and isinstance(wait, Wait):
             return wait
         return Turn.of(MemberResult(name, Outcome.FAILED, f"it {text}", answer=ApiAnswer.RESTART_FAILED))
