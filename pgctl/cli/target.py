@@ -7,7 +7,7 @@ names one, so the first word may be a cluster or a member. A cluster's *scope* i
 from collections.abc import Callable, Collection, Sequence
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.model.members.member import Member, Role
+from pgctl.model.members.member import Member, Role, State
 from pgctl.model.overview import acting_leader
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -111,7 +111,8 @@ def has_role(cluster: Cluster, member: Member, role: str) -> bool:
             return is_leader and member.role != Role.PRIMARY
         case "replica" | "standby":
             # During a major upgrade a member may follow by logical replication. Its server is not a standby.
-            return not is_leader and not cluster.upgrade.is_upgrade_subscriber(member.name)
+            is_primary = member.role == Role.PRIMARY and member.state == State.RUNNING  # it may have lost only its lock
+            return not is_leader and not is_primary and not cluster.upgrade.is_upgrade_subscriber(member.name)
     return True  # the role "any"
 
 

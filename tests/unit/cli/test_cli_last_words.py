@@ -5,7 +5,8 @@ import json
 import pytest
 
 from pgctl.primitives.errors import NoReply
-from tests.unit.cli.agent_replies import record_order
+from tests.unit.cli.agent_replies import hand_over, record_order
+from tests.unit.cli.fake_cluster import BUDGET
 from tests.unit.cli.troubles import Run, run_command
 
 
@@ -86,3 +87,28 @@ def test_a_watch_ends_at_the_timeout(prod, is_cut_short):
     run_command(prod, "--timeout 5 status --watch 2", run)
     verdicts = [line for line in run.stdout.splitlines() if line.startswith("prod: ")]
     assert (run.code, len(verdicts)) == (0, 2 if is_cut_short else 3), run
+
+
+def test_a_role_is_resolved_after_the_wait_for_a_switchover(prod):
+    order = record_order(prod)
+    prod.put("failover", {"leader": "a", "member": "b"})
+    run = Run()
+
+    def finish_switchover(seconds):
+        if not run.clock.skipped:
+            hand_over(prod)({})
+            prod.put("failover", {})
+            for name in "bc":
+                prod.member(name, "primary" if name == "b" else "replica", 4, pending_restart=True)
+        run.clock.skipped += seconds
+
+    run.clock.sleep = finish_switchover
+    run_command(prod, "restart --pending --role replica --force", run)
+    assert order == ["c"], run
+
+
+def test_a_primary_without_the_lock_is_no_replica(prod):
+    order = record_order(prod)
+    prod.store.delete("leader", budget=BUDGET)
+    run_command(prod, "restart --role replica --force")
+    assert order == ["b", "c"]

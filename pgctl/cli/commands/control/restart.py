@@ -5,7 +5,7 @@ This module checks the options, plans the restart and asks the user. `rolling_re
 """
 
 import sys
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -51,7 +51,6 @@ from pgctl.rest import schema
 def restart(
     context: CommandContext,
     words: tuple[str, ...],
-    role: str,
     scheduled: str | None,
     dry_run: bool,
     verbose: bool,
@@ -77,15 +76,14 @@ def restart(
     is_for_cron = restart_options.pending and (restart_options.force or prompt.assumes_yes()) and not verbose
     context.quiet = is_for_cron and context.output_format is Format.PRETTY and not sys.stdout.isatty()
     if options.is_for_fleet(everything, patterns, words):
-        return _restart_fleet(context, patterns, role, restart_options, dry_run=dry_run)
+        return _restart_fleet(context, patterns, restart_options, dry_run=dry_run)
     is_unattended = is_for_cron and not sys.stdout.isatty()
-    return _restart_cluster(context, words, role, restart_options, is_unattended=is_unattended, dry_run=dry_run)
+    return _restart_cluster(context, words, restart_options, is_unattended=is_unattended, dry_run=dry_run)
 
 
 def _restart_cluster(
     context: CommandContext,
     words: tuple[str, ...],
-    role: str,
     restart_options: RestartOptions,
     *,
     is_unattended: bool,
@@ -93,15 +91,13 @@ def _restart_cluster(
 ) -> CommandOutput | None:
     """Plans and carries out the restart in one cluster. `words` are the command's arguments: the cluster and its members."""
     cluster, names = target.read_target(context, words)
-    chosen_names = {member.name for member in target.select_members(cluster, names, role)}
-    restart_options = replace(restart_options, leader_only=chosen_names <= {cluster.leader_name})
     runner = Runner(context, cluster)
     asks_nobody = restart_options.force or context.quiet
 
     def propose() -> Proposal[RollingRestart]:
         # A scheduled restart is planned from the DCS alone. For an immediate one the members are asked for their status.
         detail = Detail.KEYS if restart_options.scheduled_at else Detail.VERDICT
-        plan = runner.wait(partial(_plan_restart, chosen_names, restart_options, is_unattended), detail)
+        plan = runner.wait(partial(_plan_restart, names, restart_options, is_unattended), detail)
         if not plan.members:
             return Proposal(Announcement("restart"), plan)
         if dry_run:
@@ -118,7 +114,7 @@ def _restart_cluster(
         plan = consent.obtain(context, propose, force=asks_nobody)
     if plan.members:
         return _restart_members(context, plan, runner)
-    _report_nothing_to_restart(context, cluster, role, pending=restart_options.pending)
+    _report_nothing_to_restart(context, cluster, restart_options.role, pending=restart_options.pending)
     # With --pending it is normal that nothing is to be done. Otherwise the user has chosen a role that no member has.
     if not restart_options.pending:
         context.outbox.conclude(Outcome.REFUSED)
@@ -143,7 +139,7 @@ def _report_nothing_to_restart(context: CommandContext, cluster: Cluster, role: 
 
 
 def _plan_restart(
-    chosen_names: Collection[str], restart_options: RestartOptions, is_unattended: bool, seen: Observation
+    names: Sequence[str], restart_options: RestartOptions, is_unattended: bool, seen: Observation
 ) -> Wait | RollingRestart:
     """Returns which of the chosen members restart and in what order, or a `Wait` if it is too early to decide that.
 
@@ -152,7 +148,10 @@ def _plan_restart(
     """
     if seen.store_error is not None:
         raise seen.store_error
-    chosen_members = [member for member in target.select_members(current_cluster(seen)) if member.name in chosen_names]
+    # The roles are taken from each reading, because they may change during a wait or the question.
+    chosen_members = target.select_members(current_cluster(seen), names, restart_options.role)
+    leader_only = all(member.name == seen.keys.leader_name for member in chosen_members)
+    restart_options = replace(restart_options, leader_only=leader_only)
     plan = RollingRestart.of(seen, chosen_members, restart_options)
     if plan.before.leader_member in plan.members:
         acting_leader.require_dcs(seen.keys, seen.reading.answers)
@@ -173,7 +172,7 @@ def _plan_restart(
 
 
 def _restart_fleet(
-    context: CommandContext, patterns: Sequence[str], role: str, restart_options: RestartOptions, *, dry_run: bool
+    context: CommandContext, patterns: Sequence[str], restart_options: RestartOptions, *, dry_run: bool
 ) -> CommandOutput | None:
     """Carries out the pending restarts of all clusters that match the patterns, for --all and --match."""
     option = "--match" if patterns else "--all"
@@ -189,9 +188,9 @@ def _restart_fleet(
             raise UsageError(
                 f"{option} and {other_option} exclude each other", hint=f"Use {other_option} on one cluster at a time."
             )
-    is_for_leaders = role in ("leader", "primary", "standby-leader")
+    is_for_leaders = restart_options.role in ("leader", "primary", "standby-leader")
     restart_options = replace(restart_options, leader_only=is_for_leaders, is_for_fleet=True)
-    read_fleet = partial(FleetRestart, context, patterns, role, restart_options)
+    read_fleet = partial(FleetRestart, context, patterns, restart_options)
     if dry_run:
         return read_fleet().predict()
     fleet_restart = consent.obtain(context, lambda: read_fleet().propose(), force=restart_options.force)

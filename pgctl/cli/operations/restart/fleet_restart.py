@@ -60,10 +60,9 @@ def _skipped(scope: str, why: str) -> ClusterResult:
 class FleetRestart:
     """This is one run over the clusters that match."""
 
-    def __init__(self, context: CommandContext, patterns: Sequence[str], role: str, options: RestartOptions) -> None:
+    def __init__(self, context: CommandContext, patterns: Sequence[str], options: RestartOptions) -> None:
         """Reads the clusters, and decides which are due for a restart and which are skipped. Raises as `fleet.read`."""
         self._context = context
-        self._role = role
         self._options = options
         self._due_clusters: list[Cluster] = []
         self._skipped_results: list[ClusterResult] = []
@@ -303,7 +302,7 @@ class FleetRestart:
         return [
             member
             for member in cluster.members
-            if restarts.is_due(cluster, member) and target.has_role(cluster, member, self._role)
+            if restarts.is_due(cluster, member) and target.has_role(cluster, member, self._options.role)
         ]
 
     def _has_restart_or_switchover(self, cluster: Cluster) -> bool:

@@ -19,7 +19,7 @@ from pgctl.cli.procedures.member_operations import MemberResult, ask_status
 from pgctl.cli.procedures.procedure import Observation, Step, Wait
 from pgctl.model.members.member import Member, State, state_phrase
 from pgctl.model.overview import restarts
-from pgctl.model.overview.announcement import Announcement, Cost
+from pgctl.model.overview.announcement import Announcement, Cost, leader_premise
 from pgctl.model.overview.forecast import cautions, of_restart
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
@@ -126,6 +126,8 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
         writes=expected.writes._replace(text=" ".join((expected.writes.text, *suggestion))),
         question=_question(restart.members, options, restart.before.leader_name),
         warnings=all_warnings,
+        # An immediate restart checks the leader before each turn instead.
+        premises={**expected.premises, **(leader_premise(restart.before) if options.scheduled_at else {})},
         costs=(
             *expected.costs,
             *(Cost(f"a restart while {name} is out of service") for name in down),

@@ -46,6 +46,8 @@ _AWAITING_RESTART = "waiting for the end of its restart"
 class RestartOptions:
     """These are the options of `pgctl restart`: which servers restart, when, and on which conditions."""
 
+    role: str = "any"
+    """Only members that have this role in their turn restart."""
     any_one: bool = False
     """Only one of the selected members restarts."""
     version: str | None = None

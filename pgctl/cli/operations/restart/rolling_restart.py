@@ -8,6 +8,7 @@ pending change is *testable*: a standby restarts with it before the leader, whic
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
+from pgctl.cli import target
 from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.restart.leader_restart import RestartBySwitchover
@@ -78,11 +79,14 @@ class SpareNewLeader(RestartServer):
         return Turn.skipped(name, "it has become the leader meanwhile. Run the command again")
 
 
-class SkipAsAnnounced(RestartServer):
-    """This step skips a member that could restart by now. The user has agreed to a run without it."""
+@dataclass(frozen=True, kw_only=True)
+class Skip(RestartServer):
+    """This step skips a member that could restart, because the user has not agreed to that."""
+
+    why: str
 
     def precondition(self, seen: Observation) -> Turn:
-        return Turn.skipped(self.member.name, "that was announced. It could be restarted by now")
+        return Turn.skipped(self.member.name, self.why)
 
 
 @dataclass(frozen=True)
@@ -115,10 +119,13 @@ class RollingRestart:
         options = self.options
         if any(turn.result.member == member.name for turn in turns):  # a second turn is only for what is still pending
             options = replace(options, pending=True, version=None)
-        if options.scheduled_at is not None:
-            return ScheduleRestart(member, options, turns, later_names)
         if self._has_become_leader(seen, member) and not self._may_still_restart_leader(turns):
             return SpareNewLeader(member, options, turns, later_names)
+        # With --switchover the leader gives its role up for its restart.
+        if not options.switchover and not target.has_role(seen.keys, member, options.role):
+            return Skip(member, options, why=f"it no longer has the role {options.role}")
+        if options.scheduled_at is not None:
+            return ScheduleRestart(member, options, turns, later_names)
         step_class = RestartBySwitchover if options.switchover and member.name == seen.keys.leader_name else RestartServer
         step = step_class(member, options, turns, later_names, broken=self.not_streaming)
         # While the reason for skipping it lasts, the step itself reports that reason.
@@ -127,7 +134,7 @@ class RollingRestart:
             and seen.answer(member.name).answered
             and not isinstance(step.precondition(seen), Turn)
         ):
-            return SkipAsAnnounced(member, options, turns, later_names)
+            return Skip(member, options, why="that was announced. It could be restarted by now")
         return step
 
     @property
