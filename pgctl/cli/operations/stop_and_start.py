@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext
 from pgctl.cli.operations import settings_operations
+from pgctl.cli.operations.restart import restart_request
 from pgctl.cli.procedures import member_operations
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Step, Wait
@@ -194,7 +195,7 @@ class StartServers(Step[Results]):
     def send(self, context: CommandContext, seen: Observation) -> Results:
         settings = seen.keys.settings
         timeout = member_operations.longest_restart(settings, settings.primary_start_timeout)
-        return member_operations.send(context, self.members, operations.RESTART, Restart(), timeout)
+        return restart_request.send(context, settings, self.members, Restart(), timeout)
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(Detail.KEYS)

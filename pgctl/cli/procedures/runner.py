@@ -7,29 +7,24 @@ Every wait for a cluster goes through the runner, which outlasts an outage of th
 is for, and how it has ended. It decides nothing.
 """
 
-import math
 import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any
 
-from pgctl.cli.changes.record import Change, Outcome
+from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.procedures import member_operations
-from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Again, Detail, Observation, Procedure, R, SentRequest, Sources, Step, TimeUp, Wait
 from pgctl.model.members.member import Member
 from pgctl.model.overview import restarts
-from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.premises import Premises
 from pgctl.primitives.errors import StoreUnreachable, TimeIsUp
 from pgctl.primitives.units import Seconds
-from pgctl.rest.client import ApiCall, PendingCall
-from pgctl.rest.operation import Operation, Q
+from pgctl.rest.client import PendingCall
 from pgctl.verdict.reading import Reading
 
 # A change in the DCS is noticed at once, but the members' answers have to be polled. Most waits are short, so the runner
@@ -37,8 +32,6 @@ from pgctl.verdict.reading import Reading
 _FAST_POLL_INTERVAL = Seconds(0.25)
 _SLOW_POLL_INTERVAL = Seconds(1.0)
 _FAST_POLL_PERIOD = 5.0
-_ANSWER_WITHIN = 10.0
-"""An agent's answer counts as lost so many seconds after the end of the work that was requested."""
 
 Phases = Callable[[Observation], Mapping[str, str]]
 """Returns a sentence for each phase that has been reached, by the phase's name."""
@@ -276,34 +269,3 @@ def withdrawal_advice(scope: str, flush_arguments: Sequence[str]) -> str:
 
 def _phase_line(seconds: float, sentence: str) -> str:
     return f"{seconds:6.1f}s  {sentence}"
-
-
-def call_with_progress(
-    context: CommandContext,
-    member: Member,
-    operation: Operation[Q, Any],
-    request: Q,
-    timeout: float,
-    reports_end: Callable[[Explanation], bool],
-) -> MemberResult | None:
-    """Sends a request that takes long, and prints what the member's job waits for until the answer comes.
-
-    A firewall may drop the idle connection without a sign. So this returns None if the answer is still missing well after
-    the member's explanation `reports_end` of the work.
-    """
-    pending = context.client.begin(ApiCall.for_operation(member, operation, request), budget=context.budget(timeout))
-    sent_at = context.clock.now()
-    ended_at = math.inf
-    while (answer := pending.answer(_SLOW_POLL_INTERVAL)) is None:
-        now = context.clock.now()
-        if context.seconds_until_timeout() < -_SLOW_POLL_INTERVAL:
-            return MemberResult(member.name, Outcome.UNKNOWN, "no answer before --timeout expired")
-        if now > ended_at + _ANSWER_WITHIN:
-            return None
-        if context.quiet and now < sent_at + _ANSWER_WITHIN:
-            continue  # no progress is shown, and the answer cannot count as lost yet
-        (explanation,) = member_operations.explain(context, member)
-        ended_at = min(ended_at, now) if reports_end(explanation) else math.inf
-        if job_step := member_operations.describe_job_step(explanation):
-            context.print_progress(member.name, job_step)
-    return member_operations.read_answer(answer)

@@ -1,11 +1,13 @@
 """A command's last words name all that it has done, and blame no member for trouble at the caller's end."""
 
 import json
+import threading
 
 import pytest
 
+from pgctl.cli.operations.restart import restart_request
 from pgctl.primitives.errors import NoReply
-from tests.unit.cli.agent_replies import hand_over, record_order
+from tests.unit.cli.agent_replies import DONE, hand_over, record_order
 from tests.unit.cli.fake_cluster import BUDGET
 from tests.unit.cli.troubles import Run, run_command
 
@@ -112,3 +114,22 @@ def test_a_primary_without_the_lock_is_no_replica(prod):
     prod.store.delete("leader", budget=BUDGET)
     run_command(prod, "restart --role replica --force")
     assert order == ["b", "c"]
+
+
+@pytest.mark.parametrize(("state", "code"), [("running", 3), ("restarting", 0)])
+def test_an_answer_is_awaited_only_while_there_is_a_sign_of_the_work(prod, monkeypatch, state, code):
+    monkeypatch.setattr(restart_request, "_POLL_INTERVAL", 0.001)
+    prod.slow.add("b/restart")
+    run = Run()
+    is_answer_due = threading.Event()
+
+    def explain(_body):
+        run.clock.skipped += 20
+        if run.clock.skipped >= 300:
+            is_answer_due.set()
+        return 200, {"state": state}
+
+    prod.agent("b").answers |= {("GET", "/explain"): explain, ("POST", "/restart"): lambda _: is_answer_due.wait() and DONE}
+    run_command(prod, "restart b --force", run)
+    is_answer_due.set()
+    assert run.code == code and ("no restart is seen under way" in run.stdout) is bool(code), run

@@ -8,8 +8,8 @@ import pytest
 
 from pgctl.cli import own_hosts
 from pgctl.cli.context import CommandContext, local_user
-from pgctl.cli.operations.restart import restart_turn
-from pgctl.cli.procedures import outcome, runner
+from pgctl.cli.operations.restart import restart_request, restart_turn
+from pgctl.cli.procedures import outcome
 from pgctl.model.documents import explanation_document
 from pgctl.model.reports.etcd_status import EtcdStatus
 from tests.unit.cli.agent_replies import DONE, hand_over, record_order
@@ -283,8 +283,8 @@ def test_a_restart_that_outlasts_its_request_is_followed_to_its_event(prod, whil
 
 @pytest.mark.parametrize(("failed", "code", "rest"), [("", 0, ["c", "a"]), ("no memory", 1, [])])
 def test_a_restart_whose_answer_vanishes_ends_by_its_event(all_pending, monkeypatch, failed, code, rest):
-    monkeypatch.setattr(runner, "_ANSWER_WITHIN", 0.0)
-    monkeypatch.setattr(runner, "_SLOW_POLL_INTERVAL", 0.01)
+    monkeypatch.setattr(restart_request, "_ANSWER_WITHIN", 0.0)
+    monkeypatch.setattr(restart_request, "_POLL_INTERVAL", 0.01)
     order = record_order(all_pending)
     has_exited = threading.Event()
 

@@ -21,7 +21,8 @@ from typing import NamedTuple
 
 from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import DEFAULT_TIMEOUT, CommandContext, local_user
-from pgctl.cli.procedures import jobs, member_operations, outcome, runner
+from pgctl.cli.operations.restart import restart_request
+from pgctl.cli.procedures import jobs, member_operations, outcome
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Again, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.event_history.events import Event, EventKind, stamp
@@ -33,7 +34,6 @@ from pgctl.model.reports.explanation import Explanation
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import parse_duration, parse_seconds
-from pgctl.rest import operations
 from pgctl.rest.client import PendingCall
 from pgctl.rest.operations import Restart
 
@@ -326,11 +326,7 @@ class RestartServer(Step[Turn]):
         reports_end = partial(
             _reports_own_restart, local_user(), stamp(context.clock.wall()), _restart_events(seen.keys, name)
         )
-        result = runner.call_with_progress(
-            context, self.member, operations.RESTART, self.options.request, timeout, reports_end
-        )
-        # If the answer is lost, the event has the result, as for a restart that has outlasted its request.
-        return (result or MemberResult(name, Outcome.UNKNOWN, "its answer was lost", answer=ApiAnswer.RESTART_UNFINISHED),)
+        return restart_request.send(context, seen.keys.settings, [self.member], self.options.request, timeout, reports_end)
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         is_unfinished = request.answers[0].answer is ApiAnswer.RESTART_UNFINISHED
