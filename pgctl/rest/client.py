@@ -136,6 +136,7 @@ class CallResult:
     access_problem: AccessProblem | None = None
     other_agent: bool = False
     """The agent of another member or cluster has the member's address."""
+    is_cut_short: bool = False
 
     @property
     def leaves_outcome_open(self) -> bool:
@@ -408,7 +409,7 @@ class MemberClient:
         if has_news or waited >= _MEANINGFUL_SILENCE_S or waited < _SHARE_TO_IDENTIFY * (self.time_limit - began):
             return result
         if self.accepts_partial_results or (result.unknown and result.call.may_change_something):
-            return replace(result, problem="--timeout has expired before its answer")
+            return replace(result, problem="--timeout has expired before its answer", is_cut_short=True)
         raise TimeIsUp("--timeout has expired")
 
     def close(self) -> None:
@@ -597,6 +598,7 @@ def _peer_status(result: CallResult) -> PeerStatus:
             unserved=result.connection_refused,
             access_problem=result.access_problem,
             other_agent=result.other_agent,
+            is_cut_short=result.is_cut_short,
         )
     status = schema.read_status(name, response.text, response.headers.get("date", ""))
     if status.answered or response.status < 400:  # a report counts whatever its HTTP status is

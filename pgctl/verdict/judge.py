@@ -174,6 +174,9 @@ def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
 
 def _why_leader_unconfirmed(reading: Reading) -> str | None:
     """Returns why the agents do not confirm the leader that the DCS lists, or None if their answers can be relied on."""
+    # A member without a key is known to be away, whatever it would have answered.
+    if late := [each.name for each in reading.answers if each.is_cut_short and reading.picture.cluster.member(each.name)]:
+        return f"--timeout has expired before {show_list(late)} could answer."
     leader = reading.leader_answer
     if leader is not None and leader.refused:
         return f"The agent of {leader.name} refuses this command: {leader.problem}."

@@ -55,7 +55,7 @@ def unreachable_agents(reading: Reading, *, from_here: bool = False) -> Iterator
         member_picture = reading.picture.members.get(answer.name)
         has_recent_key = member_picture is not None and member_picture.source is Source.DCS
         is_case_of_this_call = has_recent_key if from_here else not has_recent_key
-        if not answer.answered and answer.name not in without_key and is_case_of_this_call:
+        if not (answer.answered or answer.is_cut_short) and answer.name not in without_key and is_case_of_this_call:
             symptom = "answers, and refuses this command" if answer.refused else "is unreachable"
             start_failure = reading.agent_start_failure(answer.name)
             yield Finding(

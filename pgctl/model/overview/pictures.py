@@ -131,7 +131,7 @@ def draw(
 
     def is_key_trusted(name: str) -> bool:
         """Returns whether the key of a member that gave no answer may still describe it."""
-        was_asked = name in statuses
+        was_asked = name in statuses and not statuses[name].is_cut_short
         caller_may_be_partitioned = not answers  # that no agent answers says little about the members
         rejects_credentials = was_asked and statuses[name].refused  # so its agent runs
         may_be_alive = not was_asked or rejects_credentials or name in listening or caller_may_be_partitioned

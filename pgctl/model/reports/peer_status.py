@@ -109,6 +109,8 @@ class PeerStatus:
     access_problem: AccessProblem | None = None
     unserved: bool = False
     """The member's host is up, but refuses the connection, so no agent listens there."""
+    is_cut_short: bool = False
+    """The caller's --timeout left the member too little time, so its silence says nothing."""
     other_agent: bool = False
     """The agent of another member or cluster has this member's address."""
     report: MemberReport = NO_REPORT
