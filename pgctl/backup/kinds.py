@@ -13,7 +13,7 @@ from datetime import datetime
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.backup import azure
+from pgctl.backup import azure, tuning
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives.errors import UsageError
 
@@ -24,6 +24,7 @@ FILE_OPTIONS = {
 }
 """The credentials that pgBackRest reads from files: the name of each on a member → the option with its path."""
 _NEWER_OPTIONS = {
+    (tuning.BLOCK_INCREMENTAL, "y"): ("2.46", "block incremental backups"),
     ("repo1-azure-key-type", "auto"): ("2.58", "Azure's managed identities"),
     ("repo1-s3-key-type", "pod-id"): ("2.58", "EKS Pod Identity"),
     ("repo1-gcs-key-type", "web-id"): ("2.60", "Workload Identity Federation"),
@@ -44,7 +45,7 @@ class RepositoryOptions(NamedTuple):
     ca_file: str | None = None
     passphrase_file: str | None = None
     extra: tuple[str, ...] = ()
-    """The values of --option, each `NAME=VALUE`."""
+    """The values of --option, each `[COMMAND:]NAME=VALUE`."""
     account: str | None = None
     known_hosts: str | None = None
     identity: bool = False

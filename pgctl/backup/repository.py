@@ -67,6 +67,8 @@ class Repository(NamedTuple):
     salt: str = ""
     key_files: Mapping[str, str] = MappingProxyType({})
     """Name → text of the credentials that pgBackRest reads from files."""
+    command_options: Mapping[str, str] = MappingProxyType({})
+    """`COMMAND:NAME` → the value of an option for one of pgBackRest's commands."""
 
     def __repr__(self) -> str:
         return f"Repository({self.location})"
@@ -86,11 +88,17 @@ class Repository(NamedTuple):
     def as_mapping(self) -> dict[str, object]:
         """Returns the JSON value for KEYS_FILE and for requests.
 
-        An empty `key_files` is omitted, so that the value and its digest equal those of releases without that field.
+        The later fields are omitted while they are empty, so that the value and its digest equal those of releases without
+        them. Otherwise such a release computes another digest, and refuses the keys.
         """
         document = self._asdict()
-        key_files = document.pop("key_files")
-        return {**document, "key_files": dict(key_files)} if key_files else document
+        later_fields = {name: dict(document.pop(name)) for name in ("key_files", "command_options")}
+        return document | {name: value for name, value in later_fields.items() if value}
+
+    def options_only_for(self, command: str) -> dict[str, str]:
+        """Returns the options that the user has given to this command of pgBackRest alone."""
+        prefix = f"{command}:"
+        return {name.removeprefix(prefix): value for name, value in self.command_options.items() if name.startswith(prefix)}
 
     @property
     def digest(self) -> str:
@@ -107,7 +115,7 @@ class Repository(NamedTuple):
     def require_program(self, installed: str, major: int = 0) -> None:
         """Raises ServerError unless this version of pgBackRest can use the repository, for that version of PostgreSQL."""
         requirements = [
-            *kinds.requirements(self.options),
+            *kinds.requirements({**self.options, **self.command_options}),
             (backups.pgbackrest_needed(installed, major), f"PostgreSQL {major}"),
             (_OLDEST_PGBACKREST, "all that pgctl asks of it"),
         ]
@@ -132,7 +140,9 @@ def read(value: object) -> Repository:
         return {name: str(entry) for name, entry in entries.items()}
 
     key_files = {name: text for name, text in texts("key_files").items() if name in kinds.FILE_OPTIONS}
-    return json_codec.read_stored(Repository, value, options=texts("options"), key_files=key_files)
+    return json_codec.read_stored(
+        Repository, value, options=texts("options"), key_files=key_files, command_options=texts("command_options")
+    )
 
 
 def read_location(text: str) -> str:
@@ -164,7 +174,8 @@ def render_files(
     global_options = _global_options(repository, directory)
     sections: dict[str, Mapping[str, object]] = {"global": global_options}
     for command, defaults in _command_defaults(repository, global_options).items():
-        sections[f"global:{command}"] = {key: value for key, value in defaults.items() if key not in global_options}
+        remaining_defaults = {key: value for key, value in defaults.items() if key not in global_options}
+        sections[f"global:{command}"] = {**remaining_defaults, **repository.options_only_for(command)}
     sections[STANZA] = server
     # The read-only mark is a stop file of pgBackRest, which refuses to run while its lock-path has one.
     if read_only:  # a stop file in the usual lock-path would also keep WAL from being fetched
@@ -198,16 +209,17 @@ def _global_options(repository: Repository, directory: PurePath) -> dict[str, ob
 
 
 def _command_defaults(repository: Repository, global_options: Mapping[str, object]) -> dict[str, dict[str, object]]:
-    """Returns our options for single commands of pgBackRest. A global option that the user has set takes precedence."""
+    """Returns our options for single commands of pgBackRest. An option that the user has set takes precedence."""
     cores = os.cpu_count() or 1
     archive_push: dict[str, object] = {"io-timeout": 10}  # a server that stops waits for this command
     if not repository.is_directory:
         archive_push |= _PARALLEL_ARCHIVING
-    if global_options["compress-type"] == "zst":
+    if repository.options_only_for("archive-push").get("compress-type", global_options["compress-type"]) == "zst":
         archive_push["compress-level"] = 1  # a third less processor time than level 3
     return {
         "backup": {"process-max": max(1, min(4, cores // 2))},
         "restore": {"process-max": min(8, cores)},
+        "archive-get": {},
         "archive-push": archive_push,
     }
 

@@ -34,7 +34,13 @@ _OPTIONS = (
     click.option("--known-hosts", metavar="PATH", help="SFTP: a file with the server's host keys, as ssh writes it."),
     click.option("--ca-file", metavar="PATH", help="Verify the storage server by this CA.  [default: the system's]"),
     click.option("--passphrase-file", metavar="PATH", help="A file with the backups' passphrase.  [env: PGCTL_PASSPHRASE]"),
-    click.option("--option", "extra", multiple=True, metavar="NAME=VALUE", help="Another option of pgBackRest."),
+    click.option(
+        "--option",
+        "extra",
+        multiple=True,
+        metavar="[COMMAND:]NAME=VALUE",
+        help="An option of pgBackRest, or of one of its commands: archive-push:process-max=8.",
+    ),
 )
 
 
@@ -54,7 +60,7 @@ def read_repository(
     the DCS identifies the keys. `needs_permanent_keys` means that the cluster keeps using the keys, so temporary ones will
     not do. Call this before root becomes another user, who could not read root's files. Raises UsageError, PgctlError.
     """
-    extra_options = dict(map(tuning.read_option, cli_options.extra))
+    extra_options, command_options = tuning.read_options(cli_options.extra)
     without_keys = Repository(repository.read_location(text), passphrase="", options={}, salt=salt)
     kind = without_keys.parts.kind  # the kind of storage, such as S3, SFTP or a directory
     _require_applicable(without_keys.location, kind, cli_options)
@@ -72,7 +78,11 @@ def read_repository(
     # `access` has the credentials, as options of pgBackRest and as key files. --option overrides those options.
     access = kind.read_access(sources, {**without_keys.parts.options, **extra_options})
     return without_keys._replace(
-        passphrase=passphrase, options={**access.options, **extra_options}, ca=ca, key_files=access.files
+        passphrase=passphrase,
+        options={**access.options, **extra_options},
+        ca=ca,
+        key_files=access.files,
+        command_options=command_options,
     )
 
 

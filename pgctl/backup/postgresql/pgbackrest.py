@@ -212,7 +212,7 @@ class PgBackRest:
             *(f"--annotation={name}={value}" for name, value in annotations.items() if value),
         ]
         tool = self
-        if "archive-timeout" not in self.repository.options:
+        if "archive-timeout" not in (*self.repository.options, *self.repository.options_only_for("backup")):
             arguments.append(wal_wait.OPTION)
             tool = self._with_wal_watch()
         tool._run_with_login(
@@ -268,6 +268,7 @@ class PgBackRest:
 
     def restore(self, label: str, data_dir: Path, *options: str, prefix: Sequence[str] = ()) -> None:
         """Restores a backup without recovery settings. pgBackRest verifies the checksum of each file."""
+        self.check_program(major=0)  # pgBackRest 2.45 would never end on a block incremental backup
         arguments = [
             f"--set={label}",
             *repository.RESTORE_OPTIONS,

@@ -9,7 +9,7 @@ from pgctl.backup import contents, origin, repository, tuning
 from pgctl.backup.cli import bootstrap
 from pgctl.backup.repository import Repository
 from pgctl.model.values import json_values, merge
-from pgctl.primitives.errors import PgctlError, UsageError
+from pgctl.primitives.errors import PgctlError, ServerError, UsageError
 from tests.unit.backup.repositories import FAILOVER, RECOVERY, WAL, asking, at
 
 BUCKET = Repository("s3://b/p", "open sesame", {"repo1-s3-key-secret": "hush", "process-max": "7"}, "PEM", "salt")
@@ -44,6 +44,42 @@ def test_only_what_is_known_to_be_harmless_is_allowed(text):
 
 def test_an_allowed_option_has_one_name():
     assert tuning.read_option("--repo-bundle-size=64MiB") == ("repo1-bundle-size", "64MiB")
+
+
+@pytest.mark.parametrize(
+    "texts",
+    [
+        "archive:process-max=2",
+        "restore:compress-type=gz",
+        "backup:repo-storage-host=elsewhere",
+        "archive-push:archive-push-queue-max=1GB",
+        ":process-max=2",
+        "repo-block=y repo-bundle=n",
+    ],
+)
+def test_options_that_are_refused_for_one_command(texts):
+    with pytest.raises(UsageError):
+        tuning.read_options(texts.split())
+
+
+@pytest.mark.parametrize("command", tuning.ALLOWED_BY_COMMAND)
+def test_an_option_of_one_command_reaches_no_other(command):
+    options, command_options = tuning.read_options([f"{command}:process-max=77", "process-max=2"])
+    keys = Repository("/r", "", options, command_options=command_options)
+    files = repository.render_files(keys, PurePath("/d"), {})
+    sections = [section.split() for section in files["pgbackrest.conf"].split("\n\n")]
+    assert [section[0] for section in sections if "process-max=77" in section] == [f"[global:{command}]"]
+    assert repository.read(json_values.load(files[repository.KEYS_FILE])) == keys
+    assert keys.digest != keys._replace(command_options={}).digest, "an earlier agent refuses what it would ignore"
+
+
+def test_block_increments_need_a_pgbackrest_that_has_them():
+    options, command_options = tuning.read_options(["repo-block=y"])
+    keys = Repository("/r", "", options, command_options=command_options)
+    keys.require_program("2.46")
+    with pytest.raises(ServerError, match="does not know block incremental backups"):
+        keys.require_program("2.45")
+    assert tuning.read_options(["repo-block=n"]) == ({}, {})
 
 
 def test_a_members_files_keep_the_digest_and_the_users_options_win():
