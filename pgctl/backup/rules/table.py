@@ -16,7 +16,7 @@ from pgctl.ha.actions import reconcile, server_jobs, timeline_claim, waiting
 from pgctl.ha.facts import server
 from pgctl.ha.failover import candidates
 from pgctl.ha.replication import upstreams
-from pgctl.ha.rules import restored
+from pgctl.ha.rules import restored, waits
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.effects import RefuseRequest, StartJob
 from pgctl.ha.types.rule import Plan, fact, local_rule, rule
@@ -146,6 +146,7 @@ RULES = (
         "the recovery must claim a timeline, and the DCS cannot be read: wait",
         [recovery_pending],
         waiting.wait_soon,
+        waits.for_dcs,
     ),
     # In restored.30 a standby stops its server to recover. The only member of a cluster has nobody to serve in its place,
     # so it stays the primary until the data is restored in a second directory.
