@@ -14,14 +14,18 @@ from datetime import datetime
 
 from pgctl.model.failover import election, hazards, request_conflicts, sites, sync_candidate, sync_eligibility, ways_out
 from pgctl.model.failover.election import Assume, Election, Reason
-from pgctl.model.members.member import Member
+from pgctl.model.members.member import Member, State
 from pgctl.model.reports import agent_links
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_list
+
+_NOT_UP = (State.STOPPED, State.STARTING, State.CRASHED, State.START_FAILED, Phase.DOWN)
+"""A member reports one of these states. An agent's own status has the phase of its server instead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +103,11 @@ def rejections(
     facts = _RequestFacts(cluster, request, now, is_failover=failover, leader_runs_patroni=leader_runs_patroni)
     if facts.is_scheduled:
         return tuple(_rejections_of_any_request(facts))
-    basic_rejections = (*_rejections_of_any_request(facts), *_rejections_of_immediate_request(facts))
+    basic_rejections = (
+        *_rejections_of_any_request(facts),
+        *_rejections_of_immediate_request(facts),
+        *_rejections_of_stopped_leader(facts, leader),
+    )
     return basic_rejections or tuple(_rejections_by_trial_election(facts, statuses, final=final))
 
 
@@ -274,6 +282,16 @@ def _why_stays_asynchronous(facts: _RequestFacts) -> str | None:
         return f"{member.name} is not a synchronous standby, and the leader runs Patroni, which does not make it one"
     obstacle = sync_eligibility.obstacle(facts.cluster, member)
     return f"{member.name} cannot be made a synchronous standby: it {obstacle}" if obstacle else None
+
+
+def _rejections_of_stopped_leader(facts: _RequestFacts, leader: PeerStatus | None) -> Iterator[Rejection]:
+    """Refuses a new switchover while pgctl's leader has no server to hand over from. It would follow at an unknown time."""
+    is_new_switchover = facts.request.switchover and facts.cluster.failover_request is None
+    if is_new_switchover and leader is not None and not leader.patroni and leader.has_probed and leader.state in _NOT_UP:
+        text = f"the server of the leader {leader.name} is not up"
+        yield Rejection(
+            412, f"switchover is not possible: {text}", "Wait until it is, or until a standby has taken over.", text
+        )
 
 
 def _rejections_of_immediate_request(facts: _RequestFacts) -> Iterator[Rejection]:
