@@ -100,7 +100,10 @@ def _proceed(context: CommandContext, proposal: Proposal[P]) -> P:
 def dry_run(scope: str, announcement: Announcement) -> CommandOutput:
     """Returns an announcement as the output of --dry-run. The exit code is the one that the command is expected to have."""
     value = document(scope, announcement)
-    verdict = f"The request is {'not possible now' if announcement.problems else 'possible'}. Nothing was changed."
+    limitation = (
+        "possible only in part, and the command would do that part" if announcement.is_partial else "not possible now"
+    )
+    verdict = f"The request is {limitation if announcement.problems else 'possible'}. Nothing was changed."
     table = Table(tuple(value), (tuple(_cell_text(field) for field in value.values()),))
     code = ExitCode.FAILED if announcement.problems else ExitCode.DONE
     warnings = (*announcement.warnings, *announcement.problems)

@@ -145,12 +145,13 @@ def _propose(
     expected = of_reinit(cluster, members, unready, plans.may_delete_first, plans.set_aside)
     risks = [_describe_possible_loss(cluster, member) for member in members] if body.accept_data_loss else []
     risks += _check_leader_answers(context, reading, plans, body)
+    cloned = [member.name for member in members if member.name not in unready]
     announcement = expected._replace(
+        is_partial=bool(unready and cloned and cluster.leader) and not plans.refusals,
         question=f"Reinitialize {', '.join(member.name for member in members)}?",
         warnings=(*(_warnings_of_force(context, members, plans) if body.force and not is_dry_run else ()), *risks),
         costs=(*expected.costs, *(Cost(f"this: {risk}") for risk in risks)),
     )
-    cloned = [member.name for member in members if member.name not in unready]
     announcement = stop_costs.of_replacing_data(announcement, reading, cloned, "until a clone streams")
     return Proposal(announcement, (cluster, members, plans))
 

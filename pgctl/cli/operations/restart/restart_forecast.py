@@ -87,7 +87,9 @@ def _down_member_warnings(restart: RollingRestart, seen: Observation, down: Mapp
     if not down or not restarted_names:
         return ()
     leader = cluster.leader_name
-    standbys = [member.name for member in cluster.members if member.name not in down and member.name != leader]
+    # A standby of which only the REST port is blocked can still take over.
+    lost = down.keys() - (seen.reading.listening - seen.reading.in_doubt.keys())
+    standbys = [member.name for member in cluster.members if member.name not in lost and member.name != leader]
     sentences = [f"{show_list([down[name] for name in sorted(down)])}."]
     if len(standbys) == 1 and standbys[0] in restarted_names:
         sentences.append(f"{standbys[0]} is the only standby left, so no failover is possible while it restarts.")
@@ -194,7 +196,7 @@ def predict(context: CommandContext, restart: RollingRestart, seen: Observation,
     switches_over = options.switchover and restart.before.leader_member in restart.members
     blocker = leader_restart.blocker(seen) if switches_over else None
     if blocker and not any(blocker in problem for problem in expected.problems):
-        return expected._replace(problems=(*expected.problems, blocker))
+        return expected._replace(problems=(*expected.problems, blocker), is_partial=len(restart.members) > len(unready) + 1)
     return expected
 
 
@@ -238,6 +240,7 @@ def _build_forecast(
     )
     expected = expected._replace(
         steps=(*expected.steps, *second_restarts(restart)),
+        is_partial=bool(skipped) and any(member.name not in skipped for member in restart.members),
         premises={"the list of skipped members": ", ".join(sorted(skipped))},
     )
     for name in dict.fromkeys(
