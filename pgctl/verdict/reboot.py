@@ -203,6 +203,8 @@ def leader_blockers(reading: Reading) -> Iterator[str]:
     if not failover.candidates:
         yield f"it is the leader, and failover is {failover.text}"
         return
+    if acting_leader.without_dcs(cluster, reading.answers):
+        yield "it cannot reach the DCS, so the standbys would wait for its lease to end. Switch over first"
     best = failover.candidates[0]
     best_status = reading.statuses[best]
     if not best_status.answered:
@@ -225,7 +227,7 @@ def _standby_blockers(reading: Reading, cluster: Cluster, name: str) -> Iterator
     if leader is None or leader.state != State.RUNNING:
         if status is not None and status.state == State.RUNNING:
             yield "no leader runs, and this member may be needed to take over"
-    elif leader.failsafe is True and reading.cannot_read_dcs(leader):
+    elif leader.failsafe is True and acting_leader.without_dcs(cluster, reading.answers):
         yield f"{leader.name} continues in failsafe mode, and needs every member"
     elif why := why_commits_would_wait(reading, name):
         yield f"commits would wait for it, because {why}"
@@ -243,6 +245,8 @@ def last_standby_blocker(reading: Reading, name: str) -> str | None:
         return None
     awaited = (f"the end of the drain of {other}" if other in cluster.drains else other for other in missing)
     kind = "in service" if cluster.drains.keys() & missing else "that streams"
+    if reading.listening.intersection(missing):  # that server may stream too
+        kind += " and whose agent answers"
     return f"it is the last standby {kind}: wait for {', '.join(awaited)}"
 
 

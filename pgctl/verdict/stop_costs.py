@@ -33,7 +33,7 @@ def with_waiting_commits(
 def of_replacing_data(expected: Announcement, reading: Reading, standbys: Sequence[str], how_long: str) -> Announcement:
     """Adds the costs of giving up the data of these standbys: the last standby, dropped slots, waiting commits."""
     last = (name for name in standbys if reboot.last_standby_blocker(reading, name))
-    expected = with_warnings(expected, [f"{name} is the last standby in service" for name in last])
+    expected = with_warnings(expected, [f"{name} is the last standby that is known to be in service" for name in last])
     stopped = (answer for answer in reading.answers if answer.name in standbys)
     expected = with_warnings(expected, strays.stop_warnings(reading.picture.cluster, stopped))
     return with_waiting_commits(expected, reading, standbys, how_long)

@@ -16,13 +16,14 @@ from pgctl.backup.rules.catalog import Backup
 from pgctl.cli import target
 from pgctl.cli.changes.record import SUCCESSFUL
 from pgctl.cli.context import CommandContext
+from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.output import times
 from pgctl.cli.procedures import member_operations, permission
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.member_operations import LONGEST
-from pgctl.ha.sync import release as sync_release
 from pgctl.model.event_history.events import EventKind
 from pgctl.model.members.member import Member, Role
+from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait, leader_premise
 from pgctl.model.overview.forecast import measured_downtime
 from pgctl.model.reports.peer_status import PeerStatus
@@ -32,6 +33,7 @@ from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.wal import lsns
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused, UsageError
 from pgctl.primitives.units import Wall, show_bytes, show_count, show_duration
+from pgctl.verdict import stop_costs
 
 
 class RecoveryPlan(NamedTuple):
@@ -64,7 +66,9 @@ def propose(
 ) -> Proposal[Recovery]:
     """Reads the cluster, chooses the member and the backup, and checks that the recovery is possible. Raises PgctlError."""
     cluster = context.read_cluster(scope)
-    statuses = member_operations.ask_status(context, cluster.members)
+    reading = survey.ask_members(context, cluster, poll_dcs=dcs_poll.skip)
+    statuses = reading.answers
+    acting_leader.require_dcs(cluster, statuses)
     member = select_member(cluster, statuses, name, to, only=only)
     if dry_run:
         permission.check(context, (member,), operations.RECOVER.path)
@@ -84,7 +88,11 @@ def propose(
         _require_other_copy(cluster, status, statuses)
     if dry_run and recovery_plan is not None:
         recovery_plan = check_archive(context, member, to, recovery_plan)
-    return Proposal(announce(recovery, recovery_plan, status.report.restored_to or ""), recovery)
+    announcement = announce(recovery, recovery_plan, status.report.restored_to or "")
+    if not recovery.is_on_leader:
+        how_long = f"from the moment when {member.name} stops until a standby streams again"
+        announcement = stop_costs.of_replacing_data(announcement, reading, (member.name,), how_long)
+    return Proposal(announcement, recovery)
 
 
 def _require_other_copy(cluster: Cluster, status: PeerStatus, statuses: Collection[PeerStatus]) -> None:
@@ -250,14 +258,7 @@ def announce(recovery: Recovery, plan: RecoveryPlan | None, former_target: str =
             steps.append("Meanwhile no member can take over from the leader.")
             costs.append(Cost("that no member could take over meanwhile"))
         announcement = announcement._replace(steps=tuple(steps), costs=tuple(costs))
-    announcement = _for_reading(announcement, recovery) if recovery.only else _with_handover(announcement, recovery, plan)
-    if recovery.is_on_leader or not (cluster.synchronous and sync_release.irreplaceable(cluster, name)):
-        return announcement
-    writes = WritesWait(
-        f"Commits will wait from the moment when {name} stops until a standby streams again, because "
-        "synchronous_mode_strict is on and no other standby can confirm them."
-    )
-    return announcement._replace(writes=writes, costs=(*announcement.costs, Cost("that commits wait for a standby")))
+    return _for_reading(announcement, recovery) if recovery.only else _with_handover(announcement, recovery, plan)
 
 
 def _has_other_candidate(cluster: Cluster, name: str) -> bool:

@@ -19,6 +19,7 @@ from pgctl.cli.procedures import member_operations
 from pgctl.cli.procedures.procedure import Detail, Observation, TimeUp, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.features.backups import RESTORE_TEST, Ordinal, Run
+from pgctl.model.overview import acting_leader
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ChangeFailed, OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_bytes, show_duration
@@ -52,6 +53,7 @@ def not_enabled_error(cluster: Cluster) -> RequestRefused:
 
 def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str, *, wait: bool) -> Run | None:
     """Requests a run. With `wait`, returns it once it has ended. Raises PgctlError, OutcomeUnknown."""
+    acting_leader.require_dcs(cluster)
     with context.outbox.carrying_out(Change(f"the {_run_name(kind)}", Outcome.UNDER_WAY, ADVICE)):
         earlier_runs = _send_request(context, cluster, ordinal, kind)
         return follow(context, cluster, ordinal, kind, earlier_runs) if wait else None

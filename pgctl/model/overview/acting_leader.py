@@ -85,6 +85,12 @@ def require_answer(cluster: Cluster, answers: Sequence[PeerStatus]) -> None:
     require_dcs(cluster, answers)
 
 
+def settings_warnings(cluster: Cluster) -> tuple[str, ...]:
+    """Returns a warning if the leader would not see a change of the settings."""
+    name = without_dcs(cluster)
+    return (f"the leader {name} cannot reach the DCS, and applies the change only once it does",) if name else ()
+
+
 def yet_to_apply_pause(cluster: Cluster, *, paused: bool) -> tuple[str, ...]:
     """Returns the members that are not known to have turned maintenance mode on, or off.
 

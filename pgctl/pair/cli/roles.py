@@ -23,7 +23,7 @@ from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.procedure import Detail, Observation, TimeUp, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, Role, State
-from pgctl.model.overview import forecast
+from pgctl.model.overview import acting_leader, forecast
 from pgctl.model.overview.announcement import Announcement, Cost, WritesWait, leader_premise
 from pgctl.model.reports.partner import Link, Report
 from pgctl.model.settings.pair_setting import Pair, Step
@@ -95,6 +95,7 @@ def _propose_switch(context: CommandContext, scope: str, target: str, *, allow_h
     premises = role_premises(cluster, pair)
     if target == source and link is not None and _cluster_report(link, target).accepts_writes:
         return Proposal(Announcement("switchover", premises=premises), _Plan(cluster, pair, link, is_needed=False))
+    acting_leader.require_dcs(cluster)
     refusal = f"the switchover to {target} is refused"
     obstacle = readiness.switch_obstacle(pair, link, allow_hazard=True)  # hazards are judged after the trials
     if obstacle is not None or link is None or target == source:
@@ -213,6 +214,7 @@ def _propose_promotion(context: CommandContext, scope: str) -> Proposal[_Plan]:
     costs = (Cost(f"a split brain with {pair.partner}, which was promoted"),) if warnings else ()
     announcement = Announcement("promotion", warnings=warnings, premises=premises, costs=costs, cluster=cluster)
     if not is_serving:
+        acting_leader.require_dcs(cluster)
         hazard = None if pair.is_primary else readiness.promotion_hazard(pair, link)
         announcement = announcement._replace(
             steps=tuple(_promotion_risks(cluster, pair, link)),

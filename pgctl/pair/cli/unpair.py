@@ -9,6 +9,7 @@ from pgctl.cli.operations import settings_operations
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.model.members.member import Member
+from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.settings.pair_setting import Pair, Step
 from pgctl.model.stored.cluster import Cluster
@@ -53,6 +54,7 @@ def _propose(context: CommandContext, name: str | None) -> Proposal[tuple[Cluste
     pair = cluster.settings.pair
     if pair is None:
         return Proposal(Announcement("end of the pair"), (cluster, None))
+    acting_leader.require_dcs(cluster)
     if pair.step is not Step.SETTLED:
         raise RequestRefused("a change of roles is under way", hint="`pgctl status` names its next step.")
     steps = [f"Nothing will keep {cluster.scope} and {pair.partner} from both accepting writes."]

@@ -68,5 +68,10 @@ def test_a_pause_is_not_confirmed_without_it(cluster: FakeCluster, report: dict,
     assert result.exit_code == 3 and "not applied that yet: a" in result.stderr and "is paused" not in result.output
 
 
+def test_no_host_may_reboot(cluster: FakeCluster, report: dict) -> None:
+    assert "it cannot reach the DCS" in cluster.run("may-reboot", "a").stdout
+    assert "a continues in failsafe mode" in cluster.run("may-reboot", "b").stdout
+
+
 def test_remove_asks_for_its_name(cluster: FakeCluster, report: dict) -> None:
     assert "it has a leader" in cluster.run("remove", "prod", "--yes").stderr

@@ -38,7 +38,7 @@ def test_a_standby_with_nosync_cannot_replace_the_one_that_is_cloned(prod: FakeC
 
 def test_a_forced_reinit_warns_of_the_last_standby(prod: FakeCluster) -> None:
     prod.member("c", reachable=False)
-    assert "b is the last standby in service" in prod.run("reinit", "b", "--force").stderr
+    assert "b is the last standby that is known to be in service" in prod.run("reinit", "b", "--force").stderr
 
 
 @pytest.mark.parametrize("option", ["--dry-run", "--force"])
@@ -47,6 +47,20 @@ def test_a_restart_that_the_agent_would_refuse_is_not_promised(prod: FakeCluster
     reports(prod, "b", pgctl={"rule": "down.25"})
     result = prod.run("restart", "b", option)
     assert result.exit_code == 1 and "its server is down" in result.output and not prod.agent("b").changes()
+
+
+def test_a_dry_run_says_whether_the_command_would_do_a_part(prod: FakeCluster) -> None:
+    prod.member("c", reachable=False)
+    for command in ("restart", "reinit"):
+        assert "possible only in part" in prod.run(command, "b", "c", "--dry-run").stdout
+        assert "not possible now" in prod.run(command, "c", "--dry-run").stdout
+
+
+@pytest.mark.parametrize("option", ["--dry-run", "--force"])
+def test_no_switchover_waits_for_the_leader_to_start(prod: FakeCluster, option: str) -> None:
+    reports(prod, "a", state="starting", xlog=None, pgctl={"rule": "job.90"})
+    result = prod.run("switchover", option)
+    assert result.exit_code == 1 and "the leader a is not up" in result.output and not prod.agent("a").changes()
 
 
 def test_nobody_is_forgotten_while_the_leader_cannot_say_who_streams(prod: FakeCluster) -> None:

@@ -22,7 +22,7 @@ from pgctl.config import load, typed_settings, yaml_text
 from pgctl.dcs.store import Rejected
 from pgctl.model.event_history import events
 from pgctl.model.failover import sync_eligibility
-from pgctl.model.overview import agent_advice
+from pgctl.model.overview import acting_leader, agent_advice
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.settings import config_owners, parameter_names, postgresql_section, settings_document, settings_table
 from pgctl.model.settings.config_owners import Change
@@ -171,6 +171,7 @@ def edit_config(
     first_reading = context.read_cluster(cluster)
     if first_reading.config is None and replacement is None:
         raise PgctlError(f"{first_reading.scope} has no settings in the DCS", hint="Write them all with --replace FILE.")
+    context.warn(*acting_leader.settings_warnings(first_reading))
     has_edit_options = bool(assignments or parameters) or patch is not None or replacement is not None
     editor_text = None if has_edit_options else _open_editor(first_reading.config or {})
 

@@ -59,7 +59,7 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
     if late_members or (is_leader_unaware and not wait):
         sentence = f"Maintenance mode of {cluster.scope} is {'on' if paused else 'off'} in the DCS, but not on every member."
         if is_leader_unaware:
-            context.warn(f"the leader {cluster.leader_name} cannot reach the DCS, and applies this only once it does")
+            context.warn(*acting_leader.settings_warnings(cluster))
     elif not wait and not is_already_so:
         sentence += " The agents are applying that now, and --wait waits for them."
     return render(cluster.scope, sentence, "paused" if paused else "resumed", detail, late_members)

@@ -10,8 +10,10 @@ from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.model.members.member import Member
+from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.stored.cluster import Cluster
 from pgctl.rest import operations
 
 
@@ -26,16 +28,18 @@ def reload(context: CommandContext, words: tuple[str, ...], role: str, force: bo
     that runs Patroni has only begun by then.
     """
 
-    def propose() -> Proposal[Sequence[Member]]:
+    def propose() -> Proposal[tuple[Cluster, Sequence[Member]]]:
         cluster, names = target.read_target(context, words)
         members = target.select_members(cluster, names, role)
         question = f"Reload {', '.join(member.name for member in members)}?"
         costs = tuple(Cost(f"the reload of {member.name}") for member in members)
-        return Proposal(Announcement("reload", question=question, costs=costs, cluster=cluster), members)
+        return Proposal(Announcement("reload", question=question, costs=costs, cluster=cluster), (cluster, members))
 
-    members = consent.obtain(context, propose, force=force)
+    cluster, members = consent.obtain(context, propose, force=force)
+    # Without the DCS each cycle waits for it, and a reload takes up to three of them.
+    timeout = 4 * cluster.settings.retry_timeout + 5 if acting_leader.without_dcs(cluster) else None
     with context.outbox.requesting(Change("the reload", advice="A reload may be repeated.")):
-        results = member_operations.send(context, members, operations.RELOAD, None)
+        results = member_operations.send(context, members, operations.RELOAD, None, timeout)
     return member_operations.report(context, [explain_result(result) for result in results])
 
 

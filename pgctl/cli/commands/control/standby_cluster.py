@@ -18,16 +18,17 @@ from pgctl.cli.operations.switchover import switchover_phases
 from pgctl.cli.other_site import RemoteCheck
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.cli.procedures import consent, outcome
+from pgctl.cli.procedures import consent, member_operations, outcome
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.procedure import Observation, TimeUp
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, Role, State, state_phrase
-from pgctl.model.overview import acting_leader
+from pgctl.model.overview import acting_leader, strays
 from pgctl.model.overview.announcement import Announcement, Cost, leader_premise
 from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import RequestRefused, UsageError
+from pgctl.verdict import stop_costs
 
 _STOP_TIMEOUT = 300.0
 """Seconds that a primary may take to shut down."""
@@ -168,6 +169,9 @@ def _propose(context: CommandContext, scope: str, change: RoleChange, *, force: 
         changes=(change.title(scope),),
         cluster=cluster,
     )
+    if not change.is_promotion and cluster.leader_member is not None:  # a demotion restarts the leader's server
+        stopped = member_operations.ask_status(context, (cluster.leader_member,))
+        announcement = stop_costs.with_warnings(announcement, strays.stop_warnings(cluster, stopped))
     return Proposal(announcement, _Plan(cluster, is_needed=True, remote=remote))
 
 

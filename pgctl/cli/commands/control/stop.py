@@ -17,15 +17,16 @@ from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import State
-from pgctl.model.overview import acting_leader, pictures
+from pgctl.model.overview import acting_leader, pictures, strays
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import RequestRefused
 from pgctl.rest import operations
 from pgctl.rest.operation import DryRun
-from pgctl.verdict import availability
+from pgctl.verdict import availability, stop_costs
 
 
 @options.command("stop")
@@ -58,7 +59,8 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> CommandOu
 
 def _propose_stop(context: CommandContext, scope: str | None) -> Proposal[Cluster]:
     cluster = context.read_cluster(scope)
-    _check_can_stop(context, cluster)
+    statuses = member_operations.ask_status(context, cluster.members)
+    _check_can_stop(context, cluster, statuses)
     if cluster.settings.pair is not None:  # the cluster has a partner at a second site
         other_site.roles().warn_of_waiting_restart(context, cluster)
     pause = () if cluster.settings.pause else (stop_and_start.PAUSE,)
@@ -69,7 +71,7 @@ def _propose_stop(context: CommandContext, scope: str | None) -> Proposal[Cluste
         if_unfinished=stop_and_start.AFTER_PARTIAL_STOP,
         cluster=cluster,
     )
-    return Proposal(announcement, cluster)
+    return Proposal(stop_costs.with_warnings(announcement, strays.stop_warnings(cluster, statuses)), cluster)
 
 
 @options.command("start")
@@ -126,11 +128,10 @@ def _results_of_unasked_members(cluster: Cluster, results: list[MemberResult]) -
     ]
 
 
-def _check_can_stop(context: CommandContext, cluster: Cluster) -> None:
+def _check_can_stop(context: CommandContext, cluster: Cluster, statuses: tuple[PeerStatus, ...]) -> None:
     """Raises RequestRefused unless every agent can stop its server now."""
     if cluster.upgrade.open:
         raise RequestRefused("an upgrade is under way", hint="Finish or cancel it first: pgctl upgrade.")
-    statuses = member_operations.ask_status(context, cluster.members)
     acting_leader.require_dcs(cluster, statuses)
     stop_and_start.refuse_if_primary_is_out_of_reach(pictures.draw(cluster, statuses))
     if unready := permission.find_unready_members(context, cluster.members):

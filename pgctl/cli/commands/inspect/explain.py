@@ -67,7 +67,7 @@ def _find_members(context: CommandContext, words: Sequence[str]) -> tuple[Sequen
                 hint=f"Start {agent_advice.describe_units(cluster)} on the members' hosts.",
             )
         members = target.select_members(cluster, names)
-        return members, survey.ask_members(context, cluster)
+        return members, survey.ask_members(context, context.read_keys(cluster.scope))  # as `pgctl status` does
     except StoreUnreachable as error:
         scope = context.configuration().scope
         reading = without_store.read(context, scope, error) if scope else None
