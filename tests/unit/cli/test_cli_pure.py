@@ -7,7 +7,6 @@ import pytest
 from pgctl.cli import options, target
 from pgctl.cli.changes.record import Outcome
 from pgctl.cli.commands.control import reinit
-from pgctl.cli.operations.switchover import switchover_phases as phases
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.views import cluster_view
@@ -16,6 +15,7 @@ from pgctl.model.documents import explanation_document
 from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.members.member import Member, MemberName, Tags
 from pgctl.model.overview import pictures
+from pgctl.model.overview import switchover_phases as phases
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.wal.lsns import Lsn

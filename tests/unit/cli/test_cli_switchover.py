@@ -8,8 +8,8 @@ from itertools import count
 
 import pytest
 
-from pgctl.cli.operations.switchover import switchover_phases
 from pgctl.model.failover import election
+from pgctl.model.overview import switchover_phases
 from tests.unit.cli.agent_replies import promote, switch_over
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, Reply, interrupt
 from tests.unit.cli.troubles import Run, run_command

@@ -14,7 +14,6 @@ from pgctl.cli import options, other_site
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
-from pgctl.cli.operations.switchover import switchover_phases
 from pgctl.cli.other_site import RemoteCheck
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
@@ -23,7 +22,7 @@ from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.procedure import Observation, TimeUp
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, Role, State, state_phrase
-from pgctl.model.overview import acting_leader, strays
+from pgctl.model.overview import acting_leader, strays, switchover_phases
 from pgctl.model.overview.announcement import Announcement, Cost, leader_premise
 from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster

@@ -15,7 +15,7 @@ from pgctl.cli import fleet, target
 from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
-from pgctl.cli.operations.restart import fleet_restart_checks, restart_forecast, restart_turn, rolling_restart
+from pgctl.cli.operations.restart import restart_forecast, restart_turn, rolling_restart
 from pgctl.cli.operations.restart.restart_turn import RestartOptions, current_cluster
 from pgctl.cli.operations.restart.rolling_restart import RollingRestart
 from pgctl.cli.output import prompt
@@ -27,7 +27,7 @@ from pgctl.cli.procedures.procedure import Observation, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State, state_phrase
-from pgctl.model.overview import agent_advice, pictures, restarts, strays
+from pgctl.model.overview import agent_advice, fleet_restart_checks, pictures, restarts, strays
 from pgctl.model.overview.announcement import Announcement, Cost, WritesWait
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.cluster import Cluster

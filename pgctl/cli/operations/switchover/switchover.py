@@ -14,7 +14,6 @@ from pgctl.cli import target
 from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.operations.switchover import switchover_course as course
-from pgctl.cli.operations.switchover import switchover_phases as phases
 from pgctl.cli.operations.switchover.switchover_course import SwitchoverResult
 from pgctl.cli.output import times
 from pgctl.cli.procedures import member_operations
@@ -25,6 +24,7 @@ from pgctl.dcs.store import Rejected
 from pgctl.model.failover import election, failover_checks
 from pgctl.model.members.member import Member
 from pgctl.model.overview import forecast
+from pgctl.model.overview import switchover_phases as phases
 from pgctl.model.reports import api_answers
 from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
 from pgctl.model.stored import membership

@@ -11,13 +11,13 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from pgctl.cli.changes.record import SUCCESSFUL, Outcome
-from pgctl.cli.operations.switchover import switchover_phases as phases
 from pgctl.cli.procedures import member_operations
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Wait
 from pgctl.model.event_history.events import LEADER_CHANGES, Event, EventKind
 from pgctl.model.failover import holdups
 from pgctl.model.overview import acting_leader, forecast
+from pgctl.model.overview import switchover_phases as phases
 from pgctl.model.overview.announcement import lossy_failover
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import NO_EXPLANATION
