@@ -106,9 +106,12 @@ class CommandContext:
 
     # --- time ---------------------------------------------------------------------------------------------------------
 
+    def utc_time(self) -> datetime:
+        return datetime.fromtimestamp(self.clock.wall(), UTC)
+
     def local_time(self) -> datetime:
         """Returns the current time in this host's time zone."""
-        return datetime.fromtimestamp(self.clock.wall(), UTC).astimezone()
+        return self.utc_time().astimezone()
 
     def deadline(self, timeout: float = DEFAULT_TIMEOUT) -> Instant:
         """Returns when to give up: --timeout after the start of the program, else `timeout` from now."""

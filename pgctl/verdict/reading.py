@@ -342,6 +342,9 @@ class Reading:
             return f"run `{self.command('upgrade')}`"
         return "restart the agents on their hosts, one at a time and the leader's last"
 
+    def has_answered(self, name: str) -> bool:
+        return name in self.answer_by_name and self.answer_by_name[name].answered
+
     def command(self, name: str, *words: str) -> str:
         """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""
         return shlex.join(("pgctl", name, self.scope, *words))

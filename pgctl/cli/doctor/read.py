@@ -11,7 +11,7 @@ import struct
 from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import partial
 
 from pgctl.cli import own_hosts, session
@@ -209,7 +209,7 @@ def read(context: CommandContext, name: str | None) -> Reading:
         context.warn(*map(own_hosts.describe_unfinished, unfinished))  # it may be why there is no cluster to read
         if isinstance(error, NoSuchCluster) or host is None or not any(fault.error for fault in host.faults):
             raise
-        return Reading(name or host.scope, _now(context), host=host)
+        return Reading(name or host.scope, context.utc_time(), host=host)
     if reading.cluster is None:
         return replace(reading, host=host)
     delay = _read_failover_delay(context, reading.cluster, has_members_login=host is not None)
@@ -234,10 +234,6 @@ def _read_failover_delay(context: CommandContext, cluster: Cluster, *, has_membe
     except StoreUnreachable as error:
         context.warn(f"the check lock-delay was skipped: {error}")
         return None
-
-
-def _now(context: CommandContext) -> datetime:
-    return datetime.fromtimestamp(context.clock.wall(), UTC)
 
 
 def read_host(path: str | None) -> LocalAgent | None:

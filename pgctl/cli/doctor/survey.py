@@ -7,7 +7,6 @@ change of primary. A *routine* check, as by a monitor, tries only a few database
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from datetime import UTC, datetime
 from functools import partial
 
 from pgctl.cli import fleet
@@ -87,7 +86,7 @@ def ask_members(
 
     The DCS's servers are polled too. With `poll_dcs` the caller supplies that poll, so that clusters can share one.
     """
-    now = datetime.fromtimestamp(context.clock.wall(), UTC)  # just before the members are asked, to compare their clocks
+    now = context.utc_time()  # just before the members are asked, to compare their clocks
     budget = context.budget(min(within, _FIRST_ANSWER_S) if trials else within)
     members = membership.with_silent(cluster)
     path = schema.with_trials(budget * _TRIALS_SHARE, is_routine=is_routine) if trials else schema.DETAILED
@@ -160,4 +159,4 @@ def _ask_members_if_possible(
     try:
         return ask_members(context, cluster, within, poll_dcs=poll_dcs)
     except ConfigError:  # this user cannot call the members at all
-        return Reading(cluster.scope, datetime.fromtimestamp(context.clock.wall(), UTC), cluster)
+        return Reading(cluster.scope, context.utc_time(), cluster)

@@ -106,7 +106,7 @@ def _why_not_serving(before: Cluster, latest: Cluster, reading: Reading, started
     in_service = _members_in_service(before)
     reasons = [f"{name} is unreachable" for name in started if latest.member(name) is None]
     for member in latest.members:
-        is_awaited = member.name in started or (member.name in in_service and _has_answered(reading, member.name))
+        is_awaited = member.name in started or (member.name in in_service and reading.has_answered(member.name))
         member_picture = reading.picture.members[member.name]
         should_stream = is_awaited and member.name != latest.leader_name and member_picture.expected.is_to_stream
         if should_stream and not member_picture.streams:
@@ -149,10 +149,6 @@ def _earlier_problems(before: Cluster, reading: Reading, started: Collection[str
 
 def _members_in_service(cluster: Cluster) -> set[str]:
     return {member.name for member in cluster.members if membership.is_streaming(member) or membership.is_leading(member)}
-
-
-def _has_answered(reading: Reading, name: str) -> bool:
-    return name in reading.answer_by_name and reading.answer_by_name[name].answered
 
 
 def lacks_synchronous_standby(cluster: Cluster) -> bool:

@@ -152,6 +152,12 @@ class Observation:
         """Whether --timeout has expired."""
         return self.time_limit is not None and self.now >= self.time_limit
 
+    def require_dcs(self) -> "Observation":
+        """Returns this observation if the DCS has answered. Raises StoreUnreachable."""
+        if self.store_error is not None:
+            raise self.store_error
+        return self
+
     def answer(self, name: str) -> PeerStatus:
         """Returns the member's fresh answer, which says that it is unreachable if there is none."""
         return self.reading.answer_by_name.get(name) or PeerStatus(name, reachable=False)

@@ -10,7 +10,6 @@ is for, and how it has ended. It decides nothing.
 import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
 
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
@@ -44,7 +43,7 @@ class Runner:
         """Begins with what the command has read already."""
         self._context = context
         time_limit = None if context.options.timeout is None else context.deadline()
-        reading = Reading(cluster.scope, self._wall_time(), cluster, answers=tuple(answers))
+        reading = Reading(cluster.scope, self._context.utc_time(), cluster, answers=tuple(answers))
         self.seen = Observation(reading, context.clock.now(), time_limit)
         self._last_sources: Sources | None = None
         self._began = self.seen.now
@@ -244,15 +243,12 @@ class Runner:
             return survey.ask_members(self._context, keys)
         if sources.detail is Detail.VERDICT:
             return survey.ask_members(self._context, keys, poll_dcs=dcs_poll.skip)
-        reading = Reading(keys.scope, self._wall_time(), keys)
+        reading = Reading(keys.scope, self._context.utc_time(), keys)
         if sources.detail is Detail.KEYS:
             return reading
         # An explained member is asked even if its key has gone.
         members_by_name = {member.name: member for member in (*sources.explained, *keys.members)}
         return replace(reading, answers=member_operations.ask_status(self._context, list(members_by_name.values())))
-
-    def _wall_time(self) -> datetime:
-        return datetime.fromtimestamp(self._context.clock.wall(), UTC)
 
     def _advise_withdrawal(self, step: Step[R], change: Change | None, request: SentRequest | None) -> None:
         """Tells the outbox how the step's request can still be withdrawn, or else followed."""

@@ -6,7 +6,6 @@ command still exits with the status for an unreachable DCS.
 
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from datetime import UTC, datetime
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
@@ -56,7 +55,7 @@ def read(context: CommandContext, scope: str, error: StoreUnreachable) -> Readin
     If that agent does not answer, or serves another cluster, the reading has no members and no `earlier_cluster`.
     """
     document = _fetch_last_cluster(context, scope)
-    now = datetime.fromtimestamp(context.clock.wall(), UTC)
+    now = context.utc_time()
     earlier_cluster = None if document is None else _with_timing_settings(context, documents.read_cluster(scope, document))
     members = earlier_cluster.members if earlier_cluster else ()
     answers = context.client.status(members, budget=BUDGET, path=schema.DETAILED)

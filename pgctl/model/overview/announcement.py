@@ -115,11 +115,9 @@ def unannounced_failover(announcement: Announcement, latest: Cluster) -> Event |
 
 def lossy_failover(before: Cluster, latest: Cluster) -> Event | None:
     """Returns a failover between the two readings that may have lost commits."""
-    earlier = {(event.at, event.member) for event in before.known_events}
-    for event in latest.known_events:
-        is_new_failover = event.what == EventKind.FAILOVER and not event.failed and (event.at, event.member) not in earlier
+    for event in latest.events_since(before):
         has_all_commits = event.synchronous or event.standby_cluster or (event.lost is not None and event.lost.commits == 0)
-        if is_new_failover and not has_all_commits:
+        if event.what == EventKind.FAILOVER and not event.failed and not has_all_commits:
             return event
     return None
 

@@ -56,11 +56,7 @@ def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
 
 def _side_effects(before: Cluster, now: Cluster) -> list[str]:
     """Returns the sentences about side effects that the new events report, each once."""
-    earlier_events = {(event.at, event.member) for event in before.known_events}
-    sentences: list[str] = []
-    for event in now.known_events:
-        if (event.at, event.member) not in earlier_events:
-            sentences += event_text.side_effects(event)
+    sentences = (sentence for event in now.events_since(before) for sentence in event_text.side_effects(event))
     return list(dict.fromkeys(sentences))
 
 

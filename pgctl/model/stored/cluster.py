@@ -126,6 +126,11 @@ class Cluster(NamedTuple):
         member = self.member(name)
         return member.site if member is not None else None
 
+    def events_since(self, before: "Cluster") -> list[Event]:
+        """Returns the events that the earlier reading lacks. One that has only been completed since is not among them."""
+        earlier = {(event.at, event.member) for event in before.known_events}
+        return [event for event in self.known_events if (event.at, event.member) not in earlier]
+
     def is_drained(self, name: str) -> bool:
         """Returns whether a drain keeps that member out of service now. An operator drains a member to work on its host.
 

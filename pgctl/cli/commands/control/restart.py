@@ -146,8 +146,7 @@ def _plan_restart(
     `is_unattended` means that cron runs the command, and would mail any warning. Raises PgctlError if the restart is
     refused.
     """
-    if seen.store_error is not None:
-        raise seen.store_error
+    seen.require_dcs()
     # The roles are taken from each reading, because they may change during a wait or the question.
     chosen_members = target.select_members(current_cluster(seen), names, restart_options.role)
     leader_only = all(member.name == seen.keys.leader_name for member in chosen_members)

@@ -72,7 +72,7 @@ class Draining:
 
     def _is_drained_and_down(self, seen: Observation) -> bool:
         name = self.options.name
-        return name in self.before.drains and not conditions.has_answered(seen.reading, name)
+        return name in self.before.drains and not seen.reading.has_answered(name)
 
 
 def _held_virtual_address(results: Sequence[Reached]) -> bool:

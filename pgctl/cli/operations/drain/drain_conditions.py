@@ -37,10 +37,6 @@ def wait_or_raise(seen: Observation, subject: str, missing: str, hint: str = "")
     return wait
 
 
-def has_answered(reading: Reading, name: str) -> bool:
-    return name in reading.answer_by_name and reading.answer_by_name[name].answered
-
-
 def why_still_needed(before: Cluster, name: str, reading: Reading) -> str | None:
     """Returns why the cluster still depends on the member, as a synchronous standby or as an upstream, or None.
 
@@ -92,7 +88,7 @@ def _cascading_standbys(name: str, reading: Reading) -> list[MemberPicture]:
 
 def _receivers(name: str, reading: Reading) -> list[str]:
     """Returns the application names of all that stream from that member."""
-    senders = reading.answer_by_name[name].report.replication if has_answered(reading, name) else None
+    senders = reading.answer_by_name[name].report.replication if reading.has_answered(name) else None
     return [sender.application_name for sender in senders or () if sender.state == "streaming"]
 
 
@@ -127,7 +123,7 @@ def why_address_not_moved(name: str, reading: Reading) -> str | None:
     if name in reading.answer_by_name and reading.answer_by_name[name].report.holds_address:
         return f"pgctl-proxy.service on {name} has not given up the virtual address"
     is_taken = any(
-        not has_answered(reading, host) or reading.answer_by_name[host].report.holds_address for host in other_hosts
+        not reading.has_answered(host) or reading.answer_by_name[host].report.holds_address for host in other_hosts
     )
     return None if is_taken or not other_hosts else "no other host has taken the virtual address"
 
@@ -143,7 +139,7 @@ def why_still_absent(name: str, reading: Reading) -> str | None:
     verdict = judge.judge(replace(reading, cluster=cluster._replace(members=members, drains={})))
     if verdict.level is judge.Level.DOWN or name == reading.last_leader:
         return None
-    if not has_answered(reading, name):
+    if not reading.has_answered(name):
         return f"{name} is unreachable"
     if reading.answer_by_name[name].may_lead_in:  # the seconds for which it may not become the leader after a boot
         return f"{name} has just booted, and may not take over yet"
@@ -156,7 +152,7 @@ def why_not_serving(name: str, reading: Reading) -> str | None:
     """Returns why the member is not back in service, as far as its own configuration allows that, or None."""
     cluster = reading.picture.cluster
     member = cluster.member(name)
-    if member is None or not has_answered(reading, name):
+    if member is None or not reading.has_answered(name):
         return f"{name} is unreachable"
     if member.drained:
         return f"the agent of {name} has not ended the drain"

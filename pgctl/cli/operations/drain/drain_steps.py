@@ -128,8 +128,7 @@ class Reserve(DrainStep):
     title = "the beginning of the drain of {}"
 
     def precondition(self, seen: Observation) -> None:
-        if seen.store_error is not None:
-            raise seen.store_error
+        seen.require_dcs()
         if reasons := reboot.drain_blockers(seen.reading, self.name):
             raise RequestRefused(
                 self._refusal_message(seen), detail="; ".join(reasons), hint=f"`{seen.reading.command('status')}` says more."
@@ -336,8 +335,7 @@ class JudgeAgain(DrainStep):
     reaches = Stage.SPARED
 
     def end(self, seen: Observation, request: SentRequest) -> Reached:
-        if seen.store_error is not None:
-            raise seen.store_error
+        seen.require_dcs()
         if reasons := reboot.drain_blockers(seen.reading, self.name):
             raise PgctlError(f"the host of {self.name} must stay up", detail="; ".join(reasons))
         return Reached(self.reaches)

@@ -116,7 +116,7 @@ class FleetRestart:
 
     def _predict_cluster(self, scope: str) -> Announcement | None:
         """Returns a cluster's forecast, or None if nothing is pending. Raises PgctlError if no member would be restarted."""
-        seen = Runner(self._context, Cluster(scope)).wait(_require_dcs)
+        seen = Runner(self._context, Cluster(scope)).wait(Observation.require_dcs)
         restart = self._plan_restart(seen)
         if not restart.members:
             return None
@@ -199,7 +199,7 @@ class FleetRestart:
 
         Returns the observation once there is nothing to wait for, or the time is up.
         """
-        cluster = current_cluster(_require_dcs(seen))
+        cluster = current_cluster(seen.require_dcs())
         settings = cluster.settings
         wait_for_others = restart_turn.await_others(seen, self._options)
         if wait_for_others is not None:
@@ -227,7 +227,7 @@ class FleetRestart:
         results: Sequence[MemberResult] = ()
         try:
             results = restart.run(context, runner)
-            why_stop = _why_stop(current_cluster(_require_dcs(runner.seen)), results)
+            why_stop = _why_stop(current_cluster(runner.seen.require_dcs()), results)
             why_not_serving = None if why_stop else outcome.await_service(context, cluster)
         except TimeIsUp:
             raise
@@ -336,13 +336,6 @@ def _with_answers_of_patroni(context: CommandContext, clusters: Sequence[Cluster
         cluster.scope: cluster
         for cluster in threads.as_completed(ask, patroni_clusters, "cluster", max_parallel=survey.CLUSTERS_AT_ONCE)
     }
-
-
-def _require_dcs(seen: Observation) -> Observation:
-    """Returns the observation if the DCS has answered. Raises StoreUnreachable."""
-    if seen.store_error is not None:
-        raise seen.store_error
-    return seen
 
 
 def _summarize_members(scope: str, results: Sequence[MemberResult], why_stop: str | None) -> ClusterResult:
