@@ -29,7 +29,7 @@ def refusal(request: MemberRequest, view: View, decision: Decision) -> str | Non
     started_job = next((effect.job for effect in decision.effects if isinstance(effect, StartJob)), None)
     if (started_job is not None and started_job.request_id == request.id) or _is_being_prepared(request, view, decision):
         return None
-    if job := started_job or (view.running and view.running.job):
+    if job := started_job or (view.running.job if view.running is not None else None):
         return f"{job.name} {ApiAnswer.BUSY}"
     return f"nothing was done, because {_obstacle(view, decision)}"
 
