@@ -58,8 +58,8 @@ def require_access(data_dir: Path) -> None:
         if os.path.isdir(parent) and not os.access(parent, os.X_OK):
             raise ServerError(
                 f'"{data_dir}" cannot be read',
-                detail=f'{user} has no permission to enter "{parent}"',
-                hint=f"Run `chmod a+x {shlex.quote(str(parent))}` as root.",
+                detail=f'Permission denied for {user} on "{parent}"',
+                hint=f"Run `chmod a+x {shlex.quote(str(parent))}` as root, and start the agent if it has ended.",
             )
     for path in (data_dir / name for name in _ESSENTIAL_PATHS):
         needed_access = os.R_OK | os.X_OK if os.path.isdir(path) else os.R_OK
@@ -68,8 +68,12 @@ def require_access(data_dir: Path) -> None:
             if not os.access(path, needed_access):
                 top = shlex.quote(os.path.realpath(path if path.is_symlink() else data_dir))
                 fix = f"chmod -R u+rwX {top}" if owner == os.getuid() else f"chown -R {user} {top}"
-                detail = f"it belongs to {_user_name(owner)}, and its permissions keep {user} out"
-                raise ServerError(f'"{path}" cannot be read', detail=detail, hint=f"Run `{fix}` as root.")
+                detail = f"Permission denied for {user}; it belongs to {_user_name(owner)}"
+                raise ServerError(
+                    f'"{path}" cannot be read',
+                    detail=detail,
+                    hint=f"Run `{fix}` as root, and start the agent if it has ended.",
+                )
 
 
 def _user_name(uid: int) -> str:

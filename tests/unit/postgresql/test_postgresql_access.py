@@ -3,9 +3,11 @@
 import os
 import re
 import shlex
+from types import SimpleNamespace
 
 import pytest
 
+from pgctl.agent.system import data_dir_lock
 from pgctl.postgresql import data_check
 from pgctl.primitives.errors import ServerError
 
@@ -44,3 +46,9 @@ def test_the_hint_names_the_command(data_dir, monkeypatch, denied, is_own, progr
             data_check.require_access(data_dir)
     words = shlex.split(re.search("`(.*)`", raised.value.hint)[1])
     assert (words[0], words[-1]) == (program, str((data_dir / target).resolve()))
+
+
+def test_an_agent_refuses_to_start_on_it(data_dir, monkeypatch):
+    monkeypatch.setattr(os, "access", lambda path, _: path != data_dir / "global")
+    with pytest.raises(ServerError, match="cannot be read"), data_dir_lock.held(SimpleNamespace(data_dir=data_dir)):
+        pass
