@@ -30,7 +30,8 @@ def may_be_absent(picture: Picture, now: float) -> set[str]:
 
     `now` is in seconds since 1970.
     """
-    return {name for name, drain in picture.cluster.drains.items() if now < drain.until and name != picture.last_leader}
+    announced = {name for name, drain in picture.cluster.drains.items() if now < drain.until and not drain.is_misdated(now)}
+    return announced - {picture.last_leader}
 
 
 def problems_by_member(picture: Picture) -> Mapping[str, Sequence[str]]:

@@ -41,6 +41,7 @@ def _are_all_candidates_drained(cluster: Cluster, drained: set[str]) -> bool:
 
 def overdue_or_ignored_drains(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the drains whose time has run out, and those of members that run Patroni, which ignores them."""
+    now = reading.now.timestamp()
     for name, drain in cluster.drains.items():
         answer = reading.answer_by_name.get(name)
         if answer is not None and answer.answered and answer.patroni:
@@ -48,13 +49,14 @@ def overdue_or_ignored_drains(cluster: Cluster, reading: Reading) -> Iterator[Fi
             yield Finding(
                 problem, f"it is {drain}", reading.command("undrain", name, "--no-wait"), name, risk=_RISK_OF_IGNORED_DRAIN
             )
-        elif reading.now.timestamp() >= drain.until:
+        elif now >= drain.until or drain.is_misdated(now):
+            how_long = "a wrong clock has put the end at" if drain.is_misdated(now) else "was due back at"
             is_back = answer is not None and answer.answered
             options = () if is_back else ("--no-wait",)
             undrain = reading.command("undrain", name, *options)
             extend_drain = reading.command("drain", name, "--for", "1h")
             yield Finding(
-                f"{name} is still drained, and was due back at {show_moment(drains.moment(drain.until))}",
+                f"{name} is still drained, and {how_long} {show_moment(drains.moment(drain.until))}",
                 f"it is {drain}",
                 f"run `{undrain}`, or `{extend_drain}` if the work continues",
                 name,

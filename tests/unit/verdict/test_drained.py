@@ -55,6 +55,11 @@ def test_which_members_the_cluster_can_spare(reading, spared):
             {"drain c", "agent c", "vote c"},
             id="its time is up",
         ),
+        pytest.param(
+            with_drain(healthy(), "c", DRAIN._replace(until=DRAIN.at + 365 * 86400), lost="c", etcd_members=WITHOUT_C),
+            {"drain c", "agent c", "vote c"},
+            id="a clock that was ahead has set its end",
+        ),
         pytest.param(with_drain(healthy(), "c", own={"c": {"disk": {"data": {"free": 1, "total": 99}}}}), {"disk c"}),
     ],
 )
