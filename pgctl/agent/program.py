@@ -3,6 +3,7 @@
 SIGTERM and SIGINT shut the agent down; SIGHUP reloads its configuration. No other module of the agent prints.
 """
 
+import argparse
 import logging
 import os
 import secrets
@@ -17,13 +18,13 @@ from pgctl.agent import refusal, start_trial
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, late_modules, logs, memory
 from pgctl.agent.wiring import Agent
-from pgctl.config import check, load, local, machine, privileges, sample, secret_files, units
+from pgctl.config import check, load, local, machine, printed, privileges, sample, secret_files, units
 from pgctl.config.reader import Problem
 from pgctl.config.sections import Configuration
 from pgctl.config.units import Unit
 from pgctl.ha import decide
 from pgctl.primitives import linux, offload
-from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, explained
+from pgctl.primitives.errors import ConfigError, ExitCode, Failure, PgctlError, explained
 
 log = logging.getLogger("pgctl.agent")
 
@@ -37,20 +38,14 @@ class Arguments:
     """The systemd unit of the Patroni whose configuration the agent is to use."""
     validate_config: bool = False
     generate_sample_config: bool = False
+    generate_config: bool = False
+    dsn: str | None = None
     ignore_listen_port: bool = False
+    print: bool = False
 
 
 def parse_arguments(words: Sequence[str]) -> Arguments:
     """Parses the command line. Exits with 2 on a usage error."""
-    # The usual ways to start an agent are parsed by hand, because argparse would stay in its memory.
-    if not words:
-        return Arguments()
-    if len(words) == 1 and not words[0].startswith("-"):
-        return Arguments(file=words[0])
-    if len(words) == 2 and words[0] == units.INSTEAD_OF:
-        return Arguments(instead_of=words[1])
-    import argparse
-
     parser = argparse.ArgumentParser(
         prog="pgctl-agent",
         description="Keeps one PostgreSQL server of a cluster available.",
@@ -70,7 +65,15 @@ def parse_arguments(words: Sequence[str]) -> Arguments:
     parser.add_argument(
         "-i", "--ignore-listen-port", action="store_true", help="with --validate-config: ports may be in use"
     )
-    return parser.parse_args(words, Arguments())
+    parser.add_argument(
+        "-p", "--print", action="store_true", help="with --validate-config: print it if valid, without secrets"
+    )
+    parser.add_argument("--generate-config", action="store_true", help="not supported: use `pgctl setup --adopt`")
+    parser.add_argument("--dsn", help="not supported: it belongs to --generate-config")
+    arguments = parser.parse_args(words, Arguments())
+    if arguments.print and not arguments.validate_config:
+        parser.error("--print needs --validate-config")
+    return arguments
 
 
 def main(words: list[str] | None = None) -> int:
@@ -89,6 +92,12 @@ def main(words: list[str] | None = None) -> int:
 
 def _run_command(arguments: Arguments, environment: Mapping[str, str]) -> int:
     """Does what the arguments ask for, which by default is to run the agent. Returns the exit code. Raises PgctlError."""
+    if arguments.generate_config or arguments.dsn is not None:
+        raise ConfigError(
+            "--generate-config and its --dsn are not supported",
+            hint="`pgctl setup --adopt` makes a running server the first member, and writes its configuration. "
+            "To write the file yourself, begin with --generate-sample-config.",
+        )
     if arguments.generate_sample_config:
         _generate_sample(arguments.file)
         return ExitCode.DONE
@@ -104,7 +113,9 @@ def _run_command(arguments: Arguments, environment: Mapping[str, str]) -> int:
             environment = {**units.variables(patroni_unit), **environment}
         path = units.patroni_config_file(patroni_unit, environment)
     if arguments.validate_config:
-        return validate(path, environment, listen_ports=not arguments.ignore_listen_port, unit=patroni_unit)
+        return validate(
+            path, environment, listen_ports=not arguments.ignore_listen_port, unit=patroni_unit, prints=arguments.print
+        )
     if init.is_process_one():  # in a container, process 1 must reap orphans, so the agent runs as its child
         return init.run(lambda: run(path, environment))
     return run(path, environment)
@@ -142,10 +153,13 @@ def print_error(error: PgctlError) -> None:
             print(f"{label}: {text}", file=sys.stderr)
 
 
-def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: bool, unit: Unit | None = None) -> int:
+def validate(
+    path: str | None, environment: Mapping[str, str], *, listen_ports: bool, unit: Unit | None = None, prints: bool = False
+) -> int:
     """Prints all that would keep the agent from starting, and other problems of the configuration, to standard error.
 
-    Warnings alone do not fail. `unit` is Patroni's, if the agent is to replace it. Raises ConfigError.
+    Warnings alone do not fail. `unit` is Patroni's, if the agent is to replace it. With `prints`, a valid configuration
+    goes to standard output. Raises ConfigError.
     """
     document, source, load_problems = load.document(path, environment)
     trial_problems = list(start_trial.of_unit(unit)) if unit else []
@@ -158,9 +172,9 @@ def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: 
         trial_problems.extend(start_trial.failure_of("log", partial(logs.check, configuration.log)))
         trial_problems.extend(start_trial.failure_of("log.dir", partial(logs.check_file, configuration.log)))
         trial_problems.extend(start_trial.problems(configuration, environment, is_host_ready=unit is not None))
-    document, secret_problems = secret_files.read(document)
+    with_secrets, secret_problems = secret_files.read(document)
     static_problems = check.problems(
-        document, (*load_problems, *secret_problems), machine=machine.ThisMachine(), listen_ports=listen_ports
+        with_secrets, (*load_problems, *secret_problems), machine=machine.ThisMachine(), listen_ports=listen_ports
     )
     # A trial that fails at a key with a known error would only repeat that.
     wrong_keys = {problem.key_path for problem in static_problems if problem.error}
@@ -173,7 +187,11 @@ def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: 
         severity = "error" if problem.error else "warning"
         hint = f". {problem.hint}" if problem.hint else ""
         print(f"{severity}: {problem.key_path}: {problem.message}{hint}", file=sys.stderr)
-    return ExitCode.FAILED if any(problem.error for problem in problems) else ExitCode.DONE
+    if any(problem.error for problem in problems):
+        return ExitCode.FAILED
+    if prints:
+        print(printed.as_yaml(document), end="")
+    return ExitCode.DONE
 
 
 def _read_configuration(path: str | None, environment: Mapping[str, str]) -> Configuration:
@@ -235,6 +253,7 @@ def _run(path: str | None, environment: Mapping[str, str]) -> int:
     signal.signal(signal.SIGHUP, lambda *_: agent.loop.ask_reload())
     quit_reason = agent.run()
     if quit_reason:
-        raise ConfigError(quit_reason)
+        failure = Failure.parse(quit_reason)
+        raise ConfigError(failure.message, hint=failure.hint)
     log.info("pgctl-agent ended")
     return ExitCode.DONE

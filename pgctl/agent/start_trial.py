@@ -5,12 +5,13 @@
 
 import os
 import pwd
-from collections.abc import Callable, Iterator, Mapping
+import shutil
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 
-from pgctl.agent import name_check
+from pgctl.agent import name_check, wiring
 from pgctl.agent.api import listener
 from pgctl.agent.system import run_directory
 from pgctl.config import privileges, table, units
@@ -20,11 +21,14 @@ from pgctl.config.units import Unit
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model.failover import data_assessment
+from pgctl.model.settings.postgresql_section import replica_methods
 from pgctl.model.stored.cluster import Cluster
-from pgctl.postgresql import data_check, files, programs, version
+from pgctl.model.values import json_values
+from pgctl.postgresql import data_check, files, pg_options, programs, run, version
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.server import Server
+from pgctl.primitives import quoting
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError, PgctlError, ServerError, StoreUnreachable
 from pgctl.primitives.units import Seconds
@@ -60,8 +64,9 @@ def problems(configuration: Configuration, environment: Mapping[str, str], *, is
     for key_path, step in steps.items():
         yield from failure_of(key_path, step)
     yield from _unreadable_source(configuration.source, is_error=is_host_ready)
-    yield from _try_dcs(configuration, server.instance, is_host_ready)
+    cluster = yield from _try_dcs(configuration, server.instance, is_host_ready)
     yield from _try_parameters(configuration, server)
+    yield from _missing_scripts(configuration, cluster, environment.get("PATH"))
 
 
 def failure_of(key_path: str, step: Callable[[], object]) -> Iterator[Problem]:
@@ -118,13 +123,15 @@ def _unreadable_source(source: str, *, is_error: bool) -> Iterator[Problem]:
         yield Problem(source, message, f"Run `chown {user} {source}`.", error=is_error)
 
 
-def _try_dcs(configuration: Configuration, instance: Instance, is_host_ready: bool) -> Iterator[Problem]:
-    """Reads the DCS once. Yields the problem if that fails, and otherwise why this member does not fit the cluster."""
+def _try_dcs(
+    configuration: Configuration, instance: Instance, is_host_ready: bool
+) -> Generator[Problem, None, Cluster | None]:
+    """Reads the DCS once, and returns the cluster. Yields why that fails, or why this member does not fit the cluster."""
     section = configuration.store
     if unreadable_file := _first_unreadable_file(section):
         if section.kind != "sqlite":  # the first agent creates SQLite's file
             yield Problem(section.kind, f"was not tried, because {unreadable_file} cannot be read yet", error=is_host_ready)
-        return
+        return None
     try:
         with closing(factory.open_store(section, SystemClock())) as store:
             cluster = ClusterStore(store, configuration.agent.scope).read(budget=_STEP_WITHIN)
@@ -135,6 +142,38 @@ def _try_dcs(configuration: Configuration, instance: Instance, is_host_ready: bo
     else:
         yield from failure_of("name", partial(name_check.refuse_collision, configuration.agent.name, cluster))
         yield from _foreign_data(instance, cluster)
+        return cluster
+    return None
+
+
+def _missing_scripts(configuration: Configuration, cluster: Cluster | None, search_path: str | None) -> Iterator[Problem]:
+    """Yields a warning for each command of a bootstrap or a clone that cannot be run. The agent starts without it."""
+    bootstrap = configuration.bootstrap
+    commands: dict[str, object] = {}
+    if bootstrap is not None:
+        commands["bootstrap.post_bootstrap or post_init"] = bootstrap.post_bootstrap
+        commands[f"bootstrap.{bootstrap.method}.command"] = bootstrap.methods.get(bootstrap.method, {}).get("command")
+    initial_settings = bootstrap.dcs if bootstrap else {}
+    settings = cluster.config if cluster is not None and cluster.config else initial_settings
+    options = pg_options.merge(configuration.postgres.local, json_values.fields(settings.get("postgresql")))
+    standby_methods = replica_methods(json_values.fields(settings.get("standby_cluster")).get("create_replica_methods"))
+    for method in dict.fromkeys((*options.create_replica_methods, *standby_methods)):
+        is_built_in = method == "basebackup" or method in wiring.FEATURES.clone_methods
+        if method in options.section and method != "basebackup":
+            commands[f"postgresql.{method}.command"] = json_values.fields(options.section[method]).get("command") or method
+        elif not is_built_in:
+            place = "this file or the DCS" if cluster is not None else "this file (the DCS was not read)"
+            message = f"names {method}, but there is no section postgresql.{method} in {place}"
+            hint = f"Add one with its `command`, or a clone runs a program with the name {method}."
+            yield Problem("create_replica_methods", message, hint, error=False)
+    for key_path, command in commands.items():
+        failures = failure_of(key_path, partial(_require_program, str(command or ""), search_path))
+        yield from (problem._replace(error=False) for problem in failures)
+
+
+def _require_program(command: str, search_path: str | None) -> None:
+    if (words := run.split(command)) and shutil.which(words[0], path=search_path) is None:
+        raise ConfigError(f"{quoting.without_secrets(words[0])} is missing on this host, or is not executable")
 
 
 def _first_unreadable_file(section: StoreSection) -> str | None:

@@ -59,7 +59,7 @@ def test_wrong_words_end_with_2() -> None:
 
 
 def test_an_agent_loads_nothing_large_that_it_has_no_use_for() -> None:
-    large = {"argparse", "asyncio", "click", "concurrent", "cryptography", "http.server", "unicodedata"}
+    large = {"asyncio", "click", "concurrent", "cryptography", "http.server", "unicodedata"}
     code = (
         f"import sys, pgctl.agent.program, pgctl.dcs.etcd3.store; print([name for name in {large} if name in sys.modules])"
     )

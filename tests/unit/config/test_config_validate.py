@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from pgctl.agent import program
-from pgctl.config import table
+from pgctl.config import printed, table
 from pgctl.config.sections import StoreSection
 from pgctl.config.units import Unit
 from pgctl.dcs import factory
@@ -132,3 +132,66 @@ def test_before_a_move_a_missing_file_and_a_later_command_are_errors(errors, tmp
     unit = Unit("patroni", files=("patroni.service", str(tmp_path / "z.conf")))
     said = errors({"etcd3": {"host": "127.0.0.1:9", "protocol": "https", "cacert": "PLACE/absent"}}, unit)
     assert "would not run the agent" in said and "absent cannot be read" in said
+
+
+@pytest.fixture
+def call(tmp_path, newest_bindir, capsys):
+    """Returns the exit code, standard output and standard error of the program, for a valid file after a change."""
+
+    def run(change, *flags):
+        document = yaml.safe_load(AGENT.format(place=tmp_path, bin_dir=newest_bindir))
+        file = tmp_path / "pgctl.yaml"
+        file.write_text(yaml.safe_dump(table.merge_documents(document | {"sqlite": {"path": f"{tmp_path}/db"}}, change)))
+        return program.main([*flags, "-i", str(file)]), *capsys.readouterr()
+
+    return run
+
+
+def test_only_a_valid_file_is_printed_with_its_variables_and_without_secrets(call, monkeypatch):
+    monkeypatch.setenv("PATRONI_NAME", "b")
+    monkeypatch.setenv("PATRONI_SUPERUSER_PASSWORD", "hush")
+    bootstrap = {
+        "dcs": {"notify": {"url": "https://a.example/hush"}},
+        "pg_hba": ["host all all all ldap ldapbindpasswd=hush"],
+    }
+    code, out, _ = call({"bootstrap": bootstrap, "postgresql": {"pgpass": "/tmp/p"}}, "--validate-config", "--print")
+    shown = yaml.safe_load(out)
+    assert (code, shown["name"], shown["postgresql"]["pgpass"]) == (0, "b", "/tmp/p") and "hush" not in out
+    assert call({"scope": None}, "--validate-config", "-p")[:2] == (1, "")
+
+
+def test_every_secret_key_is_hidden():
+    for key_path in ("zookeeper.auth_data.digest", *(key.key_path for key in table.TABLE if key.shape == "secret")):
+        document = "hush"
+        for name in reversed(key_path.split(".")):
+            document = {name: document}
+        assert "hush" not in printed.as_yaml(document)
+
+
+def test_generate_config_names_the_other_way(call):
+    code, _, said = call({}, "--generate-config", "--dsn", "password=hush")
+    assert code == 1 and "pgctl setup --adopt" in said and "hush" not in said
+
+
+@pytest.mark.parametrize(
+    ("change", "warning"),
+    [
+        ({"bootstrap": {"post_init": "/no/script now"}}, "post_init: /no/script is missing"),
+        ({"bootstrap": {"post_init": "'true"}}, "unclosed quote"),
+        ({"bootstrap": {"method": "own", "own": {"command": "/no/script"}}}, "bootstrap.own.command: /no/script"),
+        ({"postgresql": {"create_replica_methods": ["own"]}}, "no section postgresql.own"),
+        ({"postgresql": {"create_replica_methods": ["own"], "own": {"command": "/no/script"}}}, "own.command: /no/script"),
+    ],
+)
+def test_a_command_that_cannot_be_run_is_named(call, change, warning):
+    code, _, said = call(change, "--validate-config")
+    assert code == 0 and warning in said
+
+
+def test_built_in_methods_and_a_section_in_the_dcs_are_no_problem(call, tmp_path):
+    section = StoreSection("sqlite", {"path": f"{tmp_path}/db"}, scope="prod")
+    with closing(factory.open_store(section, SystemClock())) as store:
+        store.put("config", '{"postgresql": {"own": {"command": "true"}}}', budget=5)
+    methods = {"create_replica_methods": ["own", "from_backup", "basebackup"]}
+    said = call({"bootstrap": {"post_init": "true"}, "postgresql": methods}, "--validate-config")[2]
+    assert said == call({}, "--validate-config")[2]
