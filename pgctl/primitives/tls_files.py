@@ -5,10 +5,8 @@ Open connections keep their context. Each new one asks for the current context, 
 
 import logging
 import os
-import socket
 import ssl
 import threading
-import traceback
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import wraps
@@ -37,14 +35,6 @@ def _clearing_error_queue(method: Callable[..., Any]) -> Any:
     return call
 
 
-def close_sockets_left_by(error: OSError) -> None:
-    """Closes the sockets in the variables of the calls that `error` has ended, and of the one that has caught it."""
-    for frame, _line in traceback.walk_tb(error.__traceback__):
-        for value in frame.f_locals.values():
-            if isinstance(value, socket.socket):
-                value.close()
-
-
 class _Socket(ssl.SSLSocket):
     """A TLS socket whose failure does not affect the other connections of its thread.
 
@@ -57,15 +47,6 @@ class _Socket(ssl.SSLSocket):
     send = _clearing_error_queue(ssl.SSLSocket.send)
     do_handshake = _clearing_error_queue(ssl.SSLSocket.do_handshake)
     unwrap = _clearing_error_queue(ssl.SSLSocket.unwrap)
-
-    @classmethod
-    def _create(cls, *arguments: object, **keywords: object) -> Any:
-        """Does the work of `wrap_socket`, which in Python 3.11 leaks a socket that is reset before the handshake."""
-        try:
-            return super()._create(*arguments, **keywords)  # type: ignore[misc]
-        except OSError as error:
-            close_sockets_left_by(error)
-            raise
 
 
 def adjust(context: Any) -> None:

@@ -28,7 +28,6 @@ class Wire:
         accepted.setblocking(False)
         self.socket = accepted
         if context is not None:
-            accepted.getpeername()  # it raises if the client has reset the connection
             self.socket = context.wrap_socket(accepted, server_side=True, do_handshake_on_connect=False)
         self._clock = clock
         self._deadline = Instant(0)

@@ -13,7 +13,6 @@ Only this module uses kazoo's internals, for what kazoo does not offer:
 - to leave an unresponsive server, which kazoo notices only while no request is pending;
 - to let a session expire, because kazoo's `stop` would end it and delete its keys;
 - to reconnect to the last addresses of the servers while DNS does not answer;
-- to close the socket of a TLS connection that has failed;
 - to keep errors in kazoo's thread from being printed.
 """
 
@@ -29,7 +28,7 @@ from kazoo.client import KazooClient, KazooState
 from kazoo.protocol.states import KeeperState
 from kazoo.retry import KazooRetry
 
-from pgctl.primitives import resolver, tls_files
+from pgctl.primitives import resolver
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
@@ -270,11 +269,7 @@ class ZookeeperConnection:
             return invoke(min(timeout, limit_s), *arguments, **keywords)
 
         def create_limited(*arguments: Any, timeout: float, **keywords: Any) -> Any:
-            try:
-                return create(*arguments, timeout=min(timeout, limit_s), **keywords)
-            except OSError as error:
-                tls_files.close_sockets_left_by(error)  # kazoo does not close a TLS connection that has failed
-                raise
+            return create(*arguments, timeout=min(timeout, limit_s), **keywords)
 
         connection._invoke = invoke_limited
         connection.handler.create_connection = create_limited

@@ -1,7 +1,6 @@
 """The section `zookeeper` as kazoo's arguments; what is said when kazoo is missing."""
 
 import socket
-import ssl
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -142,14 +141,14 @@ def test_the_end_of_a_session_ends_the_wait_for_its_connection() -> None:
 
 
 def test_the_socket_of_a_failed_tls_handshake_is_closed() -> None:
-    """The error is kept here, and with it the socket, which kazoo would leave to the garbage collector."""
+    """kazoo leaves that to the socket's finalizer, so nothing of ours may keep the error."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        address = silent.getsockname()
-        connection = zookeeper_client.ZookeeperConnection(
-            {"hosts": f"127.0.0.1:{address[1]}"}, 4, SystemClock(), reopens=False
-        )
-        connection.abandon()
-        with pytest.raises(OSError) as failure:
-            connection._client.handler.create_connection(address, timeout=0.05, use_ssl=True)
-    left = [each for entry in failure.traceback for each in entry.locals.values() if isinstance(each, ssl.SSLSocket)]
-    assert left and {each.fileno() for each in left} == {-1}
+        silent.settimeout(60)
+        options = {"hosts": f"127.0.0.1:{silent.getsockname()[1]}", "use_ssl": True}
+        connection = zookeeper_client.ZookeeperConnection(options, 4, SystemClock(), reopens=False)
+        try:
+            with silent.accept()[0] as accepted, accepted.makefile("rb") as stream:
+                accepted.settimeout(60)
+                assert stream.read(), "the beginning of the handshake, and then the end of the connection"
+        finally:
+            connection.abandon()

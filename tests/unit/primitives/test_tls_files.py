@@ -19,7 +19,7 @@ from pgctl.agent.api import listener
 from pgctl.config.sections import RestSection
 from pgctl.primitives.errors import ConfigError, NotSent
 from pgctl.primitives.net import Http, Tls
-from pgctl.primitives.tls_files import RenewedContext, probe_context
+from pgctl.primitives.tls_files import RenewedContext
 from pgctl.primitives.units import Seconds
 from tests.contract.certificates import Authority
 
@@ -212,16 +212,15 @@ def test_a_broken_connection_does_not_break_the_others_of_its_thread(authority: 
             idle.recv(1)
 
 
-@pytest.mark.parametrize("new_context", [Tls(verify=False).context, probe_context])
-def test_a_connection_that_is_reset_before_the_handshake_is_closed(new_context):
-    context = new_context()
+def test_a_connection_that_is_reset_before_the_handshake_is_closed():
+    context = Tls(verify=False).context()
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as plain:
         with server.accept()[0] as accepted:
             accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         arrival = select.poll()
         arrival.register(plain, select.POLLIN)
         assert arrival.poll(60_000)
-        with pytest.raises(ConnectionResetError) as caught:
+        descriptor = plain.fileno()
+        with pytest.raises(ConnectionResetError):
             context.wrap_socket(plain)
-    values = [value for entry in caught.traceback for value in entry.locals.values()]
-    assert {value.fileno() for value in values if isinstance(value, ssl.SSLSocket)} == {-1}
+        assert arrival.poll(0) == [(descriptor, select.POLLNVAL)]
