@@ -9,7 +9,7 @@ from importlib import util
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from types import CodeType
 
-NAMES = ("pgctl.agent.system.log_file", "pgctl.setup.certificates.x509")
+NAMES = ("pgctl.setup.certificates.x509",)
 
 
 class _PreloadedModule(SourceFileLoader):

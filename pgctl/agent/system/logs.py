@@ -13,6 +13,8 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from io import TextIOWrapper
+from logging.handlers import RotatingFileHandler
 from typing import Final
 
 from pgctl.config.sections import LogSection
@@ -157,14 +159,26 @@ def _set_logger_levels(levels: Mapping[str, int]) -> None:
         setattr(logger, _LEVEL_WAS_SET, True)
 
 
+class _RotatingFile(RotatingFileHandler):
+    """Sets the configured mode on each new file before the first line is written."""
+
+    def __init__(self, path: str, mode: int | None, max_bytes: int, backup_count: int) -> None:
+        self._mode = mode
+        super().__init__(path, mode="a", maxBytes=max_bytes, backupCount=backup_count, encoding="utf-8")
+
+    def _open(self) -> TextIOWrapper:
+        stream = super()._open()
+        if self._mode is not None:
+            os.fchmod(stream.fileno(), self._mode)
+        return stream
+
+
 def _make_handler(section: LogSection) -> logging.Handler:
     if not section.dir:
         return logging.StreamHandler(sys.stderr)
-    from pgctl.agent.system.log_file import RotatingFile
-
     path = os.path.join(section.dir, FILE)
     try:
-        return RotatingFile(path, section.mode, section.file_size, section.file_num)
+        return _RotatingFile(path, section.mode, section.file_size, section.file_num)
     except OSError as error:
         detail = f"{path}: {error.strerror or error}"
         raise ConfigError("cannot open the log file", detail=detail, hint=_DIRECTORY_HINT) from error

@@ -4,8 +4,6 @@ import pytest
 
 from pgctl.model.features import backups
 from pgctl.model.features.backups import BackupState, RepositoryState, Run
-from pgctl.model.stored import membership
-from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 
 
@@ -34,7 +32,7 @@ def test_failed_runs_and_holes_fail_the_check_of_a_cluster_and_earlier_gaps_do_n
         "/r", hole="a hole", gaps=("old",), last_attempt=Run("full", "a"), last_test=Run("", "b", error="bad")
     )
     assert [each.kind for each in state.problems] == ["hole", "restore_test"]
-    assert membership.archive_problems(Cluster("c", backup=BackupState(state))) == (
+    assert tuple(problem.text for problem in BackupState(state).problems) == (
         "a hole",
         "the last restore test failed on b: bad",
     )
