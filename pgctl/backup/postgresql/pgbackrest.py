@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.backup import contents, kinds, repository
+from pgctl.backup import contents, kinds, repository, tuning
 from pgctl.backup.contents import Archive, Contents
 from pgctl.backup.inventory import ListingCache
 from pgctl.backup.postgresql import wal_wait
@@ -268,7 +268,8 @@ class PgBackRest:
 
     def restore(self, label: str, data_dir: Path, *options: str, prefix: Sequence[str] = ()) -> None:
         """Restores a backup without recovery settings. pgBackRest verifies the checksum of each file."""
-        self.check_program(major=0)  # pgBackRest 2.45 would never end on a block incremental backup
+        if tuning.BLOCK_INCREMENTAL in self.repository.command_options:  # pgBackRest 2.45 hangs on such a backup
+            self.check_program(major=0)
         arguments = [
             f"--set={label}",
             *repository.RESTORE_OPTIONS,

@@ -12,6 +12,7 @@ from pgctl.backup.repository import Repository
 from pgctl.config.sections import PostgresSection
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ServerError
 from tests.unit.backup.fake_archive import FakeArchive, segment
 
 STAND_IN = """#!/bin/sh
@@ -59,3 +60,12 @@ def test_a_backup_waits_for_its_wal_while_the_archive_comes_closer(arriving, stu
     while second < 2000 and not wait.stuck_at():
         second += 10
     assert second == (stuck_after or 2000)
+
+
+def test_a_pgbackrest_that_would_hang_on_block_increments_restores_none(tmp_path):
+    (tmp_path / "pgbackrest").write_text("#!/bin/sh\necho pgBackRest 2.45\n")
+    (tmp_path / "pgbackrest").chmod(0o755)
+    instance = Instance(PostgresSection(str(tmp_path)), "prod", "b", SystemClock(), {"PATH": str(tmp_path)})
+    keys = Repository("/srv/backups", "", {}, command_options={"backup:repo1-block": "y"})
+    with pytest.raises(ServerError, match="does not know block incremental backups"):
+        PgBackRest(instance, keys, tmp_path).restore("monday", tmp_path)
