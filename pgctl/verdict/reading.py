@@ -115,7 +115,7 @@ class Reading:
     earlier_cluster: Cluster | None = None
     """The cluster as it was last known, while the DCS does not answer."""
     own_etcd: bool = False
-    """The DCS that does not answer is the etcd that `pgctl setup` runs."""
+    """The DCS is the etcd that `pgctl setup` runs."""
     dcs_poll_age: float = 0.0
     """`etcd_members` or `dcs` were polled so many seconds ago."""
     failover_delay: FailoverDelay | None = None
