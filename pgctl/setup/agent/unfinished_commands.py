@@ -20,7 +20,7 @@ class UnfinishedCommands(Collector):
         self._first_seen: dict[str, float] = {}
 
     def condition(self, view: View) -> object:
-        return _has_data(view), self._services.own.read().bootstrap.method  # each changes in the course of a restore
+        return _has_data(view), self._services.own.read().bootstrap  # each changes in the course of a restore
 
     def collect(self, view: View, _trigger: Trigger) -> float | None:
         now = self._services.clock.now()

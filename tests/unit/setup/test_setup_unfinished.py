@@ -55,6 +55,11 @@ def test_a_rotation_shows_at_once_and_degrades_the_cluster_when_it_lasts(first):
         assert quiet.level == "healthy" and "Unfinished" not in dict(quiet.lines)
 
 
+def test_the_collector_also_runs_on_a_host_that_has_joined(first):
+    services = Mock(**{"own.read.return_value": first.own._replace(bootstrap=None)})
+    assert UnfinishedCommands(services).condition(Mock(last_read=None))
+
+
 def test_a_rotation_of_the_ca_is_unfinished_until_etcd_has_restarted(first):
     layout = first.layout
     now = first.clock.wall()
