@@ -30,6 +30,7 @@ from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import ReleaseLease
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import MemberConfig, View
+from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_state import Phase
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Backoff, Instant, Seconds
@@ -223,6 +224,7 @@ class Loop:
             promise=services.promise.read(),
             logical=services.logical_slots.result(),
             ended_requests=self._executor.ended.events,
+            crashes=services.published_state.observations.errors_about(Subject.CRASH),
             forgotten=self._executor.forgotten,
             hazard=services.published_state.observations.hazard or "",
             silent=services.hosts.silent,

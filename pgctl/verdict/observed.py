@@ -4,19 +4,21 @@ import json
 import shlex
 from collections.abc import Iterator, Mapping
 
+from pgctl.model.event_history import leader_change
 from pgctl.model.members.member import State
 from pgctl.model.reports import agent_links
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.server import error_messages
-from pgctl.model.server.error_messages import Subject
+from pgctl.model.server.error_messages import ErrorMessage, Subject
 from pgctl.model.server.observations import Edit, Limit, UnreachedAgent
-from pgctl.primitives.units import show_bytes, show_count
+from pgctl.primitives.units import is_in_future, show_bytes, show_count
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.members import CRITICAL_SPACE
 from pgctl.verdict.reading import Reading
 
 REPEATED_CRASHES = 3
 """A server that has crashed this many times is reported."""
+_CRASH_REPORTED_FOR_S = 24 * 3600
 _NEEDED_FOR_CLONE = {"max_wal_senders": 2, "max_replication_slots": 1}
 """A clone needs this many free WAL senders and slots: it streams WAL beside the files, through a temporary slot."""
 _SLOT_WARNING_FRACTION = 0.8
@@ -55,6 +57,27 @@ def crashes(reading: Reading) -> Iterator[Finding]:
             evidence = "its log says so" if is_logged else f"its agent has counted {crash_counts[answer.name]} crashes"
             problem = f"the server of {answer.name} keeps crashing"
             yield Finding(problem, evidence, _CRASH_REMEDY, answer.name, cause=cause, follows=follows)
+
+
+def recent_crashes(reading: Reading) -> Iterator[Finding]:
+    """Reports what each member has logged about its crashes of the last day. A recovery does not remove their cause."""
+    if reading.cluster is None:
+        return
+    now = reading.now.timestamp()
+    errors_by_member: dict[str, list[ErrorMessage]] = {}
+    for crash in leader_change.logged_crashes(reading.cluster.known_events):
+        at = leader_change.time_of(crash).timestamp()
+        if now - at < _CRASH_REPORTED_FOR_S and not is_in_future(at, now) and reading.cluster.member(crash.member):
+            errors_by_member.setdefault(crash.member, []).append(ErrorMessage(Subject.CRASH, crash.why, last=at))
+    for name, errors in errors_by_member.items():
+        yield Finding(
+            f"the server of {name} has crashed within the last 24 hours",
+            f"`{reading.command('history', '--events')}` shows it",
+            _CRASH_REMEDY,
+            name,
+            cause=error_messages.show(errors[-REPEATED_CRASHES:], reading.now),
+            follows=(("crash", name), ("crash", "")),
+        )
 
 
 def _crashes_follow_primary(reading: Reading, crash_counts: Mapping[str, int]) -> Finding:

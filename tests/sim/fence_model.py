@@ -70,8 +70,7 @@ class HostFence(Fence):
         self._fence = node.fence
 
     def adopt(self) -> None:
-        self._record = copy(self._fence.record)
-        self._record.armed = self._record.armed and not self._is_obsolete(self._record)
+        self._continue_record(copy(self._fence.record), self._fence.mark)
         self._record.agent_pid = AGENT
         self._record.agent_started = start_ticks(AGENT)
         self._tick()

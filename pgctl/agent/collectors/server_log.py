@@ -53,6 +53,8 @@ class ServerLog(Collector):
         """Publishes the messages that explain the present troubles. While something is wrong, the log is read more often."""
         errors = self._watch.poll(view)
         self._publish(view, MemberReport(errors=errors))
+        if any(error.subject == Subject.CRASH and error not in view.crashes for error in errors):
+            self._services.wakeup.set()  # a cycle must record it before a rewind clears the messages
         self._databases.add_suspect_pages(self._watch.take_suspect_pages())
         if self._subscriptions.watch.is_due(self._services.clock.now()):
             self._subscriptions.bring_forward()

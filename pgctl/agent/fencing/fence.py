@@ -53,7 +53,7 @@ class Fence:
         self._armed_at = 0
         """When the fence was last armed and woken."""
         self.missed_deadline: Instant | None = None
-        """The last deadline that was postponed only after its margin had begun. The fence stops the server all the same."""
+        """The last deadline for which the fence had to act: it was postponed too late, or its agent had ended."""
 
     def adopt(self) -> None:
         """Opens the record, keeps its contents, and writes this agent's pid into it. Raises ServerError.
@@ -67,11 +67,18 @@ class Fence:
                 self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
                 os.posix_fallocate(self._file, 0, FILE_SIZE)
             file_versions.check_record(path, os.pread(self._file, FILE_SIZE, 0), fence_record.MAGIC)
-            self._record = fence_record.read_record(self._file, self._boot_id) or FenceRecord()
-            self._record.armed = self._record.armed and not self._is_obsolete(self._record)
+            marked_at, _pid, _data_dir_checksum = fence_record.read_mark(self._file)
+            self._continue_record(fence_record.read_record(self._file, self._boot_id) or FenceRecord(), marked_at)
             self._record.agent_pid = os.getpid()
             self._record.agent_started = signals.start_ticks(os.getpid())
             self._tick()
+
+    def _continue_record(self, record: FenceRecord, marked_at: int) -> None:
+        """Takes over the previous agent's record. The fence's last mark shows whether it lived to act on that."""
+        self._record = record
+        if record.armed and marked_at >= record.deadline - record.margin:
+            self.missed_deadline = self.deadline
+        record.armed = record.armed and not self._is_obsolete(record)
 
     def _is_obsolete(self, record: FenceRecord) -> bool:
         """Returns whether the previous agent and its lease have ended, and no server process of that lease is left."""

@@ -25,6 +25,7 @@ from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.event_history import events
 from pgctl.model.event_history.events import (
+    INCIDENTS,
     LEADER_CHANGES,
     STOPS,
     Event,
@@ -39,10 +40,13 @@ from pgctl.model.server.server_state import Phase
 from pgctl.model.stored import settings_events
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.json_values import timestamp
+from pgctl.model.wal.history import History
 
 _DATA_REPLACING_KINDS = frozenset({EventKind.REWIND, EventKind.REINITIALIZE, EventKind.RECOVER, EventKind.CLONE})
 _MAX_STOP_AGE = 60.0
 """A stop counts as the cause of a leader's loss if it came at most so many seconds before, and no other cause is known."""
+_MAX_CHECKPOINT_BYTES = 256
+"""A checkpoint's WAL record is no longer than this, even with a page header in it."""
 
 digest = derived(settings_events.digest)
 """Returns the digest of a settings document, which is all that the event history stores of it."""
@@ -82,6 +86,7 @@ def with_missing_events(view: View, cluster: Cluster, settings_digest: str) -> E
     all_events = tuple(sorted(merged_events, key=lambda event: event.at))
     if all_events != stored_events:
         all_events = _with_former_primary_reports(all_events, cluster.history.skipped)
+    all_events = tuple(_with_clean_handovers(all_events, cluster.history))  # `/history` may come later than the events
     if all_events != stored_events:  # the reports may have made the events equal to the stored ones again
         all_events = events.trimmed(all_events)
     return EventHistory(all_events, _present_state(view, cluster, settings_digest), known=True)
@@ -334,6 +339,33 @@ def _with_former_primary_reports(all_events: tuple[Event, ...], skipped_timeline
     return tuple(completed)
 
 
+def _with_clean_handovers(all_events: tuple[Event, ...], history: History) -> Iterator[Event]:
+    """Yields the events. A failover has lost nothing if its timeline begins where the former primary's WAL ends."""
+    for index, event in enumerate(all_events):
+        is_loss_unknown = event.what == EventKind.FAILOVER and event.lost is None and not (event.synchronous or event.failed)
+        is_lossless = is_loss_unknown and _begins_at_shutdown_checkpoint(all_events, index, history)
+        yield event._replace(lost=LostWal(0, 0)) if is_lossless else event
+
+
+def _begins_at_shutdown_checkpoint(all_events: tuple[Event, ...], index: int, history: History) -> bool:
+    """Returns whether the timeline of the failover at this index begins at the former primary's last WAL record.
+
+    A stopped primary may be started again, and be lost before it reports that. So its shutdown checkpoint is final only
+    once it has been started as a standby, or if it was stopped for this failover's request.
+    """
+    failover = all_events[index]
+    reports = [event for event in all_events if event.shutdown_checkpoint and event.what == EventKind.START]
+    stop = _preceding_stop(failover, all_events[:index])
+    if stop is not None and failover.by and stop.by == failover.by:
+        reports.append(stop)
+    checkpoints = filter(None, (report.shutdown_checkpoint for report in reports if report.member == failover.source))
+    return any(
+        (switch.timeline, promoted_to) == (timeline, failover.timeline) and 0 <= switch.lsn - lsn <= _MAX_CHECKPOINT_BYTES
+        for timeline, lsn in checkpoints
+        for switch, promoted_to in history.promotions
+    )
+
+
 def _counted_lost_wal(event: Event, earlier: tuple[Event, ...], later: tuple[Event, ...]) -> LostWal | None:
     """Returns the WAL that a change of primary has lost, with its commits if one of the `later` events has counted them.
 
@@ -344,7 +376,8 @@ def _counted_lost_wal(event: Event, earlier: tuple[Event, ...], later: tuple[Eve
     may_have_lost = event.what == EventKind.FAILOVER or event.lost is not None
     if not may_have_lost or _has_counted_commits(event):
         return event.lost
-    last_of_source = next((each.what for each in reversed(earlier) if each.member == event.source), None)
+    of_source = (each.what for each in reversed(earlier) if each.member == event.source)
+    last_of_source = next((what for what in of_source if what not in INCIDENTS), None)
     was_started = last_of_source == EventKind.START
     for later_event in later:
         if was_started and later_event.what in LEADER_CHANGES and not later_event.failed:

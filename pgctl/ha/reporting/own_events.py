@@ -20,11 +20,12 @@ from typing import NamedTuple
 from pgctl.ha import irreversible
 from pgctl.ha.failover import failover_requests
 from pgctl.ha.replication import divergence, own_data
-from pgctl.ha.reporting import downtime, leader_loss
+from pgctl.ha.reporting import downtime, incidents, leader_loss
 from pgctl.ha.reporting.downtime import Outage
+from pgctl.ha.reporting.incidents import Incidents
 from pgctl.ha.reporting.leader_loss import LeaderLoss
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob, WriteConfig
-from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Restart, Rewind, StartPrimary, Stop
+from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Restart, Rewind, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.view import JobState, ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history import events as event_model
@@ -34,6 +35,7 @@ from pgctl.model.event_history.events import (
     AT_AGENT_EXIT,
     LEADER_CHANGES,
     MAX_RECENT_EVENTS,
+    MIN_RECENT_EVENTS,
     STOPS,
     Event,
     EventKind,
@@ -41,7 +43,7 @@ from pgctl.model.event_history.events import (
 )
 from pgctl.model.failover import holdups
 from pgctl.model.features.upgrade import LIVE, Step
-from pgctl.model.server.server_state import Phase
+from pgctl.model.server.server_state import Phase, WalEnd
 from pgctl.primitives import quoting
 from pgctl.primitives.units import Instant
 
@@ -95,6 +97,9 @@ class OwnEvents(NamedTuple):
     """The data are those of a primary that was shut down cleanly on this timeline, and no member was seen to lead since."""
     written_settings: Mapping[str, object] | None = None
     """The settings that a rule of this agent last stored."""
+    incidents: Incidents = Incidents()
+    has_seen_server: bool = False
+    """A cycle of this agent has read the server's state, and has recorded what happened while no agent ran."""
 
     @property
     def is_measuring_commit_wait(self) -> bool:
@@ -117,7 +122,33 @@ def observe(view: View) -> OwnEvents:
         events = _with_event(events, event)
     if view.ended is not None:
         events = _record_ended_job(view, view.ended, events)
-    return _record_stop_without_job(view, events._replace(shutdown_timeline=_shutdown_timeline(view, events)))
+    if not events.has_seen_server and view.server.phase is not Phase.HUNG:
+        events = _record_unwatched_end(view, events._replace(has_seen_server=True))
+    known_incidents, found = incidents.observe(view, events.incidents)
+    for event in found:
+        events = _with_event(events, event._replace(why=event.why[:MAX_MESSAGE_LENGTH]))
+    events = events._replace(incidents=known_incidents, shutdown_timeline=_shutdown_timeline(view, events))
+    return _without_stored_events(view, _record_stop_without_job(view, events))
+
+
+def _record_unwatched_end(view: View, events: OwnEvents) -> OwnEvents:
+    """Records how a primary has ended while it had no agent: by the fence, or together with its host."""
+    server = view.server
+    was_primary = server.phase in (Phase.STOPPING, Phase.DOWN) and divergence.was_primary(server.control)
+    if was_primary and view.missed_deadline is not None:
+        return events._replace(last_running_phase=Phase.PRIMARY)  # so that `_record_stop_without_job` records it
+    crash = incidents.crash_before_boot(view)
+    return events if crash is None else _with_event(events, crash)
+
+
+def _without_stored_events(view: View, events: OwnEvents) -> OwnEvents:
+    """Drops the events that the event history covers, except for the newest few, which commands and alerts read."""
+    if not was_read(view):
+        return events
+    times = [event.at for event in events.recent_events]
+    last_stored_at = view.cluster.event_history.reported.members.get(view.me)
+    stored_count = times.index(last_stored_at) + 1 if last_stored_at in times else 0
+    return events._replace(recent_events=events.recent_events[-max(MIN_RECENT_EVENTS, len(times) - stored_count) :])
 
 
 def _shutdown_timeline(view: View, events: OwnEvents) -> int | None:
@@ -125,10 +156,21 @@ def _shutdown_timeline(view: View, events: OwnEvents) -> int | None:
     server = view.server
     if view.another_leads or server.phase is Phase.PRIMARY or server.restored_to or server.to_recover:
         return None
-    control = server.control
-    if server.phase is Phase.DOWN and control is not None and control.cleanly_stopped and divergence.was_primary(control):
-        return control.last_timeline
-    return events.shutdown_timeline
+    checkpoint = _shutdown_checkpoint(view)
+    return events.shutdown_timeline if checkpoint is None else checkpoint.timeline
+
+
+def _shutdown_checkpoint(view: View) -> WalEnd | None:
+    """Returns the position of the last WAL record, if the server is a primary that was shut down cleanly."""
+    control = view.server.control
+    if (
+        view.server.phase is Phase.DOWN
+        and control is not None
+        and control.cleanly_stopped
+        and divergence.was_primary(control)
+    ):
+        return WalEnd(control.last_timeline, control.checkpoint_lsn)
+    return None
 
 
 def _correct_lock_event_time(view: View, events: OwnEvents) -> OwnEvents:
@@ -182,7 +224,7 @@ def _found_server_down(ended: JobState | None) -> bool:
 def _record_stop_without_job(view: View, events: OwnEvents) -> OwnEvents:
     """Records a stop that no job has made: that of an operator, or of the fence.
 
-    A crash gets no event here. The event of the next start mentions it.
+    A crash gets no event here. The event of the next start mentions it, and `incidents` quotes what was logged.
     """
     server = view.server
     ended = view.ended
@@ -230,6 +272,7 @@ def record_effects(view: View, rule: str, effects: tuple[Request[Answer], ...], 
     A job opens an event, which is recorded when the job ends. An effect that acts at once is recorded now.
     """
     events = view.recall(OwnEvents)
+    events = events._replace(incidents=incidents.with_effects(view, events.incidents, effects))
     if config_write := next((effect for effect in effects if isinstance(effect, WriteConfig)), None):
         events = events._replace(written_settings=config_write.document)
     closed = next((effect for effect in effects if isinstance(effect, CloseFailoverRequest)), None)
@@ -358,6 +401,8 @@ def _event_at_job_start(view: View, job: Job, what: EventKind) -> Event:
         case StartPrimary():
             control = view.server.control
             return event._replace(crashed=control is not None and not control.cleanly_stopped)
+        case StartStandby():
+            return event._replace(shutdown_checkpoint=_shutdown_checkpoint(view))
         case Clone(source=source) | Rebuild(source=source) | Rewind(source=source):
             return event._replace(source=source.name if source else "", restored_to=view.server.restored_to)
     return event
@@ -428,6 +473,8 @@ def _time_of_job_event(view: View, ended: JobState, open_event: OpenEvent) -> In
 def _completed_job_event(view: View, ended: JobState, event: Event, at: Instant) -> Event:
     """Returns the event that was opened at the job's start, with the job's results."""
     event = event._replace(failed=_job_failure(view, ended), timeline=view.server.timeline)
+    if event.what == EventKind.DEMOTION:
+        event = event._replace(shutdown_checkpoint=_shutdown_checkpoint(view))
     # A member that was restored to an earlier time has no commits that the cluster lacks and should have. So nothing
     # counts as lost when a clone or a rewind replaces its data.
     gives_up_restored_data = bool(event.restored_to) and event.what not in LEADER_CHANGES
@@ -518,4 +565,11 @@ def _with_event(events: OwnEvents, event: Event) -> OwnEvents:
     is_failure = bool(event.failed) or event.what == EventKind.UNFULFILLED
     if is_failure and is_repeated and not ends_request:
         return events
-    return events._replace(recent_events=(*events.recent_events, event)[-MAX_RECENT_EVENTS:])
+    is_same_day = last is not None and last.at[:10] == event.at[:10]
+    if event.what == EventKind.SLOT and is_repeated and is_same_day:
+        return events  # as when a client creates its slot again every minute
+    recent = [*events.recent_events, event]
+    if len(recent) > MAX_RECENT_EVENTS:  # the first stops and crashes explain an outage, so they are dropped last
+        older = recent[:-MIN_RECENT_EVENTS]
+        recent.remove(next((each for each in older if each.what not in (*STOPS, EventKind.CRASH)), older[-1]))
+    return events._replace(recent_events=tuple(recent))

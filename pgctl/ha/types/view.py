@@ -19,6 +19,7 @@ from pgctl.model.features.upgrade import UpgradeProgress
 from pgctl.model.members.member import MemberName, ScheduledRestart, State, Tags
 from pgctl.model.reports.partner import Contact
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.error_messages import ErrorMessage
 from pgctl.model.server.server_config import LogicalResult
 from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.settings.settings_table import Settings
@@ -238,7 +239,7 @@ class View:
     """The job that is running, or that has ended since the last cycle."""
     lease: Lease = Lease()
     missed_deadline: Instant | None = None
-    """A lease that would have ended at this time was extended only after the fence had begun to stop the server."""
+    """A lease that would have ended at this time was not extended before the fence began to stop the server."""
     member_request: MemberRequest | None = None
     """An operator's pending request to this member, such as a restart."""
     requested_stop: RequestedStop | None = None
@@ -251,6 +252,8 @@ class View:
     """The results so far of the task that maintains logical slots."""
     ended_requests: tuple[Event, ...] = ()
     """The agent has cancelled, replaced or dropped these requests since the last cycle."""
+    crashes: tuple[ErrorMessage, ...] = ()
+    """What the server has logged about its recent crashes."""
     forgotten: frozenset[str] = frozenset()
     """An operator has asked this leader to forget these members, so it retains nothing for them."""
     silent: frozenset[str] = frozenset()

@@ -112,6 +112,16 @@ WORDINGS: Mapping[EventKind, Wording] = {
         },
     ),
     EventKind.STOP: _wording_of_stop("The server"),
+    EventKind.CRASH: Wording(
+        ("The server on {member} crashed. It logged: {why}.", "The server on {member} crashed."),
+        by_rule={events.AFTER_BOOT: "{member} noticed that its primary had not been shut down cleanly before {why}."},
+    ),
+    EventKind.SLOT: Wording(
+        (
+            "{member} dropped replication slots that neither `slots` nor `ignore_slots` names: {why}.",
+            "{member} dropped a replication slot.",
+        )
+    ),
     EventKind.RESTART: Wording(
         ("The server on {member} was {restarted}.",),
         failed="The server on {member} could not be restarted",

@@ -20,8 +20,10 @@ from pgctl.primitives import quoting, units
 
 MAX_EVENTS = 200
 MAX_BYTES = 32 * 1024
-MAX_RECENT_EVENTS = 3
-"""Events that a member keeps in its own key until the leader has put them into the event history."""
+MIN_RECENT_EVENTS = 3
+"""A member keeps this many events in its own key, even if the event history has them."""
+MAX_RECENT_EVENTS = 12
+"""It keeps up to this many until a leader has put them into the event history, which one that runs Patroni never does."""
 
 
 class EventKind(StrEnum):
@@ -41,6 +43,8 @@ class EventKind(StrEnum):
     TIMELINE = "timeline"  # the leader changed to a new timeline without a promotion
     START = "start"
     STOP = "stop"  # a server that was no primary was stopped
+    CRASH = "crash"  # the server has logged a crash, or was found crashed after a boot
+    SLOT = "slot"  # an agent dropped replication slots that no setting declares
     RESTART = "restart"
     CLONE = "clone"
     REWIND = "rewind"
@@ -83,6 +87,8 @@ STOPS = frozenset({EventKind.DEMOTION, EventKind.STOP})
 """Events in which an agent stops its server."""
 ENDED_REQUESTS = frozenset({EventKind.CANCELLED, EventKind.REPLACED, EventKind.DROPPED})
 """Events of requests that were accepted and not carried out."""
+INCIDENTS = frozenset({EventKind.CRASH, EventKind.SLOT})
+"""Events that are noticed a little later, so that their place among a member's starts and stops says nothing."""
 MINOR = frozenset({EventKind.JOINED, EventKind.GONE, EventKind.START, EventKind.STOP, EventKind.CLONE})
 """Events that are dropped first when the event history is full."""
 
@@ -90,6 +96,8 @@ BY_AGENT_EXIT = "the end of its agent"
 """The stored value of `by` for the switchover that a leader's agent requests when it shuts down."""
 AT_AGENT_EXIT = "shutdown"
 """The stored value of `rule` for the stop of a server whose agent shuts down."""
+AFTER_BOOT = "boot"
+"""The stored value of `rule` for a primary that its agent found crashed after the host was booted."""
 AFTER_LEASE = "fence"
 """The stored value of `rule` for a primary that its agent found stopped after the lease was not renewed in time.
 
@@ -177,6 +185,8 @@ class Event(NamedTuple):
     """Of a new leader: it follows a primary elsewhere, so no write depended on the change."""
     after_shutdown: bool = False
     """Of a promotion: the member was the last primary, and was shut down cleanly, so it has every commit."""
+    shutdown_checkpoint: tuple[int, int] | None = None
+    """Of a primary's clean stop, and of its next start as a standby: the timeline and the LSN of its last WAL record."""
 
 
 class Reported(NamedTuple):
@@ -307,6 +317,7 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
         refused=_read_downtime(document.get("refused_s")),
         waited=_read_downtime(document.get("waited_s")),
         lost=_read_lost_wal(document),
+        shutdown_checkpoint=_read_position(document.get("shutdown_checkpoint")),
         request=EventKind(requested_kind) if requested_kind else None,
         **texts,
         **flags,
@@ -323,6 +334,8 @@ def to_mapping(event: Event) -> dict[str, object]:
         if downtime is not None:
             document[key] = downtime.min_s if downtime.min_s == downtime.max_s else list(downtime)
     document |= {name: True for name in _FLAG_FIELDS if getattr(event, name)}
+    if event.shutdown_checkpoint is not None:
+        document["shutdown_checkpoint"] = list(event.shutdown_checkpoint)
     if event.lost is not None:
         document["lost_bytes"] = event.lost.size
     if event.lost is not None and event.lost.commits is not None:
@@ -335,6 +348,13 @@ def _read_downtime(value: object) -> WriteDowntime | None:
     bounds = value if isinstance(value, list) and len(value) == 2 else [value, value]
     min_s, max_s = (json_values.seconds(bound) for bound in bounds)
     return None if min_s is None else WriteDowntime(min_s, max_s)
+
+
+def _read_position(value: object) -> tuple[int, int] | None:
+    match value:
+        case [int(timeline), int(lsn)]:
+            return timeline, lsn
+    return None
 
 
 def _read_lost_wal(document: Mapping[str, object]) -> LostWal | None:

@@ -4,10 +4,12 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from pgctl.model.event_history.events import (
+    AFTER_BOOT,
     AFTER_LEASE,
     AT_AGENT_EXIT,
     BY_AGENT_EXIT,
     ENDED_REQUESTS,
+    INCIDENTS,
     LEADER_CHANGES,
     STOPS,
     Event,
@@ -16,21 +18,25 @@ from pgctl.model.event_history.events import (
     WriteDowntime,
 )
 from pgctl.model.values.json_values import timestamp
-from pgctl.primitives.units import show_bytes, show_duration
+from pgctl.primitives.units import show_bytes, show_duration, show_moment
 
 INTERRUPTS_WRITES = LEADER_CHANGES - {EventKind.RECORDED, EventKind.BOOTSTRAP, EventKind.LEAD}
 """The changes of leader that come with write downtime."""
 UNKNOWN = "unknown"
 MAX_CLOCK_DRIFT_S = 2.0
 """Seconds by which two hosts' clocks may differ before their times are not compared any more."""
-_WITHOUT_EFFECT_ON_SERVER = ENDED_REQUESTS | {EventKind.GONE, EventKind.JOINED, EventKind.AGENT, EventKind.LEAD}
+_CRASH_NOTICED_WITHIN_S = 15.0
+"""An agent reads a crash in its server's log within so many seconds, and a failover may be quicker."""
+_SAME_PRIMARY_WITHIN_S = 60.0
+"""A primary that is stopped longer after a failover may be one that somebody has started since, as after a boot."""
+_WITHOUT_EFFECT_ON_SERVER = ENDED_REQUESTS | INCIDENTS | {EventKind.GONE, EventKind.JOINED, EventKind.AGENT, EventKind.LEAD}
 
 _STOP_REASONS_BY_RULE_GROUP = {
     "follow.10 restored.10": "it accepted writes while another member was the leader",
     "upgrade.10": "the cluster continued with another major version",
     "alien.05": "it accepted writes with the data of another cluster",
-    "lead.05": "the cluster at the other site was promoted",
-    "job.52": "a switchover to the cluster at the other site was requested",
+    "lead.05": "the other cluster of the pair was promoted",
+    "job.52": "a switchover to the other cluster of the pair was requested",
     "lead.07 race.13": "its agent could not acquire the leader lock",
     "lead.20": "its agent could not renew the leader lock in the DCS in time",
     "cut.20": "its agent could not reach the DCS to renew the leader lock",
@@ -127,6 +133,39 @@ def _cause_reported_by_former_leader(event_history: EventHistory, failover: Even
     return f"the server on {former_leader} was stopped" + (f" because {reason}" if reason else "")
 
 
+def _cause_found_on_return(event_history: EventHistory, failover: Event) -> str | None:
+    """Returns what became of a former leader that fell silent, according to its first report after the failover."""
+    later = (event for event in event_history.events if event.member == failover.source and event.at > failover.at)
+    report = next(
+        (event for event in later if event.what not in _WITHOUT_EFFECT_ON_SERVER or event.rule == AFTER_BOOT), None
+    )
+    if report is None:
+        return None
+    if report.rule == AFTER_BOOT:
+        return f"{failover.source} went down without a shutdown ({report.why})"
+    is_soon = (time_of(report) - time_of(failover)).total_seconds() <= _SAME_PRIMARY_WITHIN_S
+    if report.what == EventKind.DEMOTION and is_soon and not (report.noticed or report.failed):
+        return f"{failover.source} stopped reporting (its server was stopped only at {show_moment(time_of(report))})"
+    was_shut_down = report.what == EventKind.START and report.shutdown_checkpoint is not None
+    return f"{failover.source} stopped reporting (its server was shut down cleanly)" if was_shut_down else None
+
+
+def logged_crashes(events: Sequence[Event]) -> list[Event]:
+    """Returns the events that quote a server's log about a crash, the oldest first."""
+    return sorted({event for event in events if event.what == EventKind.CRASH and not event.noticed}, key=time_of)
+
+
+def _quoted_crash(event_history: EventHistory, failover: Event) -> str:
+    """Returns in parentheses the first crash that the former leader logged around the write downtime, or an empty text."""
+    downtime_s = (failover.refused.max_s or failover.refused.min_s) if failover.refused else 0.0
+    for crash in logged_crashes(event_history.events):
+        before_promotion_s = (time_of(failover) - time_of(crash)).total_seconds()
+        is_close = -_CRASH_NOTICED_WITHIN_S <= before_promotion_s <= downtime_s + _CRASH_NOTICED_WITHIN_S
+        if crash.member == failover.source and is_close:
+            return f" ({crash.member} logged: {crash.why})"
+    return ""
+
+
 def cause(event_history: EventHistory, event: Event) -> str:
     """Returns who requested the change, or else what led to a failover. The text is empty if neither is known.
 
@@ -146,11 +185,11 @@ def cause(event_history: EventHistory, event: Event) -> str:
         return "started again after a clean shutdown"
     if event.what != EventKind.FAILOVER or event.noticed:
         return event.why if event.what == EventKind.UPGRADE else ""
-    # An earlier release stored as a fact what is only probable, so its text is replaced.
-    has_former_wording = event.cause == f"{event.source}'s host was lost"
-    seen_by_new_leader = lost_host_cause(event.source) if has_former_wording else event.cause
-    default_cause = f"{event.source or 'the former leader'} lost the leader lock"
-    return _cause_reported_by_former_leader(event_history, event) or seen_by_new_leader or default_cause
+    seen = event.cause or f"{event.source or 'the former leader'} lost the leader lock"
+    guess = lost_host_cause(event.source)
+    if seen in (guess, f"{event.source}'s host was lost"):  # an earlier release stored the guess as a fact
+        seen = _cause_found_on_return(event_history, event) or guess
+    return (_cause_reported_by_former_leader(event_history, event) or seen) + _quoted_crash(event_history, event)
 
 
 def show_downtime(downtime: WriteDowntime | None) -> str:

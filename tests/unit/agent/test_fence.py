@@ -586,3 +586,14 @@ def test_a_renewal_after_the_signal_does_not_leave_a_shutdown_hanging(fenced: Fe
     stopper.act(renewed, 90 * SECOND)
     assert eventually(lambda: server.poll() is not None)
     assert stopper.effective_record(renewed) is renewed
+
+
+@pytest.mark.parametrize("has_fence_lived", [True, False])
+def test_a_new_agent_learns_whether_the_fence_has_acted(tmp_path: Path, has_fence_lived: bool) -> None:
+    record = FenceRecord(armed=True, deadline=5 * SECOND, margin=2 * SECOND)
+    with (tmp_path / fence_record.RECORD_FILE).open("wb", buffering=0) as file:
+        file.write(record.pack(boot_id()))
+        fence_record.write_mark(file.fileno(), (3 if has_fence_lived else 2) * SECOND, "")
+    fence = Fence(str(tmp_path), str(tmp_path / "data"))
+    fence.adopt()
+    assert fence.missed_deadline == (5 if has_fence_lived else None)

@@ -5,6 +5,7 @@ import pytest
 from pgctl.agent.rulebook import RULES
 from pgctl.model.event_history import event_text, events, leader_change
 from pgctl.model.event_history.events import (
+    AFTER_BOOT,
     AFTER_LEASE,
     AT_AGENT_EXIT,
     Event,
@@ -80,7 +81,7 @@ def test_an_event_without_any_field_has_a_sentence(what):
 
 def test_the_wordings_name_rules_that_exist():
     named = {rule for wording in event_text.WORDINGS.values() for rules in wording.by_rule for rule in rules.split()}
-    assert named | leader_change.STOP_REASONS.keys() <= {*RULES.by_id, AFTER_LEASE, AT_AGENT_EXIT}
+    assert named | leader_change.STOP_REASONS.keys() <= {*RULES.by_id, AFTER_BOOT, AFTER_LEASE, AT_AGENT_EXIT}
 
 
 def test_every_kind_of_event_has_a_wording():
