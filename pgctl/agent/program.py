@@ -17,7 +17,7 @@ from pgctl import __version__
 from pgctl.agent import refusal, start_trial
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.system import init, late_modules, logs, memory
-from pgctl.agent.wiring import Agent
+from pgctl.agent.wiring import FEATURES, Agent
 from pgctl.config import check, load, local, machine, printed, privileges, sample, secret_files, units
 from pgctl.config.reader import Problem
 from pgctl.config.sections import Configuration
@@ -171,7 +171,9 @@ def validate(
     else:
         trial_problems.extend(start_trial.failure_of("log", partial(logs.check, configuration.log)))
         trial_problems.extend(start_trial.failure_of("log.dir", partial(logs.check_file, configuration.log)))
-        trial_problems.extend(start_trial.problems(configuration, environment, is_host_ready=unit is not None))
+        trial_problems.extend(
+            start_trial.problems(configuration, environment, FEATURES.clone_methods, is_host_ready=unit is not None)
+        )
     with_secrets, secret_problems = secret_files.read(document)
     static_problems = check.problems(
         with_secrets, (*load_problems, *secret_problems), machine=machine.ThisMachine(), listen_ports=listen_ports

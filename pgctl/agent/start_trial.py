@@ -6,12 +6,12 @@
 import os
 import pwd
 import shutil
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 
-from pgctl.agent import name_check, wiring
+from pgctl.agent import name_check
 from pgctl.agent.api import listener
 from pgctl.agent.system import run_directory
 from pgctl.config import privileges, table, units
@@ -48,8 +48,13 @@ def of_unit(unit: Unit) -> Iterator[Problem]:
         yield Problem(name, f"needs {need.setting}={need.value}, or else {need.otherwise}", hint, error=False)
 
 
-def problems(configuration: Configuration, environment: Mapping[str, str], *, is_host_ready: bool) -> Iterator[Problem]:
-    """Yields the problems. Without `is_host_ready`, a file that may still be provided is only a warning."""
+def problems(
+    configuration: Configuration, environment: Mapping[str, str], clone_methods: Collection[str], *, is_host_ready: bool
+) -> Iterator[Problem]:
+    """Yields the problems. Without `is_host_ready`, a file that may still be provided is only a warning.
+
+    `clone_methods` are those that the features provide.
+    """
     server = Server(configuration.postgres, "", SystemClock(), name="", environment=environment)
     steps: Mapping[str, Callable[[], object]] = {
         "ctl": partial(MemberClient.of_member, configuration.ctl),
@@ -66,7 +71,7 @@ def problems(configuration: Configuration, environment: Mapping[str, str], *, is
     yield from _unreadable_source(configuration.source, is_error=is_host_ready)
     cluster = yield from _try_dcs(configuration, server.instance, is_host_ready)
     yield from _try_parameters(configuration, server)
-    yield from _missing_scripts(configuration, cluster, environment.get("PATH"))
+    yield from _missing_scripts(configuration, cluster, clone_methods, environment.get("PATH"))
 
 
 def failure_of(key_path: str, step: Callable[[], object]) -> Iterator[Problem]:
@@ -146,7 +151,9 @@ def _try_dcs(
     return None
 
 
-def _missing_scripts(configuration: Configuration, cluster: Cluster | None, search_path: str | None) -> Iterator[Problem]:
+def _missing_scripts(
+    configuration: Configuration, cluster: Cluster | None, clone_methods: Collection[str], search_path: str | None
+) -> Iterator[Problem]:
     """Yields a warning for each command of a bootstrap or a clone that cannot be run. The agent starts without it."""
     bootstrap = configuration.bootstrap
     commands: dict[str, object] = {}
@@ -158,7 +165,7 @@ def _missing_scripts(configuration: Configuration, cluster: Cluster | None, sear
     options = pg_options.merge(configuration.postgres.local, json_values.fields(settings.get("postgresql")))
     standby_methods = replica_methods(json_values.fields(settings.get("standby_cluster")).get("create_replica_methods"))
     for method in dict.fromkeys((*options.create_replica_methods, *standby_methods)):
-        is_built_in = method == "basebackup" or method in wiring.FEATURES.clone_methods
+        is_built_in = method == "basebackup" or method in clone_methods
         if method in options.section and method != "basebackup":
             commands[f"postgresql.{method}.command"] = json_values.fields(options.section[method]).get("command") or method
         elif not is_built_in:
