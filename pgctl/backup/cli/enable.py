@@ -295,7 +295,8 @@ class _Inquiry:
             self._add_question(question, "another cluster owns the repository", other_history, hint=_TAKE_OVER_HINT)
             costs.append(Cost("that another cluster loses the repository"))
         restarted = _members_to_restart(cluster, checks) if self._asks_for_restart or self.permissions.restart else []
-        restarts = forecast.of_restart(cluster, restarted, unready={})
+        answers = member_operations.ask_status(self._context, restarted)
+        restarts = forecast.of_restart(cluster, restarted, unready={}, answers=answers)
         restart_question = _RESTART_QUESTION if restarted and self._asks_for_restart else ""
         announcement = restarts._replace(
             action="setup of the backups",
@@ -315,6 +316,7 @@ class _Inquiry:
 
     def ask(self, context: CommandContext, announcement: Announcement) -> None:
         """Asks each question. After a "no" to the restart, the rest is done."""
+        context.warn(*announcement.warnings)
         for question in self._questions:
             prompt.confirm(question)
         if announcement.steps and self._asks_for_restart:
