@@ -130,11 +130,16 @@ quotes one. With `-f json` each event also has [its stored fields](../internals/
 _FINDINGS = """
 ## Findings
 
-A finding says what is wrong now. `pgctl doctor` prints it as below: the problem, what PostgreSQL `said` about it, the
-evidence that was `seen`, the `risk`, and what to `do`. `pgctl status` and the alerts leave out the evidence and the risk.
-Each check is listed with its [impact](monitoring.md#the-verdict), the most urgent first. Some checks have
-[thresholds](monitoring.md#findings).
+A finding is an `error` or a `warning`. `pgctl doctor` prints it as below: what is wrong, what PostgreSQL `said` about it,
+the evidence that was `seen`, the `risk`, and what to `do`. `pgctl status` and the alerts leave out the evidence and the
+risk. Each heading is the name of a check, as [`accepted_findings`](monitoring.md#accepted-findings) takes it. Below it
+stands [what the finding does to the verdict](monitoring.md#findings).
 """
+_EFFECTS = {
+    checks.Impact.PROBLEM: "fails `list --check`",
+    checks.Impact.RISK: "degraded",
+    checks.Impact.ADVICE: "still healthy",
+}
 
 
 def page() -> str:
@@ -151,8 +156,8 @@ def page() -> str:
 def _impact(check_id: str) -> str:
     of_verdict = checks.with_added_checks(check for each in judge.extensions() for check in each.checks)
     impacts = {check.impact for check in of_verdict if check.id == check_id}
-    named = " or ".join(each for each in checks.Impact if each in impacts)
-    return f"Impact: {named}." if named else "Only `doctor` makes this check."
+    effects = ", or ".join(words for impact, words in _EFFECTS.items() if impact in impacts)
+    return f"{effects.capitalize()}." if effects else "Only `doctor` makes this check."
 
 
 def check_ids() -> list[str]:
