@@ -242,6 +242,7 @@ CHECKS = (
           partial(promotion.subscriptions, synchronous=True), _RISK, needs="pgctl_version"),
     Check("subscription", _WARNING, _NOT_SENT_AGAIN,
           partial(promotion.subscriptions, synchronous=False), needs="pgctl_version"),
+    Check("recent-crash", _WARNING, "Its cause may remain, and may have damaged the data.", observed.recent_crashes),
     Check("local-commits", _WARNING, "A failover can lose these commits.", needing_dcs(promises.local_commits)),
     Check("untried", _WARNING, "A missing locale or library would not be noticed.", trials.untried_databases),
     Check("unlogged", _WARNING, "Their rows are lost, because no standby has them.",

@@ -160,6 +160,9 @@ _CRASHES = BackendCrashes(2, NOW.timestamp())
 _SUBSCRIPTION = {"db1": {"async_subscriptions": [{"database": "shop", "name": "orders"}]}}
 _NO_PASSWORD = 'FATAL: password authentication failed for user "replicator"'
 _PAUSED = EventHistory((Event("2030-01-31T09:00:00+00:00", "pause", by="alice@db1"),))
+_PANIC = Event(
+    "2030-01-31T02:10:00+00:00", "crash", "db2", why='PANIC: could not fsync file "base/5/16384": Input/output error'
+)
 _PENDING = (PendingParameter("max_connections", "100", "200"),)
 _HALF_A_MINUTE_AHEAD = f"{NOW + timedelta(seconds=30):%a, %d %b %Y %H:%M:%S} GMT"
 
@@ -199,6 +202,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
         on("db1", quotes=quote("crash", "LOG: server process was terminated by signal 9: Killed", 3)),
         read(site.changed(member("db1", backend_crashes=_CRASHES), "db2", backend_crashes=_CRASHES)),
     ),
+    "recent-crash": (read(cluster(event_history=EventHistory((_PANIC,)))),),
     "checksum": (read(own={"db3": {"damaged_pages": _PAGE}, "db1": {"sound_pages": _PAGE}}),),
     "wraparound": (
         on("db1", wraparound={"xid_age": 1_200_000_000, "database": "shop", "holder": "transaction", "holder_name": "4711"}),
