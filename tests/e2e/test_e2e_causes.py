@@ -217,3 +217,5 @@ def test_a_server_that_keeps_crashing_is_reported_without_the_statement(build):
             bystander.close()
         cluster.wait("it has recovered", lambda: cluster.writable(leader))
     assert "s3cr3t" not in json.dumps(await_finding(cluster, "crash", r"3 times: LOG: .* terminated by signal 9"))
+    cluster.wait("the history quotes it", lambda: "by signal 9" in cluster.pgctl("history", "--events").stdout)
+    assert "s3cr3t" not in cluster.pgctl("history", "--events").stdout
