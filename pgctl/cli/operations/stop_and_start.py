@@ -164,7 +164,9 @@ class StopServers(Step[Results]):
         return Change(self.title, advice="`pgctl list` shows which servers run.")
 
     def send(self, context: CommandContext, seen: Observation) -> Results:
-        return member_operations.send(context, self.members, operations.STOP, DryRun(dry_run=False))
+        timeout = (operations.STOP.within or 0.0) + DEFAULT_TIMEOUT  # so that the agent's own answer arrives
+        request = DryRun(dry_run=False)
+        return restart_request.send(context, seen.keys.settings, self.members, operations.STOP, request, timeout)
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(Detail.KEYS)
@@ -195,7 +197,7 @@ class StartServers(Step[Results]):
     def send(self, context: CommandContext, seen: Observation) -> Results:
         settings = seen.keys.settings
         timeout = member_operations.longest_restart(settings, settings.primary_start_timeout)
-        return restart_request.send(context, settings, self.members, Restart(), timeout)
+        return restart_request.send(context, settings, self.members, operations.RESTART, Restart(), timeout)
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(Detail.KEYS)

@@ -1,9 +1,10 @@
-"""Asks agents to restart or start their servers, and waits for the answers while there is a sign of that work.
+"""Asks agents to restart, start or stop their servers, and waits for the answers while there is a sign of that work.
 
-A restart may take many minutes, and a firewall may drop the request or its answer without telling either end.
+That may take many minutes, and a firewall may drop the request or its answer without telling either end.
 """
 
 from collections.abc import Callable, Sequence
+from typing import Any
 
 from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
@@ -16,9 +17,8 @@ from pgctl.model.reports.explanation import Explanation
 from pgctl.model.settings.settings_table import Settings
 from pgctl.primitives.errors import TimeIsUp
 from pgctl.primitives.units import Seconds
-from pgctl.rest import operations
 from pgctl.rest.client import ApiCall, PendingCall
-from pgctl.rest.operations import Restart
+from pgctl.rest.operation import Operation, Q
 
 _POLL_INTERVAL = Seconds(1.0)
 _ANSWER_WITHIN = 10.0
@@ -29,7 +29,8 @@ def send(
     context: CommandContext,
     settings: Settings,
     members: Sequence[Member],
-    request: Restart,
+    operation: Operation[Q, Any],
+    request: Q,
     timeout: float,
     reports_end: Callable[[Explanation], bool] = lambda _: False,
 ) -> list[MemberResult]:
@@ -55,9 +56,10 @@ def send(
                 # Its event has the result, as for a restart that has outlasted its request.
                 return MemberResult(member.name, Outcome.UNKNOWN, "its answer was lost", answer=ApiAnswer.RESTART_UNFINISHED)
             elif now > worked_at + begins_within:
-                return MemberResult(member.name, Outcome.UNKNOWN, "no answer has come, and no restart is seen under way")
+                work = operation.path.removeprefix("/")
+                return MemberResult(member.name, Outcome.UNKNOWN, f"no answer has come, and no {work} is seen under way")
         return member_operations.read_answer(answer)
 
-    calls = [ApiCall.for_operation(member, operations.RESTART, request) for member in members]
+    calls = [ApiCall.for_operation(member, operation, request) for member in members]
     pending_calls = [context.client.begin(call, budget=context.budget(timeout)) for call in calls]
     return list(map(await_answer, members, pending_calls))

@@ -34,6 +34,7 @@ from pgctl.model.reports.explanation import Explanation
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import parse_duration, parse_seconds
+from pgctl.rest import operations
 from pgctl.rest.client import PendingCall
 from pgctl.rest.operations import Restart
 
@@ -326,7 +327,9 @@ class RestartServer(Step[Turn]):
         reports_end = partial(
             _reports_own_restart, local_user(), stamp(context.clock.wall()), _restart_events(seen.keys, name)
         )
-        return restart_request.send(context, seen.keys.settings, [self.member], self.options.request, timeout, reports_end)
+        return restart_request.send(
+            context, seen.keys.settings, [self.member], operations.RESTART, self.options.request, timeout, reports_end
+        )
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         is_unfinished = request.answers[0].answer is ApiAnswer.RESTART_UNFINISHED
