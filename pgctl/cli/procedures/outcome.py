@@ -81,6 +81,8 @@ def judge_service(before: Cluster, started: Collection[str], seen: Observation) 
     report_timeout = max(2 * seen.keys.settings.loop_wait + _REPORT_TIMEOUT, _MIN_REPORT_WAIT)
     if problems and (wait := seen.wait_for_details("reports", problems[0], report_timeout)):
         return wait
+    if _had_no_standby_for_commits(before) and not (writes := judge.writes(seen.reading)).work:
+        problems.append(f"as before the command, {writes.why}")
     return ServiceResult(missing=None, warnings=problems)
 
 
@@ -101,7 +103,7 @@ def _why_not_serving(before: Cluster, latest: Cluster, reading: Reading, started
         return f"the server of {latest.leader_name} does not serve" if latest.leader else "there is no leader"
     writes = judge.writes(reading)
     # A standby cluster never accepts writes.
-    if not writes.work and latest.settings.standby_cluster is None:
+    if not writes.work and latest.settings.standby_cluster is None and (started or not _had_no_standby_for_commits(before)):
         return writes.why
     in_service = _members_in_service(before)
     reasons = [f"{name} is unreachable" for name in started if latest.member(name) is None]
@@ -113,6 +115,15 @@ def _why_not_serving(before: Cluster, latest: Cluster, reading: Reading, started
             errors = reading.answer_by_name[member.name].report.errors_about(error_messages.Subject.SERVER)
             reasons.append(f"{member.name} does not stream" + (f" ({errors[-1].message})" if errors else ""))
     return "; ".join(reasons) or None
+
+
+def _had_no_standby_for_commits(before: Cluster) -> bool:
+    """Returns whether commits waited already, because synchronous_mode_strict had no standby that streams."""
+    is_strict = (
+        before.synchronous and before.settings.synchronous_mode_strict and membership.is_leading(before.leader_member)
+    )
+    standbys = (each for each in pictures.draw(before).standbys if sync_eligibility.may_confirm(before, each.member))
+    return is_strict and all(each.streams is False or before.member(each.name) is None for each in standbys)
 
 
 def _new_problems(before: Cluster, latest: Cluster, reading: Reading, started: Collection[str]) -> list[str]:

@@ -52,6 +52,16 @@ def measured_downtime(event_history: EventHistory, what: EventKind) -> WritesWai
     return WritesWait(text, last_downtime_s)
 
 
+def switchover_downtime(cluster: Cluster, answers: Iterable[PeerStatus]) -> WritesWait:
+    """Returns the expected write downtime of a switchover, during which the agents ask each member that has a key."""
+    writes = measured_downtime(cluster.event_history, EventKind.SWITCHOVER)
+    silent = [each.name for each in answers if not each.answered and not each.refused and cluster.member(each.name)]
+    if not silent:
+        return writes
+    delay = f"The pause may be several seconds longer if the agents get no answer from {show_list(silent)} either."
+    return writes._replace(text=f"{writes.text} {delay}")
+
+
 def of_switchover(
     cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], action: str = "switchover"
 ) -> Announcement:
@@ -193,7 +203,7 @@ def _downtime_until_promoted(cluster: Cluster, request: FailoverRequest, statuse
     name = best_candidate.name
     is_small_backlog = backlog_bytes < replay.BACKLOG_STEP
     if is_small_backlog or _replays_beforehand(cluster, request, statuses, best_candidate):
-        return measured_downtime(cluster.event_history, EventKind.SWITCHOVER)
+        return switchover_downtime(cluster, statuses.values())
     duration = replay.forecast(backlog_bytes)
     text = f"Writes will pause for {duration}, because {name} must replay {show_bytes(backlog_bytes)} of WAL first."
     longest_replay_s = backlog_bytes / replay.SLOW_REPLAY
@@ -226,7 +236,7 @@ def of_restart(
     condition: str = "",
     *,
     moves: bool = False,
-    answers: Iterable[PeerStatus] = (),
+    answers: Collection[PeerStatus] = (),
 ) -> Announcement:
     """Returns the forecast of restarting `members` in this order. Those in `unready` are skipped, for the reason given.
 
@@ -241,7 +251,7 @@ def of_restart(
             steps.append(f"{member.name} will be skipped.")
         elif member.name == cluster.leader_name and moves:
             steps.append(f"{member.name} will hand over to a standby{condition}, and restart as a standby itself.")
-            writes = measured_downtime(cluster.event_history, EventKind.SWITCHOVER)
+            writes = switchover_downtime(cluster, answers)
         elif member.name == cluster.leader_name:
             steps.append(f"{member.name} will be restarted{condition}, and stay the leader.")
             writes = measured_downtime(cluster.event_history, EventKind.RESTART)
@@ -275,6 +285,8 @@ def _restart_of_standby(cluster: Cluster, member: Member, condition: str) -> str
         afterwards = "follow the archive again"
     elif member.delayed_by or expected is Expected.UNKNOWN:  # UNKNOWN is a standby of Patroni that may be delayed
         afterwards = "stream again once it has replayed its WAL"
+    elif member.name in picture.members and picture.members[member.name].lacks_stream:
+        afterwards = "try to stream, which it does not do now"
     else:
         afterwards = "stream again"
     dependents = picture.dependents(member.name)

@@ -7,6 +7,7 @@ pending change is *testable*: a standby restarts with it before the leader, whic
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from pgctl.cli import target
 from pgctl.cli.changes.record import SUCCESSFUL, Outcome
@@ -19,7 +20,7 @@ from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Detail, Observation, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.members.member import Member, Role, State
-from pgctl.model.overview import restarts
+from pgctl.model.overview import pictures, restarts
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import is_leading
 from pgctl.primitives.errors import RequestRefused, UsageError
@@ -264,4 +265,16 @@ def await_service(context: CommandContext, before: Cluster, results: Sequence[Me
     if not had_leader and not any(member == leader or member.role == Role.PRIMARY for member in restarted):
         return True
     were_down = [member.name for member in restarted if member.state != State.RUNNING]
-    return outcome.confirm(context, before, were_down)
+    serves = outcome.confirm(context, before, were_down)
+    had_no_stream = {each.name for each in pictures.draw(before).standbys if each.lacks_stream} & restarted_names
+    if serves and had_no_stream:
+        context.warn(*Runner(context, before).wait(partial(_missing_streams, had_no_stream), Detail.STATUSES))
+    return serves
+
+
+def _missing_streams(names: Collection[str], seen: Observation) -> Wait | list[str]:
+    """Returns a warning for each of these standbys that its restart has not brought to stream."""
+    standbys = (each for each in seen.picture.standbys if each.name in names and each.lacks_stream)
+    warnings = [f"{each.name} still does not stream" for each in standbys]
+    wait = seen.wait_for_details("streams", warnings[0], 2 * seen.keys.settings.loop_wait) if warnings else None
+    return wait or warnings
