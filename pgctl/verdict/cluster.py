@@ -8,7 +8,7 @@ from pgctl.model.members.member import Member, State, slot_name
 from pgctl.model.overview import agent_advice, restarts
 from pgctl.model.settings import pair_setting, settings_document
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.units import show_bytes
+from pgctl.primitives.units import show_bytes, show_list
 from pgctl.verdict import availability, blockers
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import MUCH_WAL, Reading
@@ -103,11 +103,19 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if due:
         evidence = "; ".join(f"{changes} (on {', '.join(names)})" for changes, names in members_by_changes.items())
         remedy = reading.command("restart", "--pending")
-        if _lacks_standby_to_try_changes(cluster):
+        if silent := [member.name for member in due if _is_silent(reading, member.name)]:
+            remedy = f"if the REST API of {show_list(silent)} answers again, run `{remedy}`"
+        elif cluster.leader is None and not cluster.settings.pause:
+            remedy = f"if a member holds the leader lock again, run `{remedy}`"
+        elif _lacks_standby_to_try_changes(cluster):
             remedy = f"if a standby runs again, `{remedy}` lets that one try them before the primary"
         elif all(_may_await_delayed_limit(reading, member) for member in due):
             remedy = f"if a standby is delayed, wait until it has replayed the primary's restart, and then run `{remedy}`"
         yield Finding("changed parameters wait for a restart", evidence, restarts.blocker(cluster) or remedy)
+
+
+def _is_silent(reading: Reading, name: str) -> bool:
+    return name in reading.answer_by_name and not reading.has_answered(name)
 
 
 def _may_await_delayed_limit(reading: Reading, member: Member) -> bool:

@@ -322,13 +322,15 @@ class Reading:
         return any(member.drained or not member.tags.nofailover for member in standbys)
 
     def once_all_run(self, remedy: str) -> str:
-        """Returns the advice to update the members. It must wait for one that is down, because each of them is restarted."""
+        """Returns the advice to update the members. It must wait for any that has a fault, because each is restarted."""
         members = self.picture.members.values()
-        down = sorted(each.name for each in members if each.source is Source.NONE or each.member.state != State.RUNNING)
+        down = {each.name for each in members if each.source is Source.NONE or each.member.state != State.RUNNING}
+        down |= {each.name for each in self.picture.standbys if each.lacks_stream}
+        down |= {each.name for each in self.answers if not each.answered or self.cannot_read_dcs(each)}
         if not down:
             return remedy
         action = f"run `{remedy}`" if remedy.startswith("pgctl ") else remedy
-        return f"wait until {show_list(down)} {'is' if len(down) == 1 else 'are'} back, and {action}"
+        return f"wait until {show_list(sorted(down))} {'is' if len(down) == 1 else 'are'} back, and {action}"
 
     def command_to_update_servers(self) -> str:
         """Returns the command after which every server runs the binaries that are installed on its host."""
