@@ -133,7 +133,10 @@ class LocalServer:
     def _seldom(self, least: float, most: float, longest: float) -> float:
         """Mostly few seconds, and one time in ten up to `longest`."""
         random = self.world.random
-        return random.uniform(least, longest if random.random() < 0.1 else most)
+        seconds = random.uniform(least, longest if random.random() < 0.1 else most)
+        if seconds > most:
+            self.world.slow_steps.append((self.world.now, self.world.now + seconds))
+        return seconds
 
     def need_disk_space(self) -> None:
         if self.node.fail_jobs:
@@ -159,6 +162,8 @@ class LocalServer:
         self._step(budget)
         server = self.model
         state = self._with_last_commit(server.look(self.world.replication.senders(server)))
+        if server.writable:
+            self.world.record.probes.append((self.world.now, server.name))
         if self.world.questioner is not None:
             self.world.questioner.truth.note(self.node)
         if self.node.dies_in_cycle and self._in_cycle:

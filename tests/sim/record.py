@@ -243,6 +243,11 @@ class ActBegan:
 
 
 @dataclass(frozen=True, slots=True)
+class LastingFault(ActBegan):
+    """A fault that no act lifts. To the invariants of commands it is a premise, and no excuse."""
+
+
+@dataclass(frozen=True, slots=True)
 class RequestSent(ActBegan):
     """A command has sent a request. To the invariants of the agents that is an order like any other."""
 
@@ -418,6 +423,10 @@ class Record:
     """Each commit's record, acknowledged or not → when and where it was written."""
     journals: list[tuple[float, EventHistory, History]] = field(default_factory=list)
     """Each version of the event history, with the time at which it was written and `/history` then."""
+    probes: list[tuple[float, str]] = field(default_factory=list)
+    """When which agent probed its server as a primary."""
+    recovery_timelines: set[int] = field(default_factory=set)
+    """These began at a recovery target."""
 
     @property
     def modes(self) -> frozenset[Mode]:

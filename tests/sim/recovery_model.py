@@ -142,6 +142,7 @@ def _replay(server: RecoverableServer, _conf: object, timeline: int) -> set[str]
     former_wal = model.wal
     _put_in_place(model, server.restore, timeline)
     server.world.recovery_targets[model.name, model.timeline] = server.restore.to.isoformat()
+    server.world.record.recovery_timelines.add(model.timeline)
     server.node.agent.observer.discarded(former_wal)
     return set()
 

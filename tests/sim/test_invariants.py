@@ -15,7 +15,7 @@ from tests.sim import example_records as checked
 from tests.sim.checkers import INVARIANTS, Result
 from tests.sim.checks import statements
 from tests.sim.checks.invariant import HELD
-from tests.sim.checks.journal import EPOCH, downtimes_are_true
+from tests.sim.checks.journal import EPOCH, downtimes_are_true, events_happened
 from tests.sim.example_records import A_LEADS, B_OPENS, B_TAKES, FAILOVER, ended, in_mode, record, results
 from tests.sim.modes import BATCH, STALL, STRAY, Mode
 from tests.sim.record import (
@@ -35,6 +35,7 @@ from tests.sim.record import (
 )
 from tests.sim.record_agents import (
     DataGivenUp,
+    JobEnded,
     LogDiscarded,
     PromotionWaited,
     RewindLackedWal,
@@ -44,7 +45,7 @@ from tests.sim.record_agents import (
     UnexpectedError,
     WaitingDelayed,
 )
-from tests.sim.record_statements import CHECK, STATUS, MemberTruth, Place, Questioned, Row, Said, Truth
+from tests.sim.record_statements import CHECK, MAY_REBOOT, STATUS, MemberTruth, Place, Questioned, Row, Said, Truth
 
 
 def also(found: Record, *events: Event) -> Record:
@@ -65,6 +66,20 @@ def test_only_the_commits_of_a_machine_that_resumes_do_not_end_an_outage(resumes
     told = telling(*thaw, refused=WriteDowntime(opened_at - 1, None))
     told = replace(told, acknowledged=[(1.0, 1, "a"), (late, 2, "a"), (opened_at, 3, "b")])
     assert (list(downtimes_are_true(told)) == [HELD]) is resumes
+
+
+@pytest.mark.parametrize(("probed_at", "least", "is_true"), [(8.0, 19, True), (7.1, 19, False), (8.0, 40, False)])
+def test_a_wait_may_include_only_commits_that_no_probe_could_see(probed_at, least, is_true):
+    told = telling(refused=WriteDowntime(least, None), waited=14.0)
+    commits = [(1.0, 1, "a"), (7.0, 2, "b"), (7.2, 3, "b"), (20.0, 4, "b")]
+    told = replace(told, acknowledged=commits, probes=[(probed_at, "b"), (20.0, "b")])
+    assert (list(downtimes_are_true(told)) == [HELD]) is is_true
+
+
+@pytest.mark.parametrize("paused", [True, False])
+def test_a_restart_is_told_as_a_start_only_in_maintenance_mode(paused):
+    told = telling(JobStarted(5, "b", "Restart", "follow.30", paused), JobEnded(6, "b", "Restart", True), what="start")
+    assert (set(events_happened(told)) == {HELD}) is paused
 
 
 def counterexamples() -> dict[str, list[Record]]:
@@ -160,7 +175,9 @@ def questioned(*said: Said, **others: MemberTruth) -> Record:
     return record(*A_LEADS, Questioned(4.0, Place("a"), said, said[0], truth))
 
 
+COMMITS_WAIT = Said(STATUS, 2, (Row("a", "Leader", "running"),), "down", text="commits wait", answered=frozenset("a"))
 OF_STATEMENTS = (
+    (statements.CONSISTENT, questioned(COMMITS_WAIT, Said(STATUS, level="degraded", text="a accepts writes"))),
     (statements.TRUE, questioned(Said(STATUS, level="down"))),
     (statements.TRUE, questioned(Said(STATUS, rows=(Row("b", "Last Leader", "streaming"),)))),
     (statements.TRUE, questioned(Said(STATUS, rows=(Row("b", "Replica", "restored"),)))),
@@ -169,6 +186,13 @@ OF_STATEMENTS = (
     (statements.DEFINITE, questioned(Said(STATUS, level="unknown"), c=MemberTruth(is_drained=True))),
 )
 COUNTEREXAMPLES = counterexamples()
+
+
+@pytest.mark.parametrize(("reason", "is_right"), [("synchronous_mode_strict is on", True), ("no leader runs", False)])
+def test_strict_mode_excuses_only_its_own_refusal_of_a_reboot(reason, is_right):
+    refused = replace(questioned(Said(MAY_REBOOT, 1, problems=(reason,), text=reason)), mode=Mode.STRICT)
+    (invariant,) = (each for each in INVARIANTS if each.name == statements.DEFINITE)
+    assert (list(invariant.seen(refused)) == [HELD]) is is_right
 
 
 @pytest.mark.parametrize("invariant", [invariant.name for invariant in INVARIANTS])

@@ -54,6 +54,8 @@ class World:
     """By member and timeline, the target of the point-in-time recovery that has begun it (`recovery_model`)."""
     data_to_keep: set[tuple[str, int]] = field(default_factory=set)
     """By member and timeline, the data that a leader has marked before it handed over to recovered ones."""
+    slow_steps: list[tuple[float, float]] = field(default_factory=list)
+    """From when until when a start or a promotion was drawn to be slow, which no command can foresee."""
     voters: tuple[str, ...] = ()
     """The hosts on which the DCS runs; empty if it has hosts of its own."""
     witness_lost: bool = False

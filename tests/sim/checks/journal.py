@@ -7,10 +7,12 @@ An event has the time of its member's clock, so a history in which a clock jumps
 import re
 from collections import Counter
 from collections.abc import Iterator
+from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
 from pgctl.cli.commands.inspect import history as history_command
+from pgctl.ha.replication.remote_primary import NAME as REMOTE
 from pgctl.model.event_history import event_text, leader_change
 from pgctl.model.event_history.events import LEADER_CHANGES, Event
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
@@ -21,8 +23,6 @@ from tests.sim.record_agents import ActWithoutEffect, HostLost, JobEnded, Server
 
 EPOCH = 1_700_000_000.0
 """The calendar time at the world's instant 0."""
-BETWEEN_PROBES = 2.5
-"""Seconds between two probes of a leader that has to wait for the DCS and for a member in each cycle."""
 CLOSE = 0.5
 """Seconds by which a time or a downtime may be off."""
 SLOWEST_START = 15.0
@@ -38,7 +38,7 @@ PLAIN_FAULTS = {
 """A fault of the leader → what the history must name in the end, if nothing else has happened."""
 STANDSTILLS = frozenset({"freeze agent", "freeze guards", "freeze machine"})
 JOBS = {
-    "start": ("StartPrimary", "StartStandby", "Restart"),  # the last one in maintenance mode
+    "start": ("StartPrimary", "StartStandby"),
     "restart": ("Restart",),
     "clone": ("Clone",),
     "rewind": ("Rewind",),
@@ -163,7 +163,9 @@ def events_happened(record: Record) -> Seen:
         elif event.what == "lead" and _is_routine(record):
             times = [key.at for key in _of(record, KeySet) if key.holder == event.member]
         elif event.what in JOBS:
-            times = [job.at for job in _of(record, JobEnded, event.member) if job.ok and job.job in JOBS[event.what]]
+            times = [
+                job.at for job in _of(record, JobEnded, event.member) if job.ok and _is_told_as(record, job, event.what)
+            ]
         else:
             continue
         if "noticed" in each.text:
@@ -173,11 +175,18 @@ def events_happened(record: Record) -> Seen:
     if Mode.STANDBY not in record.modes:
         opened = {began.timeline for began in _of(record, WritesBegan)}
         # A recovery to a target begins a timeline too. Only the events say so, and an emptied DCS has lost them.
-        has_recovered = any(job.job.startswith("Recover") for job in _of(record, JobStarted))
-        has_lost_events = has_recovered and any(act.kind == EMPTIED for act in _of(record, ActBegan))
+        has_lost_events = any(act.kind == EMPTIED for act in _of(record, ActBegan))
+        unexplained = record.recovery_timelines if has_lost_events else ()
         for row in summary(record):
-            is_true = row.get("timeline") in opened or (has_lost_events and not row["at"])
+            is_true = row.get("timeline") in opened or (row.get("timeline") in unexplained and not row["at"])
             yield HELD if is_true else f"the summary has a timeline that never served: {row}"
+
+
+def _is_told_as(record: Record, job: JobEnded, what: str) -> bool:
+    """In maintenance mode a server that is down is started by a request for a restart."""
+    if (what, job.job) == ("start", "Restart"):
+        return [each for each in _of(record, JobStarted, job.member) if each.at < job.at][-1].paused
+    return job.job in JOBS[what]
 
 
 def _wrote(record: Record, job: JobStarted) -> bool:
@@ -201,7 +210,7 @@ def causes_are_true(record: Record) -> Seen:
         stop_jobs = (job for job in _of(record, JobStarted, former) if job.job == "Stop")
         stops = [stop for stop in (*stop_jobs, *_of(record, ServerKilled, former)) if since <= stop.at <= opening.at]
         claims = {
-            rf"{former}('s host)? was lost": any(since <= lost.at <= opening.at for lost in _of(record, HostLost, former)),
+            rf"\b{former}('s host)? was lost": any(since <= lost.at <= opening.at for lost in _of(record, HostLost, former)),
             rf"server on {former} was stopped": bool(stops or set(ends) - {"lost"}),
             "crashed": bool(ends) or not _of(record, WritesBegan, former) or since < led[-1],
             "could not (reach|renew)": not _is_routine(record),
@@ -220,10 +229,24 @@ def _is_last_moment(record: Record, at: float, opening: WritesBegan) -> bool:
     return resumes and holders[-1] == opening.member
 
 
-def _commits_worked_briefly(record: Record, opening: WritesBegan, until: float) -> bool:
-    """Returns whether commits worked so briefly that a standby can have come and gone between two probes."""
-    times = [at for at, _, member in record.acknowledged if member == opening.member and opening.at <= at <= until]
-    return bool(times) and max(times) < min(min(times) + BETWEEN_PROBES, until - CLOSE)
+def _first_visible_commit(record: Record, opening: WritesBegan) -> float:
+    """Returns when commits began to work, without the times in which a standby came and went between two probes."""
+    commits = [at for at, _, member in record.acknowledged if member == opening.member and at >= opening.at]
+    probes = [at for at, member in record.probes if member == opening.member]
+    since = min(commits, default=inf)
+    for last, following in pairwise((*commits, inf)):
+        if following - last > CLOSE:
+            if any(since <= at <= last for at in probes) or not any(at > last for at in probes):
+                break
+            since = following
+    return since
+
+
+def _left_remote_at(record: Record, opening: WritesBegan) -> float:
+    """Returns when the promotion began, if a remote primary that nobody had stopped wrote on meanwhile. Else infinity."""
+    jobs = (job.at for job in _of(record, JobStarted, opening.member) if job.job == "Promote" and job.at < opening.at)
+    began = max(jobs, default=inf)
+    return began if any(member == REMOTE and began < at < opening.at for at, _, member in record.acknowledged) else inf
 
 
 def downtimes_are_true(record: Record) -> Seen:
@@ -247,8 +270,9 @@ def downtimes_are_true(record: Record) -> Seen:
         shortest = first - last if alone else min(closed, first - last)
         least, most = each.event.refused
         margin = _margin(record, each)
-        was_unseen = each.event.waited is not None and _commits_worked_briefly(record, opening, until=last + least)
-        is_true = (least <= first - last + margin or was_unseen) and (most is None or most >= shortest - margin)
+        last_seen = min(last, _left_remote_at(record, opening))
+        seen_first = first if each.event.waited is None else _first_visible_commit(record, opening)
+        is_true = least <= seen_first - last_seen + margin and (most is None or most >= shortest - margin)
         yield (
             HELD
             if is_true

@@ -252,10 +252,11 @@ def _verdict(said: Said) -> str:
 
 
 def _are_opposed(good: Said, bad: Said) -> bool:
-    """Only the leader's agent knows that commits wait. A caller without its answer sees just that the server answers."""
+    """Only the leader's agent knows that commits wait. A caller without its answer may only say that the server runs."""
     leaders = {name for name, role in _roles(bad).items() if role == "Leader"}
     lacks_its_answer = any(name in bad.answered and name not in good.answered for name in leaders)
-    of_writes = good.level in SERVING and bad.level == "down" and not (lacks_its_answer and "commits wait" in bad.text)
+    leaves_it_open = lacks_its_answer and good.level == "degraded" and "accepts writes" not in good.text
+    of_writes = good.level in SERVING and bad.level == "down" and not (leaves_it_open and "commits wait" in bad.text)
     return of_writes or (good.failover.startswith("ready") and bad.failover.startswith("not possible"))
 
 
@@ -304,9 +305,18 @@ def _drained(truth: Truth) -> set[str]:
 
 def _reports_drain(text: str, asked: Questioned) -> bool:
     """Returns whether the text reports the drain of a member that is marked so. The operator forgets some on purpose."""
-    return any(
-        re.search(rf"\b{name} is (still|marked as) drained|the drain of {name}\b", text) for name in _drained(asked.truth)
-    )
+    return any(re.search(rf"\b{name} is (still|marked as) drained", text) for name in _drained(asked.truth))
+
+
+def _is_reason_to_stay_up(text: str, asked: Questioned, record: Record) -> bool:
+    """Returns whether `may-reboot` may say that of a sound cluster. The host of a drained member may go down at any time."""
+    others_drained = _drained(asked.truth) - {asked.place.host}
+    voters = asked.truth.etcd.keys()
+    if "would lose its quorum" in text:
+        return 2 * len(voters - others_drained - {asked.place.host}) <= len(voters)
+    if "synchronous_mode_strict" in text:
+        return Mode.STRICT in record.modes
+    return any(re.search(rf"the drain of {name}\b", text) for name in others_drained)
 
 
 def _doubts(asked: Questioned, record: Record) -> Iterator[str]:
@@ -316,14 +326,13 @@ def _doubts(asked: Questioned, record: Record) -> Iterator[str]:
 
 
 def _doubts_in(said: Said, asked: Questioned, record: Record) -> Iterator[str]:
-    may_lack_voter = bool(_drained(asked.truth) & asked.truth.etcd.keys() - {asked.place.host})  # its host may go down
-    needs_every_host = said.command == MAY_REBOOT and (Mode.STRICT in record.modes or may_lack_voter)
-
     def has_true_finding(text: str) -> bool:
+        if said.command == MAY_REBOOT and _is_reason_to_stay_up(text, asked, record):
+            return True
         return _reports_lost_slot(text, asked, record) or _reports_drain(text, asked)
 
     other_problems = [problem for problem in said.problems if not has_true_finding(problem)]
-    if (other_problems or (said.code and not has_true_finding(said.text))) and not needs_every_host:
+    if other_problems or (said.code and not has_true_finding(said.text)):
         yield f"exits with {said.code}, and finds {said.problems}"
     if found := re.search(".*unknown(?!.*no site is known).*", said.text):  # not every host is given a site
         yield f'says "{found[0]}"'
