@@ -14,7 +14,9 @@ from tests.sim.checks import (
     busy,
     choice,
     consent,
+    costs,
     data,
+    dry_runs,
     endings,
     failsafe,
     guards,
@@ -44,6 +46,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     *bootstrap.INVARIANTS, *recovery.INVARIANTS, *sync_writes.INVARIANTS, *standby.INVARIANTS, *outages.INVARIANTS,
     *guards.INVARIANTS, *upgrades.INVARIANTS, *choice.INVARIANTS, *status.INVARIANTS, *restarts.INVARIANTS,
     *busy.INVARIANTS, *statements.INVARIANTS, *procedures.INVARIANTS, *consent.INVARIANTS, *endings.INVARIANTS,
+    *costs.INVARIANTS, *dry_runs.INVARIANTS,
 )  # fmt: skip
 
 

@@ -24,10 +24,12 @@ from greenlet import getcurrent
 from pgctl.cli import context, program, signals
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
+from pgctl.cli.procedures.consent import Proposal
 from pgctl.config.layout import Layout
 from pgctl.config.sections import CtlConfiguration, CtlSection, StoreSection
 from pgctl.dcs import keys
 from pgctl.dcs.store import Applied, Listener, Snapshot, Store, WriteResult
+from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.net import Response
@@ -38,7 +40,7 @@ from tests.sim import callers, dcs_model, fleet_model, network, patroni_member, 
 from tests.sim.callers import Caller
 from tests.sim.host_clock import HostClock
 from tests.sim.network import OPERATOR, Fate
-from tests.sim.record_procedures import Request, RequestAccepted
+from tests.sim.record_procedures import NOTHING, Request, RequestAccepted
 from tests.sim.scheduler import Event, Fiber, Process
 from tests.sim.world import World
 
@@ -76,15 +78,15 @@ class Run(Process):
         self.stdout = _Output(self, callers.OF_OUTPUT)
         self.stderr = _Output(self, (callers.OUTPUT_FAILS,))
         self.requests: list[Request] = []
-        self.consented_at: float | None = None
-        self.announcement = ""
-        """What it had printed since the question before, when it got its last yes."""
-        self.was_asked = False
-        """It has come to a question, even if --yes has answered that. With --force it may never do so."""
+        self.proposed = NOTHING
+        """The latest announcement that it has made."""
+        self.announcement = NOTHING
+        """The one that got the last yes. If nobody was asked, it is that of its first request."""
+        self.answered_at = 0.0
         self.troubled_at: float | None = None
         self._is_trouble_due = False
         self._on_consent = on_consent
-        self._answered_length = 0
+        self._context = _Context(self)
         self._stdin = _Input(self, answers_at)
         self._click_contexts: list[click.Context] = []
         self._ignores_signals = False
@@ -97,7 +99,7 @@ class Run(Process):
         self._begin_step()
         deadline = self.world.now + self.caller.delay if self.caller.trouble == callers.DEADLINE else math.inf
         try:
-            program.cli.main(args=arguments, prog_name="pgctl", obj=_Context(self))
+            program.cli.main(args=arguments, prog_name="pgctl", obj=self._context)
         except SystemExit as end:
             self.code = end.code
             if self.world.now > deadline - _GIVES_UP_EARLY:
@@ -113,11 +115,9 @@ class Run(Process):
         self.ended.set()
 
     def consent(self) -> None:
-        """Notes a yes to what was printed since the last one."""
-        text = self.output.getvalue()
-        self.announcement = text[self._answered_length :]
-        self._answered_length = len(text)
-        self.consented_at = self.world.now
+        """Notes a yes to the latest announcement."""
+        self.announcement = self.proposed
+        self.answered_at = self.world.now
         self._on_consent()
 
     # --- troubles ---------------------------------------------------------------------------------------------------
@@ -164,8 +164,8 @@ class Run(Process):
     def send(self, world: World, recipient: str, what: str | None) -> Fate:
         """Notes a request that leaves now, and returns its fate. `what` is None if it can change nothing."""
         if what is not None:
-            if self.was_asked and self.consented_at is None:  # the answer was that of --yes
-                self.consent()
+            if self.announcement is NOTHING:
+                self.announcement = self._context.outbox.announcement or NOTHING
             self.requests.append(Request(world.now, recipient, what))
             self._begin_step()
         if self.troubled_at is not None or not self.suffers(callers.OF_REQUESTS):
@@ -251,13 +251,14 @@ def _select(readers: list[int], _writers: list[int], _errors: list[int], timeout
     return (readers if sys.stdin.wait(timeout) else [], [], [])
 
 
-def _confirm(question: str, hint: str = "", confirm: Callable[[str, str], None] = prompt.confirm) -> None:
-    getcurrent().process.was_asked = True
-    confirm(question, hint)
+def _note_proposal(kind: type, announcement: Announcement, plan: object) -> Proposal:
+    """Makes a `Proposal`, as every question and nearly every dry run does first."""
+    getcurrent().process.proposed = announcement
+    return tuple.__new__(kind, (announcement, plan))
 
 
 SUBSTITUTES = (
-    (prompt, "confirm", _confirm),
+    (Proposal, "__new__", _note_proposal),
     (prompt, "select", SimpleNamespace(select=_select)),
     (context, "pwd", SimpleNamespace(getpwuid=lambda _: SimpleNamespace(pw_name=OPERATOR))),
     (context, "socket", SimpleNamespace(gethostname=lambda: getcurrent().process.label)),

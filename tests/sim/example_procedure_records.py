@@ -2,14 +2,20 @@
 
 from dataclasses import replace
 
+from pgctl.model.overview import announcement
+from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, WritesWait
 from pgctl.model.server.server_state import Phase
-from tests.sim import callers
-from tests.sim.checks import consent, endings, procedures
+from tests.sim import callers, modes
+from tests.sim.checks import consent, costs, dry_runs, endings, procedures
 from tests.sim.example_records import A_LEADS, record
+from tests.sim.record import KeySet, LastingFault
 from tests.sim.record_procedures import (
+    NOTHING,
     AdviceFollowed,
+    Aftermath,
     ChangeTried,
     Cost,
+    DryRun,
     Effect,
     MemberSight,
     Ran,
@@ -23,7 +29,13 @@ from tests.sim.record_procedures import (
 SIZE = "shared_buffers=1GB"
 PRIMARY = MemberSight(Phase.PRIMARY, receives=False)
 SOUND = Sight("a", {"a": PRIMARY, "b": MemberSight(), "c": MemberSight()})
-NO_PAUSE = "b will be restarted, and stream again. Writes will not pause. No data will be lost."
+NO_PAUSE = Announcement("restart", ("b will be restarted, and stream.",), WritesWait(NO_WAIT), NO_LOSS, keeps_commits=True)
+SHORT_PAUSE = NO_PAUSE._replace(steps=("a will be restarted.",), writes=WritesWait("Writes will pause for 0.5 s.", 0.5))
+RECOVERY = Announcement("recovery", ("After that, a stops and b is promoted.", "Today's data is kept on a."))
+
+
+def costing(what: str, amount: float = 0.0, action: str = "failover") -> Announcement:
+    return Announcement(action, costs=(announcement.Cost(what, amount),))
 
 
 def changed(sight: Sight, name: str, **fields: object) -> Sight:
@@ -36,9 +48,12 @@ B_DRAINED = changed(SOUND, "b", is_drained=True)
 
 
 def ran(line: str, after: Sight = B_RESTARTED, cost: Cost = Cost(), before: Sight = SOUND, **fields: object) -> Ran:
-    return replace(
-        Ran(20, 10, ("pgctl", *line.split()), 0, {"sim": Effect(before, after, cost, NO_PAUSE)}, label="run1"), **fields
-    )
+    effects = {"sim": Effect(before, after, cost)}
+    return replace(Ran(20, 10, ("pgctl", *line.split()), 0, effects, label="run1", announcement=NO_PAUSE), **fields)
+
+
+def dry_run(code: int = 0, announced: Announcement = NO_PAUSE, *requests: Request) -> DryRun:
+    return DryRun(code, announced, {"sim": SOUND}, requests)
 
 
 def switched_off(cost: Cost = Cost(), **fields: object) -> SwitchedOff:
@@ -48,14 +63,20 @@ def switched_off(cost: Cost = Cost(), **fields: object) -> SwitchedOff:
 RESTARTS_LEADER = ran("restart --pending", before=B_PENDING, code=None, requests=(Request(12, "a", "POST /restart"),))
 LEADER_TRIES = ChangeTried(13, "a", SIZE, is_leader=True)
 TO_B = Request(12, "b", "POST /restart")
-SAID_YES = {"consented_at": 11, "announcement": NO_PAUSE, "requests": (TO_B,)}
-FOR_FLEET = SAID_YES | {"announcement": "sim: b, a (the leader)\nIn each cluster, writes pause for a switchover."}
+SAID_YES = {"answered_at": 11, "requests": (TO_B,)}
+FOR_FLEET = SAID_YES | {"announcement": SHORT_PAUSE._replace(steps=("sim: b, a (the leader)",))}
 STOPS_B = StoppedOnRequest(13, "run1", "b", primary="a")
 B_UNAWARE = changed(SOUND, "b", is_unaware=True)
 STANDBY_CLUSTER = SOUND._replace(is_standby_cluster=True, remote_accepts_writes=True)
 TIMED_OUT = {"trouble": callers.DEADLINE, "troubled_at": 19, "requests": (TO_B,)}
 ARRIVES_LATE = RequestAccepted(25, "run1", TO_B, arrived_at=25)
 SWITCHES = (StoppedOnRequest(13, "run1", "a", primary="a"), ran("switchover", code=3, **TIMED_OUT))
+STOPS_A = SWITCHES[0]
+LOST = {"trouble": callers.REQUEST_LOST, "troubled_at": 12, "requests": (TO_B,), "code": 3}
+C_IS_LOST = LastingFault(5, "lose host", "c", 90)
+WITHOUT_C = changed(SOUND._replace(is_sound=False), "c", phase=Phase.DOWN, is_well=False, has_lasting_fault=True)
+TWICE_IN_VAIN = ran(modes.PENDING.removeprefix("pgctl "), changed(B_PENDING, "b", starts=3), requests=(TO_B,))
+B_READS_ARCHIVE = changed(STANDBY_CLUSTER, "b", should_stream=False)
 
 
 def advised(line: str, cost: Cost = Cost()) -> Ran:
@@ -68,7 +89,9 @@ SOUND_EVENTS = {
     endings.IN_TIME: (ran("restart b", code=3, **TIMED_OUT),),
     endings.UNKNOWN: (ran("restart b", code=3, **TIMED_OUT),),
     endings.SAFE_ADVICE: (*SWITCHES, advised("flush switchover")),
-    procedures.COSTS: (ran("restart b"),),
+    endings.LOSS_NOTICED: (ran("restart b", idle=30.0, **LOST),),
+    dry_runs.AGREES: (STOPS_B, ran("restart b", dry_run=dry_run(), **SAID_YES)),
+    costs.COSTS: (C_IS_LOST, ran("restart a --force", WITHOUT_C, Cost(1, 0.9), WITHOUT_C, announcement=SHORT_PAUSE)),
     procedures.NOT_FIRST: (ChangeTried(11, "b", SIZE), LEADER_TRIES, RESTARTS_LEADER),
     procedures.TRUE: (ran("restart b"),),
     procedures.NOT_MISSED: (switched_off(),),
@@ -76,6 +99,32 @@ SOUND_EVENTS = {
     procedures.ADVICE: (AdviceFollowed(20, 10, "b is still drained", "run `pgctl undrain b`", is_gone=True),),
 }
 _VIOLATING_EVENTS = (
+    (dry_runs.AGREES, ran("restart b", dry_run=dry_run(0, NO_PAUSE, TO_B))),
+    (dry_runs.AGREES, ran("reinit a", code=1, dry_run=dry_run(0))),
+    (dry_runs.AGREES, ran("restart b", dry_run=dry_run(1))),
+    (dry_runs.AGREES, STOPS_B, ran("restart b", code=1, dry_run=dry_run(1, NOTHING))),
+    (dry_runs.AGREES, STOPS_A, ran("restart --force", code=1, dry_run=dry_run(1, SHORT_PAUSE))),
+    (dry_runs.AGREES, ran("restart", dry_run=dry_run(), announcement=SHORT_PAUSE, **SAID_YES)),
+    (endings.LOSS_NOTICED, ran("restart b", idle=670.0, **LOST)),
+    (endings.UNKNOWN, C_IS_LOST, ran("restart b", WITHOUT_C, before=WITHOUT_C, code=3, requests=(TO_B,))),
+    (procedures.SUCCEEDS, C_IS_LOST, ran("restart b", WITHOUT_C, before=WITHOUT_C, code=1, idle=420.0)),
+    (procedures.TRUE, C_IS_LOST, ran("restart b", changed(WITHOUT_C, "b", starts=2, receives=False), before=WITHOUT_C)),
+    (procedures.NOT_FIRST, LEADER_TRIES, replace(RESTARTS_LEADER, words=("pgctl", "restart", "--role", "primary"))),
+    (procedures.NOT_FIRST, LEADER_TRIES, replace(RESTARTS_LEADER, announcement=costing("a restart of a out of turn"))),
+    (costs.COSTS, C_IS_LOST, ran("restart a --force", WITHOUT_C, Cost(1, 600.0), WITHOUT_C, announcement=SHORT_PAUSE)),
+    (costs.COSTS, ran("failover b", SOUND, Cost(lost_commits=9), announcement=costing("the loss of the WAL", 512))),
+    (costs.COSTS, ran("failover b", SOUND._replace(leader="c"), announcement=costing("the promotion of b"))),
+    (costs.COSTS, ran("restart b", code=None), Aftermath(30, "run1", {"sim": Effect(SOUND, SOUND, Cost(1))})),
+    (costs.COSTS, TWICE_IN_VAIN, replace(TWICE_IN_VAIN, label="run2")),
+    (costs.COSTS, ran("promote-cluster", before=B_READS_ARCHIVE, announcement=Announcement("promotion"))),
+    (consent.COVERED, C_IS_LOST, STOPS_A, ran("restart --force", WITHOUT_C, before=WITHOUT_C)),
+    (consent.COVERED, STOPS_A, ran("drain b", announcement=costing("a switchover of sim", action="drain"))),
+    (
+        consent.COVERED,
+        KeySet(11, "c"),
+        StoppedOnRequest(13, "run1", "c", primary="c"),
+        ran("recover", announcement=RECOVERY, **SAID_YES),
+    ),
     (consent.COVERED, replace(STOPS_B, primary="b"), ran("restart b", **SAID_YES)),
     (consent.COVERED, replace(STOPS_B, member="c"), ran("restart b", **SAID_YES)),
     (consent.COVERED, STOPS_B, STOPS_B, ran("restart b", **SAID_YES)),
@@ -84,7 +133,7 @@ _VIOLATING_EVENTS = (
     (consent.COVERED, STOPS_B, ran("stop", **SAID_YES)),
     (
         consent.COVERED,
-        ran("promote-cluster", before=STANDBY_CLUSTER, consented_at=11, announcement="The remote primary has stopped"),
+        ran("promote-cluster", before=STANDBY_CLUSTER, announcement=Announcement("", ("The remote primary has stopped",))),
     ),
     (endings.NAMED, ran("restart b", code=1), ARRIVES_LATE),
     (endings.NAMED, ran("restart", code=4, output="requested, and may still happen: the restart of c"), ARRIVES_LATE),
@@ -96,24 +145,23 @@ _VIOLATING_EVENTS = (
     (endings.UNKNOWN, ran("restart b", code=3, **TIMED_OUT | {"trouble": callers.STDOUT_FAILS})),
     (endings.SAFE_ADVICE, *SWITCHES, StoppedOnRequest(22, "run2", "b", primary="b"), advised("switchover")),
     (endings.SAFE_ADVICE, *SWITCHES, advised("failover c", Cost(lost_commits=1))),
-    (procedures.COSTS, ran("restart --pending", cost=Cost(lost_commits=1), before=B_UNAWARE)),
-    (procedures.COSTS, ran("restart --pending", cost=Cost(interruptions=1), before=B_UNAWARE)),
-    (procedures.COSTS, ran("restart --pending", changed(SOUND, "c", starts=2), before=B_UNAWARE)),
+    (costs.COSTS, ran("restart --pending", cost=Cost(lost_commits=1), before=B_UNAWARE)),
+    (costs.COSTS, ran("restart --pending", cost=Cost(interruptions=1), before=B_UNAWARE)),
+    (costs.COSTS, ran("restart --pending", changed(SOUND, "c", starts=2), before=B_UNAWARE)),
     (procedures.TRUE, ran("restart b", cost=Cost(lost_commits=1), **SAID_YES)),
-    (procedures.COSTS, ran("recover", SOUND, Cost(destroyed_commits=1), announcement="Today's data is kept on a")),
-    (consent.COVERED, STOPS_B, ran("start")),
-    (procedures.TRUE, ran("restart b", dry_run_requests=(TO_B,))),
+    (costs.COSTS, ran("recover", SOUND, Cost(destroyed_commits=1), announcement=RECOVERY)),
+    (consent.COVERED, STOPS_B, ran("start", announcement=Announcement("start"))),
     (procedures.TRUE, ran("restart b --scheduled +1h", requests=(TO_B,))),
     (procedures.TRUE, ran("pause --wait")),
     (procedures.TRUE, ran("recover --member b --only")),
     (procedures.TRUE, ran("promote-cluster", STANDBY_CLUSTER)),
-    (procedures.COSTS, ran("restart b", cost=Cost(interruptions=1))),
-    (procedures.COSTS, ran("restart b", cost=Cost(longest_gap=5.0))),
-    (procedures.COSTS, ran("restart b", cost=Cost(lost_commits=1))),
-    (procedures.COSTS, ran("restart b", cost=Cost(needless_downtime=29.0))),
-    (procedures.COSTS, ran("restart b", changed(SOUND, "b", starts=3))),
-    (procedures.COSTS, ran("restart b", changed(B_RESTARTED, "c", starts=2))),
-    (procedures.COSTS, ran("restart b", B_RESTARTED._replace(leader="c"))),
+    (costs.COSTS, ran("restart b", cost=Cost(interruptions=1))),
+    (costs.COSTS, ran("restart b", cost=Cost(longest_gap=5.0))),
+    (costs.COSTS, ran("restart b", cost=Cost(lost_commits=1))),
+    (costs.COSTS, ran("restart b", cost=Cost(needless_downtime=29.0))),
+    (costs.COSTS, ran("restart b", changed(SOUND, "b", starts=3))),
+    (costs.COSTS, ran("restart b", changed(B_RESTARTED, "c", starts=2))),
+    (costs.COSTS, ran("restart b", B_RESTARTED._replace(leader="c"))),
     (procedures.NOT_FIRST, LEADER_TRIES, RESTARTS_LEADER),
     (procedures.NOT_FIRST, ChangeTried(11, "c", SIZE, works=False), LEADER_TRIES, RESTARTS_LEADER),
     (procedures.TRUE, ran("restart b", SOUND)),
@@ -131,7 +179,6 @@ _VIOLATING_EVENTS = (
     (procedures.NOT_MISSED, switched_off(readable=frozenset("b"))),
     (procedures.SUCCEEDS, ran("restart b", code=1)),
     (procedures.SUCCEEDS, ran("restart b", idle=60.0)),
-    (procedures.SUCCEEDS, ran("reinit a", code=1, dry_run_code=0)),
     (procedures.ADVICE, AdviceFollowed(20, 10, "b is still drained", "run `pgctl undrain b`", is_gone=False)),
     (
         procedures.ADVICE,

@@ -5,7 +5,9 @@ is a frozen machine, or two processes shot within seconds; against that there is
 only in the mode that requires one.
 """
 
+import math
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 
 from pgctl.agent.fencing.record import FenceRecord
@@ -19,7 +21,7 @@ from tests.sim.host_clock import DRIFT
 from tests.sim.node import Node
 from tests.sim.orders import SOON, Operator, Strike
 from tests.sim.procedures import Procedures
-from tests.sim.record import ActBegan, MachineFrozen
+from tests.sim.record import ActBegan, LastingFault, MachineFrozen
 from tests.sim.record_agents import ActWithoutEffect, ForeignData, TimelineTaken
 from tests.sim.remote_model import Remote
 from tests.sim.world import World
@@ -74,6 +76,7 @@ class Injector:
         self._operator = Operator(world, nodes, admin)
         self.procedures = Procedures(world)
         self._spans: dict[tuple[str, str], int] = {}
+        self._lasting_spans: set[tuple[str, str]] = set()
         self._acts: tuple[Act, ...] = ()
         self._began = 0.0
 
@@ -81,6 +84,21 @@ class Injector:
         self._acts, self._began = acts, self._world.now
         for act in acts:
             self._world.at(act.at, self._striking(act))
+
+    def begin_lasting(self, act: Act) -> None:
+        """Strikes now, with a fault that only `heal` ends."""
+        node = self._member(act)
+        self._world.note(LastingFault(self._world.now, act.kind, node.name, math.inf))
+        self._world.tell(f"LASTING FAULT {act.kind} {node.name}")
+        self._strikes(replace(act, lasts=math.inf), node)[act.kind]()
+        node.lasting_fault = act.kind
+
+    def _end_lasting(self) -> None:
+        events = self._world.record.events
+        for place, event in enumerate(events):
+            if isinstance(event, LastingFault):
+                events[place] = replace(event, until=self._world.now)
+                self._nodes[event.member].lasting_fault = ""
 
     def _striking(self, act: Act) -> Callable[[], None]:
         def strike() -> None:
@@ -180,6 +198,8 @@ class Injector:
             modes.STALL_AT_LOCK: lambda: self._span(node, "stalls_at", lasts, {HoldLease: lasts}, {}),
             modes.STALL_AT_SYNC: lambda: self._span(node, "stalls_at", lasts, {WriteSync: lasts}, {}),
             modes.STALL_AT_JOB: lambda: self._span(node, "stalls_at", lasts, {StartJob: lasts}, {}),
+            modes.BLOCK_REST: lambda: self._span(node, "is_rest_blocked", lasts, True, False),
+            modes.REFUSE_STREAM: lambda: self._span(node.server, "is_refused", lasts, True, False),
             modes.ISOLATE: lambda: self._isolate(node, lasts),
             "replace data": lambda: self._replace_data(node, min(lasts, 8.0)),
         }
@@ -196,9 +216,11 @@ class Injector:
         key = (str(id(target)), name)
         self._spans[key] = number = self._spans.get(key, 0) + 1
         setattr(target, name, value)
+        if lasts == math.inf:
+            self._lasting_spans.add(key)
 
         def end() -> None:
-            if self._spans[key] == number:
+            if self._spans[key] == number and key not in self._lasting_spans:
                 setattr(target, name, healed)
 
         self._world.at(lasts, end)
@@ -466,6 +488,7 @@ class Injector:
     def heal(self) -> None:
         """Everything works again, and whoever is gone comes back."""
         self._world.tell("everything heals")
+        self._end_lasting()
         self._world.cut_links.clear()
         self._world.cut_ways.clear()
         self._world.witness_lost = False
@@ -476,6 +499,7 @@ class Injector:
         for node in self._nodes.values():
             self._take_away(node)
             node.cut_from_store, node.fail_jobs, node.host_up, node.server.hung = False, False, True, False
+            node.is_rest_blocked = node.server.is_refused = False
             node.server.frozen = node.server.stalled = node.server.busy = node.suspects = False
             node.slow_jobs = node.slow_checkpoints = node.server.disk_hangs = node.server.postmaster_hangs = False
             node.device.broken = node.copies_incomplete = node.server.promotion_hangs = node.server.refuses_login = False

@@ -115,6 +115,8 @@ class Plan:
     """These members have a recovery_min_apply_delay."""
     neighbours: tuple["Plan", ...] = ()
     """Further clusters in the namespace. Their acts are ignored."""
+    lasting: Act | None = None
+    """This fault comes before all acts, and lasts until everything heals (`lasting_faults`)."""
 
     @property
     def rows(self) -> list[modes.Row]:

@@ -8,7 +8,7 @@ from pgctl.model.documents import tags as tag_documents
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore
-from tests.sim import checkers, shortcuts, spread, stored, substitutes, swarm
+from tests.sim import checkers, lasting_faults, shortcuts, spread, stored, substitutes, swarm
 from tests.sim.checkers import Finding
 from tests.sim.checks import liveness
 from tests.sim.faults import Injector
@@ -76,6 +76,9 @@ def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
     injector.plan(drawn.bootstrap_acts)
     _settle(world, admin, BOOTSTRAP_WITH_FAULTS if drawn.bootstrap_acts else BOOTSTRAP, steady=2.0)
     Reachability(world, ClusterStore(InprocStore(world.shared_store, "observer", world.clock), "sim")).look()
+    if drawn.lasting is not None:
+        injector.begin_lasting(drawn.lasting)
+        world.run(world.now + lasting_faults.reaction_time(drawn))
     injector.plan(drawn.acts)
     if drawn.questions:
         world.questioner.plan(drawn.acts, drawn.questions)

@@ -41,6 +41,8 @@ RETRIED_QUERY = "retried query"
 """A large write that crashes whichever member is the primary, again and again, every `number` seconds that one is up."""
 HOT_PAGES = "hot pages"
 """A standby needs `number` seconds to read the primary's hot pages."""
+BLOCK_REST, REFUSE_STREAM = ONLY_LASTING = ("block REST port", "refuse stream")
+"""A firewall drops the packets to a member's REST port; no server lets that standby stream (`lasting_faults`)."""
 LOSE_WITNESS = "lose witness"
 SCHEDULED_RESTART = "scheduled restart"
 """Of all members, which take turns."""
@@ -239,8 +241,8 @@ TABLE: Mapping[Mode, Row] = {
     Mode.LOGICAL: Row({"slots": {FEED: {"type": "logical", "database": "postgres", "plugin": "pgoutput"}}}, version=160000),
     Mode.UPGRADE: Row(more=(UPGRADE, UPGRADE_LIVE, UPGRADE_LIVE, GO_BACK, "kill agent"), stories=OF_UPGRADE),
     Mode.FAST: Row({"fast_failover": True}, more=(*OF_SWARM, *OF_PROBES)),
-    Mode.SWARM: Row(more=(*OF_SWARM, *OF_DELAYS, *OF_BATCH, DYING, LOSE_WITNESS, *OF_OPERATOR, REMOTE_STOPS)),
-    Mode.PROCEDURES: Row(more=(*OF_OPERATOR, REMOTE_STOPS)),
+    Mode.SWARM: Row(more=(*OF_SWARM, *OF_DELAYS, *OF_BATCH, DYING, LOSE_WITNESS, *OF_OPERATOR, REMOTE_STOPS, *ONLY_LASTING)),
+    Mode.PROCEDURES: Row(more=(*OF_OPERATOR, REMOTE_STOPS, *ONLY_LASTING)),
 }  # fmt: skip
 LIVE = (Mode.ASYNCHRONOUS, Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM, Mode.PAUSE, Mode.FAILSAFE, Mode.STANDBY,
         Mode.WATCHED, Mode.LOGICAL, Mode.UPGRADE)  # fmt: skip

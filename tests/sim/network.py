@@ -31,8 +31,6 @@ from tests.sim.scheduler import Event
 
 ONE_WAY = (0.001, 0.02)
 """Seconds that a message takes."""
-BREAKS_AFTER = 30.0
-"""Seconds until a connection breaks whose `Fate` is to lose something. To wait out a restart's timeout would be slow."""
 _CLOSES_WITHIN = 0.5
 """Seconds from the end of an agent until a command notices that its connection is closed."""
 OPERATOR = "operator"
@@ -105,7 +103,7 @@ class Http:
         world = self._world
         parts = urlsplit(url)
         own, other = world.nodes.get(self._sender), world.nodes.get(parts.hostname)
-        if other is None or not other.answers_probes(self._sender):
+        if other is None or other.is_rest_blocked or not other.answers_probes(self._sender):
             scheduler.sleep(timeout)
             raise NotSent("could not connect in time")
         if not other.listens:
@@ -140,8 +138,7 @@ class Http:
             agent.process.spawn("rest", serve)
         if own is None and method != "GET":  # only a command waits for minutes
             world.in_thread(_CLOSES_WITHIN, close_if_agent_ends)
-        is_lost = self._fate.loses_answer or way == math.inf
-        if not answered.wait(min(timeout, BREAKS_AFTER) if is_lost else timeout):
+        if not answered.wait(timeout):
             raise NoReply("no answer in time")
         if not responses:
             raise NoReply("the connection was closed")

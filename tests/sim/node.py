@@ -35,9 +35,9 @@ from tests.sim.world import World
 NOTICED_WITHIN = 0.5
 """Seconds from a revoked lease until its holder believes in it no more: a watch, and a reading."""
 _FAULTS_OF_HOST = attrgetter("lose_replies", "late_requests", "stale_for", "fail_jobs", "slow_stop", "slow_steps",
-                             "copies_incomplete", "suspects", "stalls_at", "device.broken")  # fmt: skip
+                             "copies_incomplete", "suspects", "stalls_at", "device.broken", "is_rest_blocked")  # fmt: skip
 _FAULTS_OF_SERVER = attrgetter("still", "disk_hangs", "postmaster_hangs", "refuses_login", "promotion_hangs", "stalled",
-                               "busy", "slow_disk", "unreplayed", "incomplete", "restored")  # fmt: skip
+                               "busy", "slow_disk", "unreplayed", "incomplete", "restored", "is_refused")  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -87,6 +87,9 @@ class Node:
         self.cut_from_store = self.fail_jobs = self.slow_jobs = self.copies_incomplete = False
         self.lose_replies = self.late_requests = self.slow_stop = self.slow_steps = self.slow_store = self.stale_for = 0.0
         self.slow_checkpoints = self.suspects = False
+        self.is_rest_blocked = False
+        self.lasting_fault = ""
+        """The kind of the fault that nothing lifts here until everything heals."""
         self.dies_in_cycle = False
         """Its postmaster is killed during the next query of a cycle."""
         self.stalls_at: dict[type, float] = {}
@@ -118,7 +121,7 @@ class Node:
         return self.alive and self.agent.rest.listens
 
     def start_agent(self) -> None:
-        if self.host_up and not self.alive:
+        if self.host_up and not self.alive and self.lasting_fault != "kill agent":
             self.world.tell(f"{self.name}: agent starts")
             self.world.note(AgentBegan(self.world.now, self.name))
             self.lives += 1
@@ -215,6 +218,8 @@ class Node:
             self.world.at(lasts, self.boot)
 
     def boot(self) -> None:
+        if self.lasting_fault == "lose host":
+            return
         self.host_up = True
         self.server.appear()
         self.start_agent()
@@ -275,6 +280,10 @@ class Node:
         """The leader lock that my agent believes in, if it does."""
         lease = self.agent.services.lease.read() if self.agent is not None and self.alive else Lease()
         return lease if lease.seconds_left(Instant(self.clock.now())) > TOLERATED else Lease()
+
+    @property
+    def leads_in_failsafe_mode(self) -> bool:
+        return bool(self._believed().failsafe)
 
     def others_leading(self) -> frozenset[str]:
         return frozenset(name for name, other in self.peers.items() if other.server.writable or other._believed().failsafe)

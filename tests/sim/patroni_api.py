@@ -98,10 +98,23 @@ class _Request:
         if patroni.action is not None:
             return 503, f"{patroni.action} {ApiAnswer.BUSY}"
         patroni.begin_restart()
-        status, text = self._pass_on({name: value for name, value in self._body.items() if name == "timeout"})
+        if patroni.node.server.standby and any(each.leads_in_failsafe_mode for each in patroni.node.peers.values()):
+            status, text = self._restart_without_agent()
+        else:
+            status, text = self._pass_on({name: value for name, value in self._body.items() if name == "timeout"})
         is_known = status == 200 or text == ApiAnswer.STILL_STARTING
         patroni.end_restart(has_failed=not is_known)
         return (status, text) if is_known else (503, ApiAnswer.RESTART_FAILED)
+
+    def _restart_without_agent(self) -> Answer:
+        """Patroni restarts a standby whose leader lacks the DCS. Our agent refuses that, but starts one that is down."""
+        node = self._patroni.node
+        born = node.server.born
+        gives_up_at = node.world.now + 30.0
+        node.stop_server()
+        while node.world.now < gives_up_at and (node.server.born == born or not node.server.standby):
+            scheduler.sleep(0.1)
+        return (200, "restarted successfully") if node.server.standby else (503, ApiAnswer.RESTART_FAILED)
 
     def _invalid_restart(self) -> str | None:
         for name, value in self._body.items():

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from tests.sim import callers, modes, swarm
 from tests.sim.callers import Caller
-from tests.sim.checks import consent, endings, procedures, statements
+from tests.sim.checks import consent, costs, dry_runs, endings, procedures, statements
 from tests.sim.generators import LEADER, NAMES, SYNCHRONOUS, Act, Plan
 from tests.sim.modes import BATCH, STALL, Mode
 
@@ -39,7 +39,11 @@ TERMINATED = busy_plan(
 RARE = {
     consent.COVERED: work("pgctl switchover"),
     **dict.fromkeys((each.name for each in endings.INVARIANTS), TERMINATED),
-    procedures.COSTS: work("pgctl switchover"),
+    endings.LOSS_NOTICED: busy_plan(
+        Act(1, "pgctl restart MEMBER", "b", caller=Caller(trouble=callers.REQUEST_LOST, step=1)), first="a", after=0.0
+    ),
+    dry_runs.AGREES: work("pgctl switchover"),
+    costs.COSTS: work("pgctl switchover"),
     procedures.NOT_FIRST: work(modes.CHANGE_SIZE, modes.PENDING),
     procedures.TRUE: work("pgctl stop"),
     procedures.NOT_MISSED: work("pgctl drain MEMBER"),

@@ -105,6 +105,8 @@ class Server:
     """Its whole machine stands still."""
     stalled: bool = False
     """As a standby it receives and writes, and flushes nothing."""
+    is_refused: bool = False
+    """Every upstream refuses the connection of its WAL receiver."""
     namesake: str = ""
     """A receiver that is no member streams from it under this member's name, and confirms at once."""
     torn_at: int | None = None

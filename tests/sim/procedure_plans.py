@@ -4,7 +4,7 @@ import random
 from collections.abc import Sequence
 from dataclasses import replace
 
-from tests.sim import callers, drawn_options, generators, modes, patroni_model
+from tests.sim import callers, drawn_options, generators, lasting_faults, modes, patroni_model
 from tests.sim.callers import Caller
 from tests.sim.generators import FIVE, LEADER, NAMES, OTHER, SYNCHRONOUS, Act, Plan
 from tests.sim.modes import Mode
@@ -22,7 +22,10 @@ _ROLES = (LEADER, SYNCHRONOUS, OTHER)
 
 
 def draw(seed: int, settings: Plan) -> Plan:
-    """Returns a plan in which the operator does a few things in turn. About half have a fault or two as well."""
+    """Returns a plan in which the operator does a few things in turn.
+
+    Every odd seed has a lasting fault. About half of all have a fault or two that pass.
+    """
     rng = random.Random(f"procedures {seed}")
     plan = _shaped(rng, replace(settings, nofailover="", tags=(), probes=False, after=0.0), rng.choice(_SIZES))
     chance = rng.random()
@@ -38,6 +41,10 @@ def draw(seed: int, settings: Plan) -> Plan:
         acts += (_obstacle(rng) for _ in range(rng.randint(1, 2)))
     elif chance < 0.35:
         acts += _advice_during_outage(rng)
+    if seed % 2:
+        plan = lasting_faults.draw(rng, plan)
+        if len(plan.members) > 2 and not plan.neighbours and not plan.patroni and rng.random() < 0.5:
+            plan = replace(plan, voters=plan.members)
     return replace(plan, acts=tuple(sorted(acts, key=lambda act: act.at)))
 
 
@@ -53,8 +60,6 @@ def beside_faults(seed: int, plan: Plan) -> Plan:
         at = max(1.0, other.at + rng.choice((0.0, other.lasts)) + rng.uniform(-8, 3))
         *reason, act = work(rng, plan, at)
         acts += (*reason, replace(act, other=modes.BY_COLLEAGUE) if number and not act.other else act)
-    if any(act.kind == modes.EMPTIED for act in acts):  # the operator could not take the value back in an empty DCS
-        acts = [replace(act, kind=modes.CHANGE_SIZE) if act.kind == modes.SET_UNUSABLE else act for act in acts]
     return with_patroni(rng, replace(plan, acts=tuple(sorted(acts, key=lambda act: act.at))))
 
 
@@ -152,7 +157,7 @@ def _caller(rng: random.Random, words: Sequence[str]) -> Caller:
     if trouble == callers.DEADLINE:  # it counts from the start
         for_question = rng.choice((0, 1, 1)) * caller.answers_after
         return replace(caller, trouble=trouble, delay=round(for_question + _moment(rng) + 0.01, 2))
-    step = rng.choice((0, 1, 1, 1, 1, 2, 2, 3))
+    step = rng.choice((0, 1, 1, 1, 2, 2, 3, 4))
     delay = _moment(rng) if step == 0 or rng.random() < (0.2 if trouble in callers.OF_REQUESTS else 0.6) else 0.0
     late_by = rng.choice((2.0, 12.0, 40.0)) if trouble == callers.REQUEST_LATE else 0.0
     return replace(caller, trouble=trouble, step=step, delay=delay, late_by=late_by)

@@ -16,6 +16,7 @@ from typing import Any
 
 from pgctl.dcs import keys
 from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.model.overview.announcement import Announcement
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore
@@ -38,7 +39,7 @@ from tests.sim.generators import Act
 from tests.sim.node import Node
 from tests.sim.patroni_member import Patroni
 from tests.sim.record import HostTakenDown, RequestSent
-from tests.sim.record_procedures import AdviceFollowed, Ran, SwitchedOff
+from tests.sim.record_procedures import NOTHING, AdviceFollowed, Aftermath, DryRun, Ran, SwitchedOff
 from tests.sim.scheduler import Process, sleep
 from tests.sim.sights import Meter
 from tests.sim.world import World
@@ -47,6 +48,7 @@ LONGEST_RUN = 900.0
 """After so many seconds a command is taken to hang, and is killed."""
 WATCHED_FOR = 5.0
 """For so many seconds after a host is switched off, the rest of the cluster is watched."""
+_LONGEST_AFTERMATH = 30.0
 _TARGET_AGE = 2
 """Seconds from a recovery target until the operator types it."""
 _PIECES_OF_ADVICE = 3
@@ -112,7 +114,7 @@ class Procedures:
         self._process.spawn("person", self._end_recoveries)
         for world in self._world.fleet:
             if sights.look(world).has_unusable_value:
-                _set_parameter(world, changes_model.SIZE, None)
+                _take_value_back(world)
             if keys.DRAINS in world.shared_store.rows:
                 InprocStore(world.shared_store, network.OPERATOR, world.clock).delete(keys.DRAINS, budget=Seconds(1))
 
@@ -199,19 +201,18 @@ class Procedures:
         world = self._world
         began = world.now
         is_for_fleet = {"--all", "--match"} & {*words} or ("--host" in words and words[1] != "demote-cluster")
+        worlds = world.fleet if is_for_fleet else [world]
         meters: dict[str, Meter] = {}
 
         def measure_from_now() -> None:
             for meter in meters.values():
                 meter.end()
-            meters.update({each.scope: Meter(each) for each in (world.fleet if is_for_fleet else (world,))})
+            meters.update({each.scope: Meter(each) for each in worlds})
 
+        dry_run = self._rehearse(words, worlds) if "--dry-run" in drawn_options.options_of(words[1]) else None
         measure_from_now()
-        has_dry_run = "--dry-run" in drawn_options.options_of(words[1])
-        dry_run = self._type((*words, "--dry-run", "--format", "json")) if has_dry_run else None
         run = self._type(words, caller, answers_at, measure_from_now)
-        announced = _announcements(dry_run) if dry_run else {}
-        effects = {scope: meter.end(announced.get(scope, "")) for scope, meter in meters.items()}
+        effects = {scope: meter.read() for scope, meter in meters.items()}
         busy_at = sorted(at for meter in meters.values() for at in meter.busy_at)
         ran = Ran(
             world.now,
@@ -220,19 +221,38 @@ class Procedures:
             run.code,
             effects,
             output=run.output.getvalue(),
-            dry_run_code=dry_run and dry_run.code,
+            dry_run=dry_run,
             idle=max(until - since for since, until in pairwise((*busy_at, world.now))),
             label=run.label,
             requests=tuple(run.requests),
-            dry_run_requests=tuple(dry_run.requests) if dry_run else (),
-            consented_at=run.consented_at,
             announcement=run.announcement,
+            answered_at=run.answered_at,
             trouble="" if run.troubled_at is None else caller.trouble,
             troubled_at=run.troubled_at or 0.0,
             advised_by=advised_by,
         )
         world.note(ran)
+        self._spawn(partial(self._measure_aftermath, ran, worlds, meters))
         return ran
+
+    def _measure_aftermath(self, ran: Ran, worlds: Sequence[World], meters: dict[str, Meter]) -> None:
+        """Ends the meters once the run's requests have arrived, have been due, and are carried out."""
+        world = self._world
+        if ran.may_leave_work:
+            sent = (each for each in world.record.events if isinstance(each, RequestSent) and each.at >= ran.began)
+            sleep(max((world.now, *(each.until for each in sent))) - world.now)
+            gives_up_at = world.now + _LONGEST_AFTERMATH
+            sleep(1.0)
+            while world.now < gives_up_at and not all(sights.look(each).is_steady for each in worlds):
+                sleep(1.0)
+            world.note(Aftermath(world.now, ran.label, {scope: meter.read() for scope, meter in meters.items()}))
+        for meter in meters.values():
+            meter.end()
+
+    def _rehearse(self, words: Sequence[str], worlds: Sequence[World]) -> DryRun:
+        before = {each.scope: sights.look(each) for each in worlds}
+        run = self._type((*words, "--dry-run", "--format", "json"))
+        return DryRun(run.code, _announcement_of(run), before, tuple(run.requests))
 
     def _type(self, words: Sequence[str], *how: Any) -> Run:
         world = self._world
@@ -283,7 +303,9 @@ class Procedures:
             each.boot()
 
     def _reboot(self, node: Node, lasts: float) -> None:
-        """Reboots the host without a drain, and returns as soon as the cluster is sound again."""
+        """Reboots the host without a drain, and returns as soon as the cluster is steady again."""
+        if node.lasting_fault and not node.alive:
+            return
         world = self._world
         began = world.now
         meter = Meter(world)
@@ -291,7 +313,7 @@ class Procedures:
         _note_absence(node, lasts + 5.0)
         world.note(RequestSent(world.now, "switchover", node.name, world.now, order=True))
         node.reboot(lasts)
-        while node.lives == lives or (not sights.look(world).is_sound and world.now < began + lasts + 60.0):
+        while node.lives == lives or (not sights.look(world).is_steady and world.now < began + lasts + 60.0):
             sleep(sights.EVERY)
         world.note(Ran(world.now, began, ("systemctl", "reboot", node.name), 0, {world.scope: meter.end()}))
 
@@ -374,12 +396,20 @@ def _is_same(one: dict[str, str], other: dict[str, str]) -> bool:
     return (one["problem"], one["remedy"]) == (other["problem"], other["remedy"])
 
 
-def _announcements(dry_run: Run) -> dict[str, str]:
-    """Returns what a dry run has said of each cluster."""
-    document = json.loads(dry_run.stdout.getvalue() or "[]")
-    rows = document if isinstance(document, list) else [document]
-    scopes = {row["cluster"] for row in rows if "cluster" in row}
-    return {scope: json.dumps([row for row in rows if row.get("cluster") == scope]) for scope in scopes}
+def _announcement_of(dry_run: Run) -> Announcement:
+    """Returns what a dry run has announced. That of a fleet's restart only prints the steps of each cluster."""
+    document = json.loads(dry_run.stdout.getvalue() or "{}")
+    if dry_run.proposed is NOTHING and isinstance(document, list):
+        return NOTHING._replace(steps=tuple(row.get("detail", "") for row in document))
+    return dry_run.proposed
+
+
+def _take_value_back(world: World) -> None:
+    """Removes the unusable value from the settings. An emptied DCS has none until an agent has written them again."""
+    if keys.CONFIG in world.shared_store.rows:
+        _set_parameter(world, changes_model.SIZE, None)
+    else:
+        world.at(1.0, partial(_take_value_back, world))
 
 
 def _set_parameter(world: World, name: str, value: object) -> None:

@@ -184,7 +184,7 @@ class Replication:
         """One step of replication to a standby."""
         upstream = self._world.servers.get(server.upstream or "")
         is_connected = upstream is not None and server.streams and server.session == upstream.starts
-        if upstream is None or (server.held_back and not is_connected):
+        if upstream is None or server.is_refused or (server.held_back and not is_connected):
             server.streams = False
             if server.follows_archive and at >= server.heard + ARCHIVED_EVERY:
                 self._restore(server, at)

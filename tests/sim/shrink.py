@@ -32,7 +32,7 @@ def shorter(outcome: Outcome) -> str:
     lines = [
         f"seed {best.seed}, {best.plan.mode}, ttl {best.plan.ttl:g}, nofailover {best.plan.nofailover or 'nobody'}:",
         *(f"  {finding}" for finding in best.violations),
-        "acts:",
+        f"acts, with the lasting fault {lasting.kind} {lasting.member}:" if (lasting := best.plan.lasting) else "acts:",
         *(f"  {act}" for act in best.plan.bootstrap_acts + best.plan.acts),
         f"again: run({best.seed}, {words(best.plan)})",
         "story:",

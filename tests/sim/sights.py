@@ -26,7 +26,7 @@ def look(world: World) -> Sight:
     config = settings_document.read(cluster_documents.read_config(rows[keys.CONFIG].value if keys.CONFIG in rows else "{}"))[
         0
     ]
-    leader = stored.holder(world.shared_store)
+    leader = _leader(world)
     drained = drains.read(rows[keys.DRAINS].value) if keys.DRAINS in rows else {}
     synchronous = stored.sync(world.shared_store).standbys if config.synchronous else ()
     parameters = config.postgresql.get("parameters") or {}
@@ -51,14 +51,20 @@ def look(world: World) -> Sight:
         loop_wait=config.loop_wait,
         ttl=config.ttl,
     )
-    return sight._replace(is_sound=_is_sound(world, sight))
+    is_steady = _is_steady(world, sight)
+    return sight._replace(is_steady=is_steady, is_sound=is_steady and _is_whole(world, sight))
+
+
+def _leader(world: World) -> str | None:
+    without_lock = (name for name, node in world.nodes.items() if node.leads_in_failsafe_mode)
+    return stored.holder(world.shared_store) or next(without_lock, None)
 
 
 def _of_member(node: Any) -> MemberSight:
     server = node.server
     tags = node.tags
     should_stream = not (tags.nostream or server.apply_delay)
-    leader = stored.holder(node.world.shared_store)
+    leader = _leader(node.world)
     is_ruled_out = node.name != leader and not node.world.record.may_confirm(leader, (node.name,))
     return MemberSight(
         phase=server.phase,
@@ -68,6 +74,7 @@ def _of_member(node: Any) -> MemberSight:
         runs_patroni=node.patroni is not None,
         is_well=node.listens and not node.frozen and node.reaches_dcs and not node.has_fault,
         is_restored=bool(recovery_model.target_of(node)),
+        has_lasting_fault=bool(node.lasting_fault),
         starts=server.born,
         clones=node.clones,
         changes=server.changes.at_next_start(standby=server.standby),
@@ -100,21 +107,38 @@ def _receives(node: Any) -> bool:
 
 
 def _serves(world: World) -> bool:
-    leader = world.nodes.get(stored.holder(world.shared_store))
+    leader = world.nodes.get(_leader(world))
     if leader is None:
         return False
     return truth.commits(world, leader.server) or (_receives(leader) and leader.server.upstream not in world.nodes)
 
 
-def _is_sound(world: World, sight: Sight) -> bool:
-    standbys = [member for name, member in sight.members.items() if name != sight.leader]
-    are_up = all(each.phase is Phase.STANDBY and (each.receives or not each.should_stream) for each in standbys)
-    could_be_synchronous = any(each.is_plain and not each.is_drained for each in standbys)
-    needs_synchronous = sight.is_synchronous and could_be_synchronous and not sight.is_standby_cluster
-    is_protected = not needs_synchronous or any(each.is_synchronous and each.is_plain for each in standbys)
-    is_busy = has_job(world) or stored.failover_request(world.shared_store) is not None
-    are_well = all(each.is_well for each in sight.members.values()) and all(truth.etcd_members(world).values())
-    return sight.serves and are_up and are_well and is_protected and not (is_busy or sight.is_paused)
+def _is_steady(world: World, sight: Sight) -> bool:
+    if has_job(world) or stored.failover_request(world.shared_store) is not None:
+        return False
+    struck = {name for name, each in sight.members.items() if each.has_lasting_fault}
+    others = {name: each for name, each in sight.members.items() if name not in struck}
+    if not all(each.is_well for each in others.values()):
+        return False
+    if sight.is_paused:
+        return True
+    if sight.leader is None:
+        return bool(struck) and not sight.candidates
+    standbys = {name: each for name, each in others.items() if name != sight.leader and not each.is_restored}
+    are_up = all(
+        each.phase is Phase.STANDBY and (each.receives or not each.should_stream or world.servers[name].upstream in struck)
+        for name, each in standbys.items()
+    )
+    candidates = sight.candidates & standbys.keys()
+    needs_synchronous = sight.is_synchronous and candidates and not sight.is_standby_cluster
+    is_protected = not needs_synchronous or any(each.is_synchronous and each.is_plain for each in sight.members.values())
+    lacks_standby = sight.is_strict and not candidates
+    return are_up and is_protected and (sight.serves or lacks_standby or sight.is_standby_cluster)
+
+
+def _is_whole(world: World, sight: Sight) -> bool:
+    are_in_service = not any(each.has_lasting_fault or each.is_restored for each in sight.members.values())
+    return sight.serves and are_in_service and all(truth.etcd_members(world).values()) and not sight.is_paused
 
 
 def _primary(world: World) -> Any:
@@ -138,16 +162,20 @@ class Meter:
         self._former_wal = set(primary.wal) if (primary := _primary(world)) else set()
         self._needless_downtime = 0.0
         self._disturbed: set[str] = set()
+        self._diverged: set[str] = set()
         self._leaders: set[str] = set()
         self._has_ended = False
         self.busy_at = [world.now]
         """At these times an agent had a job."""
-        self._measure()
+        self._repeat()
+
+    def _repeat(self) -> None:
+        if not self._has_ended:
+            self._measure()
+            self._world.in_thread(EVERY, self._repeat)
 
     def _measure(self) -> None:
         world = self._world
-        if self._has_ended:
-            return
         world.catch_up()
         servers = [node.server for node in world.nodes.values()]
         if has_job(world) or any(each.phase in (Phase.STARTING, Phase.STOPPING) for each in servers):
@@ -156,17 +184,24 @@ class Meter:
             self._needless_downtime += EVERY
         received = (name for name, member in self._before.members.items() if member.receives)
         self._disturbed.update(name for name in received if not _receives(world.nodes[name]))
+        if primary := _primary(world):
+            readers = (each for each in servers if each.follows_archive)
+            self._diverged.update(each.name for each in readers if each.wal != primary.wal[: len(each.wal)])
         if _serves(world):
-            self._leaders.add(stored.holder(world.shared_store))
-        world.in_thread(EVERY, self._measure)
+            self._leaders.add(_leader(world))
 
-    def end(self, announced: str = "") -> Effect:
+    def end(self) -> Effect:
+        self._has_ended = True
+        return self.read()
+
+    def read(self) -> Effect:
+        """Returns the effect so far."""
         world = self._world
         self._measure()
-        self._has_ended = True
         acknowledged = world.record.acknowledged
         meanwhile = acknowledged[bisect_left(acknowledged, (self._began,)) :]
         gaps = pairwise((self._began, *(at for at, _, _ in meanwhile), world.now))
+        since, until = max(gaps, key=lambda gap: gap[1] - gap[0])
         primary = _primary(world)
         own = ((at, number) for at, number, member in acknowledged if member != REMOTE)
         to_keep = {number for at, number in own if at >= self._began or number in self._former_wal}
@@ -174,11 +209,13 @@ class Meter:
         logs = (log for server in world.servers.values() for log in (server.wal, *server.kept_logs))
         cost = Cost(
             interruptions=sum(isinstance(each, WritesEnded) and each.at >= self._began for each in world.record.events),
-            longest_gap=max(until - since for since, until in gaps),
+            longest_gap=until - since,
+            slow_by_chance=sum(max(0.0, min(end, until) - max(begin, since)) for begin, end in world.slow_steps),
             needless_downtime=self._needless_downtime,
             lost_commits=len(lost),
             destroyed_commits=len(lost.difference(*logs)),
             disturbed=frozenset(self._disturbed),
+            diverged=frozenset(self._diverged),
             leaders=frozenset(self._leaders),
         )
-        return Effect(self._before, look(world), cost, announced)
+        return Effect(self._before, look(world), cost)

@@ -129,7 +129,7 @@ class StillWorld:
     def _request(self, sender: str, method: str, url: str, **_: object) -> Response:
         assert method == "GET", "a command that only shows must change nothing"
         node = self._reached(sender, url)
-        if node is None or node.frozen or node.name in self.place.closed_ports:
+        if node is None or node.frozen or node.is_rest_blocked or node.name in self.place.closed_ports:
             raise NotSent("could not connect in time")
         if not node.listens:
             raise NotSent("the connection was refused") from ConnectionRefusedError()

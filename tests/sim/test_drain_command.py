@@ -28,4 +28,4 @@ def test_a_standby_that_cascades_from_the_member_keeps_its_stream():
 
 def test_it_is_refused_if_that_standby_runs_patroni():
     refused, *_ = drain("b", tags=(("c", "replicatefrom", "b"),), patroni=(("c", "4.1.0"),))
-    assert (refused.code, refused.dry_run_code) == (1, 1) and "Patroni would keep c streaming from it" in refused.output
+    assert (refused.code, refused.dry_run.code) == (1, 1) and "Patroni would keep c streaming from it" in refused.output

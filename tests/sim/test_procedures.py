@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pgctl.cli.procedures import consent as asking
-from tests.sim import callers, modes, procedure_plans, swarm
+from tests.sim import callers, lasting_faults, modes, procedure_plans, swarm
 from tests.sim.callers import Caller
 from tests.sim.changes_model import Changes
 from tests.sim.checkers import Result
@@ -61,6 +61,11 @@ def test_the_plans_have_every_shape_and_every_kind_of_work():
     assert {act.other for plan in plans for act in plan.acts} >= {modes.TWICE}
     assert {act.caller.trouble for plan in plans for act in plan.acts} >= {*callers.TROUBLES}
     assert {bool(act.caller.answers_after) for plan in plans for act in plan.acts} == {True, False}
+    lasting = [plan.lasting for plan in plans if plan.lasting]
+    assert len(lasting) == len(plans) / 2
+    assert {(act.kind, act.member) for act in lasting} == {
+        (fault.kind, role) for fault in lasting_faults.TABLE.values() for role in fault.roles
+    }
 
 
 def test_a_history_with_commands_replays_exactly():
@@ -81,7 +86,7 @@ def test_a_run_that_is_cut_short_restarts_no_further_member(trouble, code):
 def test_a_member_that_takes_over_while_the_question_waits_is_asked_about_again():
     plan = called("pgctl restart MEMBER", "b", Act(3, "switchover", "b"), has_terminal=True, answers_after=8.0)
     (ran,) = (each for each in play(plan) if isinstance(each, Ran))
-    assert ran.output.count("[y/N]") == 2 and "Writes will pause" in ran.announcement
+    assert ran.output.count("[y/N]") == 2 and "Writes will pause" in ran.announcement.writes.text
 
 
 def test_a_command_that_does_not_ask_again_is_noticed(monkeypatch):
@@ -116,14 +121,14 @@ def test_a_standby_cluster_is_promoted_and_demoted_twice():
 def test_a_scheduled_restart_says_that_patroni_takes_no_turns():
     plan = replace(called("pgctl restart", options=("--scheduled", "+4s")), patroni=(("a", "4.1.0"),))
     ran = next(each for each in play(plan) if isinstance(each, Ran))
-    assert "Patroni waits for no other member, so a" in ran.announcement and "one at a time" not in ran.announcement
+    assert "Patroni waits for no other member, so a" in ran.output and "one at a time" not in ran.output
 
 
 def test_a_member_that_was_announced_as_skipped_is_not_restarted_when_it_returns():
     acts = (Act(0.5, "kill agent", "c", 2.0), Act(0.5, "slow stop", "b", 9.0, number=3.0))
     plan = called("pgctl restart", LEADER, *acts)
     ran = next(each for each in play(plan) if isinstance(each, Ran))
-    assert "c will be skipped" in ran.announcement and "c was skipped: that was announced" in ran.output
+    assert "c will be skipped" in ran.output and "c was skipped: that was announced" in ran.output
 
 
 def test_a_fleet_is_restarted_and_its_host_is_drained():

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from tests.sim.checkers import INVARIANTS, Finding, Result
+from tests.sim.example_procedure_records import C_IS_LOST, SAID_YES, ran
 from tests.sim.generators import LEADER, NAMES, Act, Plan, draw
 from tests.sim.history import run
 from tests.sim.modes import LIVE, Mode, acts, drawable
@@ -35,6 +36,15 @@ def test_what_was_made_came_to_nothing_and_never_happened_is_told() -> None:
     assert line(tally, "full disk") == "made 0 to no effect 0 NEVER MADE"
     assert line(tally, HELD) == "held 1 broken 1 untried 0"
     assert line(tally, OTHER) == "held 0 broken 0 untried 1 NEVER TRIED"
+
+
+def test_the_share_of_runs_whose_cost_is_not_judged_is_told() -> None:
+    tally, second = Tally(), Tally()
+    tally.add([C_IS_LOST, ran("restart b --force", **SAID_YES)], [])
+    second.add([ActBegan(12, "lose host", "c", 15), ran("restart b", **SAID_YES)], [])
+    tally.merge(second)
+    assert line(tally, "runs in all") == "sent 2 cost not judged 1 (50%)"
+    assert line(tally, "runs with --force") == "sent 1 cost not judged 0 (0%)"
 
 
 @pytest.mark.parametrize("mode", LIVE)

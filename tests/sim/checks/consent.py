@@ -1,25 +1,24 @@
-"""The invariant that a yes covers only what was announced.
+"""The invariant that a yes, or --force, covers only what was announced.
 
 It judges what was done on a run's request, so it holds in every history: what a fault costs by itself is not counted.
-`procedures.costs_as_announced` measures all costs, and for that needs a history in which nothing else happens.
+`costs.costs_as_announced` measures all costs, and for that needs a history in which nothing else happens.
 """
 
+from collections import Counter
 from collections.abc import Iterator
 
-from tests.sim.checks import runs
+from tests.sim.checks import announcements, runs
 from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.record import KeySet, Record
 from tests.sim.record_procedures import Ran, StoppedOnRequest
 
 
 def yes_covers_all(record: Record) -> Seen:
-    """No server is stopped, and no second primary is made, beyond the announcement to which the operator said yes."""
+    """No server is stopped, and no second primary is made, beyond the announcement on which the run rests."""
     for ran in runs.events(record, Ran):
-        if not ran.announcement.strip() and ran.procedure != "start":  # which asks nothing, because it stops nothing
-            continue
-        stops = [each for each in runs.events(record, StoppedOnRequest) if each.sender == ran.label]
-        excesses = (*_excess_stops(ran, [each for each in stops if _could_know(record, ran, each)]), *_second_primary(ran))
-        yield from (f"{ran} {excess}, after a yes to: {ran.announcement}" for excess in excesses)
+        stops = [each for each in runs.stops(record, ran) if _could_know(record, ran, each)]
+        excesses = (*_excess_stops(record, ran, stops), *_second_primary(ran))
+        yield from (f"{ran} {excess}. Announced: {announcements.quote(ran.announcement)}" for excess in excesses)
         yield HELD
 
 
@@ -32,23 +31,32 @@ def _could_know(record: Record, ran: Ran, stop: StoppedOnRequest) -> bool:
     return not any(sent_at - _LAST_READING_AGE < each.at < stop.at for each in runs.events(record, KeySet))
 
 
-def _excess_stops(ran: Ran, stops: list[StoppedOnRequest]) -> Iterator[str]:
+def _excess_stops(record: Record, ran: Ran, stops: list[StoppedOnRequest]) -> Iterator[str]:
     if ran.procedure == "stop":
         early = (each for each in stops if each.primary not in (None, each.member))
         yield from (f"stops {each.member} at {each.at:.3f}, while {each.primary} accepts writes" for each in early)
         return
-    of_primary = [each for each in stops if each.primary == each.member]
-    is_for_any_leader = ran.procedure in ("drain", "recover")  # their cost is the same, whoever leads by then
-    if len(of_primary) > runs.announces_pause(ran.announcement) * len(ran.effects):
-        yield f"stops the primary {of_primary[-1].member} at {of_primary[-1].at:.3f}"
-    for name in sorted({each.member for each in stops if not (is_for_any_leader and each in of_primary)}):
-        if (count := sum(each.member == name for each in stops)) > runs.announced_stops(ran.announcement, name):
+    for scope, effect in ran.effects.items():
+        of_primary = [each for each in stops if each.primary == each.member and each.member in effect.before.members]
+        if len(of_primary) > announcements.stops_primary(ran.announcement, scope):
+            yield f"stops the primary {of_primary[-1].member} at {of_primary[-1].at:.3f}"
+    counts = Counter(each.member for each in stops if not _has_taken_over_during_restore(record, ran, each))
+    for name, count in counts.items():
+        if count > announcements.stops(ran.announcement, ran, name):
             yield f"stops the server of {name} {count} times"
 
 
+def _has_taken_over_during_restore(record: Record, ran: Ran, stop: StoppedOnRequest) -> bool:
+    """A restore may take hours, and the handover to its data costs the same whoever has become the leader meanwhile."""
+    if ran.procedure != "recover" or stop.member != stop.primary:
+        return False
+    first, last = ran.requests[0].sent_at, ran.requests[-1].sent_at
+    return any(each.holder == stop.member and first < each.at < last for each in runs.events(record, KeySet))
+
+
 def _second_primary(ran: Ran) -> Iterator[str]:
-    if ran.procedure == "promote-cluster" and "remote primary has stopped" in ran.announcement:
-        for before, after, _, _ in ran.effects.values():
+    if announcements.has_step(ran.announcement, "remote primary has stopped"):
+        for before, after, _ in ran.effects.values():
             if before.remote_accepts_writes and not after.is_standby_cluster:
                 yield "promotes the cluster while the remote primary accepts writes"
 

@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator
 
 from tests.sim import callers
-from tests.sim.checks import runs
+from tests.sim.checks import announcements, runs
 from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.record import Record
 from tests.sim.record_procedures import Ran, RequestAccepted, Sight, StoppedOnRequest
@@ -13,6 +13,8 @@ ENDS_WITHIN = 2.0
 """Seconds from a deadline or a signal to the end of the command. Its last reading may take one."""
 _OPEN_CHANGES = r"(?m)^requested, and (?:may still happen|may still be under way): (.*)"
 _SCHEDULED = r'(?m)^scheduled: |(is |"|: |\t)scheduled'
+LOSS_NOTICED_WITHIN = 120.0
+"""For so many seconds a command may wait for an answer while no agent has a job."""
 _NOTHING_CHANGED = r"(?m)^error: .*nothing was changed"
 
 
@@ -41,7 +43,7 @@ def failure_names_the_rest(record: Record) -> Seen:
 
 def _names(ran: Ran, member: str) -> bool:
     """Returns whether the command has said that something may still happen to that member, or to the whole cluster."""
-    if "--scheduled" in ran.words and re.search(_SCHEDULED, ran.output):
+    if "--scheduled" in ran.words and re.search(f"{_SCHEDULED}|^The server on {member} will restart at", ran.output):
         return True
     open_changes = " ".join(re.findall(_OPEN_CHANGES, ran.output))
     if ran.procedure in ("restart", "reinit") and "switchover" not in open_changes:
@@ -60,6 +62,14 @@ def ends_in_time(record: Record) -> Seen:
         yield f"{ran} ends too late: {runs.last_words(ran)}" if ran.at > ran.troubled_at + ENDS_WITHIN else HELD
 
 
+def lost_request_is_noticed(record: Record) -> Seen:
+    """A run whose request or answer is lost does not wait out the time that the work itself might have taken."""
+    for ran in runs.events(record, Ran):
+        if ran.trouble in (callers.REQUEST_LOST, callers.ANSWER_LOST) and runs.is_undisturbed(record, ran):
+            is_late = ran.idle > LOSS_NOTICED_WITHIN
+            yield f"{ran} waits for {ran.idle:.0f} s with nothing done: {runs.last_words(ran)}" if is_late else HELD
+
+
 def unknown_is_unknown(record: Record) -> Seen:
     """Status 3 needs a request that has left, and something that has kept the command from seeing its result."""
     for ran in runs.events(record, Ran):
@@ -75,7 +85,7 @@ def unknown_is_unknown(record: Record) -> Seen:
 
 
 def _is_plain(sight: Sight) -> bool:
-    return sight.is_sound and not sight.has_unusable_value
+    return sight.is_steady and not sight.has_unusable_value
 
 
 def advice_is_safe(record: Record) -> Seen:
@@ -88,11 +98,10 @@ def advice_is_safe(record: Record) -> Seen:
         stops = (each for each in runs.events(record, StoppedOnRequest) if each.sender in senders)
         interruptions = sum(each.primary == each.member for each in stops)
         lost = sum(effect.cost.lost_commits for each in advised for effect in each.effects.values())
-        announced = " ".join((ran.announcement, *(effect.announced for effect in ran.effects.values())))
         is_alone = not runs.faults(record, ran.began, advised[-1].at)
         if is_alone and interruptions > len(ran.effects):
             yield f"{ran} advises {advised[0]}, and the primary is stopped {interruptions} times"
-        elif is_alone and lost and not runs.announces_loss(announced):
+        elif is_alone and lost and announcements.lost_bytes(ran.announcement) == 0:
             yield f"{ran} advises {advised[0]}, and {lost} commits are lost"
         else:
             yield HELD
@@ -100,11 +109,13 @@ def advice_is_safe(record: Record) -> Seen:
 
 NAMED = "a failed command names what may follow"
 IN_TIME = "a command heeds its deadline"
+LOSS_NOTICED = "a lost request is noticed"
 UNKNOWN = "exit code 3 is true"
 SAFE_ADVICE = "advice after exit code 3 is safe"
 INVARIANTS = (
     Invariant(NAMED, failure_names_the_rest),
     Invariant(IN_TIME, ends_in_time),
+    Invariant(LOSS_NOTICED, lost_request_is_noticed),
     Invariant(UNKNOWN, unknown_is_unknown),
     Invariant(SAFE_ADVICE, advice_is_safe),
 )

@@ -1,19 +1,20 @@
-"""The invariants of the commands that change a cluster. They know a command only by its words, output and exit code.
+"""The invariants of the commands that change a cluster. They know its words, announcement, output and exit code.
 
 What a command has done for good, such as a restart, is judged in every history. What a fault or a colleague could undo or
 bring about is judged only if nothing else happened meanwhile.
 """
 
+import re
 from collections.abc import Iterator
+from itertools import pairwise
 
 from pgctl.model.server.server_state import Phase
 from tests.sim import drawn_options, modes
-from tests.sim.checks import runs
+from tests.sim.checks import announcements, runs
+from tests.sim.checks.costs import UNNOTICED_GAP
 from tests.sim.checks.invariant import HELD, Invariant, Seen
-from tests.sim.checks.journal import SLOWEST_START
 from tests.sim.checks.runs import LINGERS
 from tests.sim.record import Record
-from tests.sim.record_agents import AgentBegan
 from tests.sim.record_procedures import (
     AdviceFollowed,
     ChangeTried,
@@ -26,85 +27,13 @@ from tests.sim.record_procedures import (
     SwitchedOff,
 )
 
-UNNOTICED_GAP = 2.0
-"""Commits may wait for so many seconds while another standby becomes synchronous."""
-NEEDLESS_DOWNTIME = 4.0
-"""The agents may take so many seconds between a planned stop of the primary and the promotion or start that ends it."""
+_FOR_SILENT_MEMBER = 30.0
+"""Seconds that the readings of one command may wait for a member with a lasting fault."""
 _FOR_BALANCERS = 20.0
 """Seconds for six checks of a load balancer."""
 
 
-# --- costs --------------------------------------------------------------------------------------------------------------
-
-
-def costs_as_announced(record: Record) -> Seen:
-    """A procedure stops no server, pauses no writes and loses no commit beyond what it has announced.
-
-    That is what the operator said yes to. If nobody was asked, it is what the --dry-run said.
-    """
-    for ran in runs.events(record, Ran):
-        is_first = not any(each.began < ran.began for each in runs.others(record, ran))
-        if ran.procedure in ("stop", "start") or not is_first or not runs.is_undisturbed(record, ran):
-            continue
-        overlaps = sum(1 for _ in runs.others(record, ran))
-        for scope, effect in ran.effects.items():
-            if effect.before.is_sound:
-                yield from (f"{ran} in {scope}: {excess}" for excess in _excesses(ran, effect, overlaps))
-                yield HELD
-
-
-def _excesses(ran: Ran, effect: Effect, overlaps: int) -> Iterator[str]:
-    before, after, cost, _ = effect
-    announced = _announced(ran, effect)
-    has_candidate = bool(_candidates(before))
-    ends_writes = ran.procedure == "demote-cluster" or before.is_standby_cluster
-    if cost.needless_downtime > NEEDLESS_DOWNTIME and has_candidate and not before.has_unusable_value and not ends_writes:
-        yield f"no server accepted writes for {cost.needless_downtime:.1f} s in which none was stopped, started or promoted"
-    if ran.procedure == "reboot":
-        return
-    if cost.lost_commits and not runs.announces_loss(announced):
-        yield f"{cost.lost_commits} commits were lost after this announcement: {announced}"
-    if cost.destroyed_commits and "Today's data is kept" in announced:
-        yield f"{cost.destroyed_commits} commits are kept nowhere after this announcement: {announced}"
-    if ran.dry_run_code and not announced:  # it was refused, and has become possible since
-        return
-    may_pause = runs.announces_pause(announced)
-    if cost.interruptions > may_pause:
-        yield f"writes were interrupted {cost.interruptions} times after this announcement: {announced}"
-    elif cost.longest_gap > UNNOTICED_GAP and not may_pause and not before.is_standby_cluster:
-        yield f"commits waited for {cost.longest_gap:.1f} s after this announcement: {announced}"
-    if after.leader != before.leader and not runs.announces_new_leader(announced):
-        yield f"the leader lock went from {before.leader} to {after.leader} after this announcement: {announced}"
-    for name, member in before.members.items():
-        if _may_replay_remote_wal(ran, before, name):
-            continue
-        is_turned_back = ran.procedure == "recover" and "All others follow it" in announced
-        allowed = runs.announced_stops(announced, name) + is_turned_back
-        if after.members[name].pending:  # an overlapping run is harmless only because a restart ends the need for one
-            allowed += overlaps
-        if ran.procedure == "drain" and name == before.leader:  # its question names the cluster, and not the leader
-            allowed = runs.announces_new_leader(announced)
-        if (starts := after.members[name].starts - member.starts) > allowed and ran.procedure != "demote-cluster":
-            yield f"the server of {name} was started {starts} times after this announcement: {announced}"
-
-
-def _may_replay_remote_wal(ran: Ran, before: Sight, name: str) -> bool:
-    """Returns whether a standby that reads the archive may diverge, as its cluster is promoted against the warning."""
-    return ran.procedure == "promote-cluster" and before.remote_accepts_writes and not before.members[name].should_stream
-
-
-def _announced(ran: Ran, effect: Effect) -> str:
-    """Returns what the run has announced. A dry run cannot name a member that has yet to notice a pending change."""
-    if ran.announcement.strip():
-        return ran.announcement
-    before = effect.before
-    unaware = [name for name, member in before.members.items() if member.is_unaware and "--pending" in ran.words]
-    sentences = [f"{name} will be restarted." for name in unaware if not runs.announced_stops(effect.announced, name)]
-    if before.leader in unaware:
-        sentences.append("Writes will pause, by a switchover." if "--switchover" in ran.words else "Writes will pause.")
-    elif unaware and before.is_strict:
-        sentences.append("Commits will wait.")
-    return " ".join((effect.announced, *sentences)).strip()
+# --- order --------------------------------------------------------------------------------------------------------------
 
 
 def primary_is_not_first(record: Record) -> Seen:
@@ -122,8 +51,8 @@ def primary_is_not_first(record: Record) -> Seen:
         if not senders or any(_names_leader(ran, tried.member) or ran.procedure == "start" for ran in senders):
             continue
         ran = senders[0]
-        said = (ran.announcement, *(each.announced for each in ran.effects.values()))
-        if "the leader even with settings that no standby has tried" in " ".join(said):
+        is_out_of_turn = announcements.has_cost(ran.announcement, f"a restart of {tried.member} out of turn")
+        if is_out_of_turn and ran.effect_on(tried.member).before.members[tried.member].runs_patroni:
             continue  # the operator has accepted that for a restart that Patroni schedules
         if "--pending" in ran.words and "=" not in tried.change:
             continue  # it may restart no standby for binaries alone
@@ -145,8 +74,10 @@ def primary_is_not_first(record: Record) -> Seen:
 
 
 def _names_leader(ran: Ran, leader: str) -> bool:
-    """Returns whether the command line names the leader, or its role."""
-    return not {leader, "leader", "primary", "standby-leader"}.isdisjoint(ran.words)
+    """Returns whether the command line chooses the leader alone, by its name or by its role."""
+    roles = {word for option, word in pairwise(ran.words) if option == "--role"}
+    is_announced = announcements.stops(ran.announcement, ran, leader) > 0
+    return is_announced and (ran.named == [leader] or bool(roles & {"leader", "primary", "standby-leader"}))
 
 
 def _could_try(member: MemberSight, change: str) -> bool:
@@ -158,12 +89,11 @@ def _could_try(member: MemberSight, change: str) -> bool:
 
 
 def success_is_true(record: Record) -> Seen:
-    """After exit code 0 the world is as the command said, and as it announced. Its --dry-run has requested nothing."""
+    """After exit code 0 the world is as the command said, and as it announced."""
     for ran in runs.events(record, Ran):
-        yield from (f"the --dry-run of {ran} sends {each.what} to {each.recipient}" for each in ran.dry_run_requests)
         if ran.code != 0 or ran.procedure not in drawn_options.TYPED:
             continue
-        is_accepted = any(each.sender == ran.label for each in runs.events(record, RequestAccepted))
+        is_accepted = any(each.sender == ran.label for each in runs.events(record, RequestAccepted | StoppedOnRequest))
         if not ran.waits and ran.requests and not is_accepted and runs.is_undisturbed(record, ran):
             yield f"{ran} exits with 0, but none of its requests was accepted"
         for scope, effect in ran.effects.items():
@@ -180,15 +110,19 @@ _CHOOSING_OPTIONS = frozenset({"--role", "--any", "--pg-version", "--match", "--
 
 def _not_done(ran: Ran, effect: Effect) -> Iterator[str]:
     """Yields what the command should have done, and nothing can undo."""
-    before, after, cost, _ = effect
+    before, after, cost = effect
     named = runs.named(ran, before)
-    if cost.lost_commits and "No data will be lost" in ran.announcement:
+    if cost.lost_commits and (ran.announcement.keeps_commits or "No data will be lost" in ran.announcement.loss):
         yield f"{cost.lost_commits} commits were lost, and it has announced that none would be"
     match ran.procedure:
         case "restart" if "--pending" not in ran.words:
             names = named or [name for name, member in before.members.items() if member.is_well]
             if _CHOOSING_OPTIONS & {*ran.words}:
-                names = [name for name in before.members if f"{name} will be restarted, " in ran.announcement]
+                names = [
+                    name
+                    for name in before.members
+                    if announcements.has_step(ran.announcement, f"{name} will be restarted, ")
+                ]
             yield from (
                 f"{name} was not restarted" for name in names if after.members[name].starts == before.members[name].starts
             )
@@ -202,7 +136,7 @@ def _not_done(ran: Ran, effect: Effect) -> Iterator[str]:
 
 def _not_so(ran: Ran, effect: Effect) -> Iterator[str]:
     """Yields what should be so now."""
-    before, after, _, _ = effect
+    before, after, _ = effect
     if ran.procedure == "stop":
         yield from (f"the server of {name} runs" for name, member in after.members.items() if member.phase is not Phase.DOWN)
         return
@@ -212,9 +146,10 @@ def _not_so(ran: Ran, effect: Effect) -> Iterator[str]:
         if after.is_paused != (ran.procedure == "pause"):
             yield "maintenance mode is as before"
         return
-    if before.is_sound or (ran.procedure == "start" and not before.has_unusable_value):
-        members = {name: each for name, each in after.members.items() if not _may_replay_remote_wal(ran, before, name)}
-        yield from _out_of_service(after._replace(members=members))
+    is_start = ran.procedure == "start" and not before.has_unusable_value
+    if is_start or (before.is_steady and not before.is_paused):
+        as_before = () if is_start else list(_out_of_service(ran, before))
+        yield from (each for each in _out_of_service(ran, after) if each not in as_before)
     is_for_all = not _CHOOSING_OPTIONS & {*ran.words} and not runs.named(ran, before)
     for name, member in after.members.items():
         if ran.procedure == "upgrade" and member.has_old_binaries:
@@ -244,24 +179,31 @@ def _need_not_stream(sight: Sight, name: str) -> bool:
     return name == sight.leader or not member.should_stream or member.is_restored or not sight.serves
 
 
-def _out_of_service(sight: Sight) -> Iterator[str]:
+def _out_of_service(ran: Ran, sight: Sight) -> Iterator[str]:
     if not sight.serves:
         yield "the leader does not serve"
     for name, member in sight.members.items():
+        if runs.has_replayed_remote_wal(ran, name) or (member.has_lasting_fault and _is_warned_of(ran, name)):
+            continue
         if member.phase not in (Phase.PRIMARY, Phase.STANDBY):
             yield f"the server of {name} is {member.phase}"
         elif not member.receives and not _need_not_stream(sight, name):
             yield f"{name} does not stream"
 
 
+def _is_warned_of(ran: Ran, name: str) -> bool:
+    return bool(re.search(rf"(?m)^warning: .*\b{name}\b", ran.output))
+
+
 def drained_host_is_not_missed(record: Record) -> Seen:
     """When the host of a drained member is switched off, neither a client nor another member notices."""
     for off in runs.events(record, SwitchedOff):
-        if runs.faults(record, off.began, off.at) or runs.others(record, off):
+        faults = [act for act in runs.faults(record, off.began, off.at) if act.member or act.at < off.began]
+        if faults or runs.others(record, off):  # a quorum that the DCS loses with this host is no excuse
             continue
         noticed = [f"{name} still gets readers" for name in off.readable]
-        for before, after, cost, _ in off.effects.values():
-            if cost.longest_gap > UNNOTICED_GAP or after.leader != before.leader:
+        for before, after, cost in off.effects.values():
+            if (before.serves and cost.longest_gap > UNNOTICED_GAP) or after.leader != before.leader:
                 noticed.append(f"commits wait for {cost.longest_gap:.1f} s, and the leader is {after.leader}")
             noticed += (f"{name} receives no more WAL" for name in sorted(cost.disturbed - off.members))
         hosts = ", ".join(sorted(off.members))
@@ -273,62 +215,62 @@ def drained_host_is_not_missed(record: Record) -> Seen:
 
 
 def succeeds_when_sound(record: Record) -> Seen:
-    """On a sound cluster a procedure succeeds, unless the cluster's shape forbids it. It never runs into a timeout."""
+    """On a sound cluster a procedure succeeds, unless the cluster's shape forbids it.
+
+    It runs into no timeout. That holds with a lasting fault too, for which it may be refused.
+    """
     for ran in runs.events(record, Ran):
         sights = [effect.before for effect in ran.effects.values()]
         if runs.is_troubled(ran) or ran.procedure not in drawn_options.TYPED or not runs.is_undisturbed(record, ran):
             continue
         if not all(_is_ready(ran, each) for each in sights):
             continue
-        if "still starting" in ran.output and record.primary_start_timeout <= SLOWEST_START:
+        if runs.has_met_bad_start(record, ran):
             continue
         patience = 2 * max(each.loop_wait for each in sights) + 10
         if ran.procedure == "undrain":  # a member that has booted may have to wait out a promise
             patience += max(each.ttl for each in sights)
         if ran.procedure == "drain":
             patience += _FOR_BALANCERS
-        if ran.code == 2 and ran.dry_run_code in (2, None) and not ran.requests:  # the drawn options exclude each other
-            continue
+        if any(map(_has_lasting_fault, sights)):
+            patience += _FOR_SILENT_MEMBER
+        if ran.code == 2 and (ran.dry_run is None or ran.dry_run.code == 2) and not ran.requests:
+            continue  # the drawn options exclude each other
         if ran.code not in (0, 1) or "stopped waiting" in ran.output or ran.idle > patience:
             yield f"{ran} waits for {ran.idle:.1f} s with nothing done, and exits with {ran.code}: {runs.last_words(ran)}"
-        elif ran.code and _follows_boot(record, ran, max(each.ttl for each in sights)):
+        elif ran.code and runs.follows_boot(record, ran):
             continue
         elif ran.code and all(_is_possible(ran, each) for each in sights):
             yield f"{ran} exits with {ran.code}: {runs.last_words(ran)}"
-        elif ran.code and ran.dry_run_code == 0 and not runs.others(record, ran):
-            yield f"{ran} exits with {ran.code}, although its --dry-run said that it is possible: {runs.last_words(ran)}"
         else:
             yield HELD
 
 
-def _follows_boot(record: Record, ran: Ran, ttl: float) -> bool:
-    """Returns whether a member has just booted. It may have yet to report, or to wait out a promise."""
-    if "just booted" in ran.output:
-        return any(ran.began - ttl - 1 < each.at <= ran.began for each in runs.events(record, AgentBegan))
-    return any(each.procedure == "reboot" and ran.began - ttl < each.at <= ran.began for each in runs.events(record, Ran))
+def _has_lasting_fault(sight: Sight) -> bool:
+    return any(each.has_lasting_fault for each in sight.members.values())
 
 
 def _is_ready(ran: Ran, sight: Sight) -> bool:
-    """Returns whether the cluster is sound, or is as the procedure before this one has left it."""
-    if sight.has_unusable_value:
-        return False
+    """Returns whether the cluster is sound but for a lasting fault, or is as the procedure before this one has left it."""
+    members = [each for each in sight.members.values() if not each.has_lasting_fault]
     if ran.procedure == "start":
-        return sight.is_paused and all(each.is_well and each.phase is Phase.DOWN for each in sight.members.values())
+        return sight.is_paused and all(each.is_well and each.phase is Phase.DOWN for each in members)
     if ran.procedure == "undrain":
-        return sight.serves and all(each.is_well or each.is_drained for each in sight.members.values())
-    return sight.is_sound and not any(each.is_drained for each in sight.members.values())
-
-
-def _candidates(sight: Sight) -> set[str]:
-    return {name for name, member in sight.members.items() if member.is_plain and not member.is_drained} - {sight.leader}
+        can_return = not any(sight.members[name].has_lasting_fault for name in runs.named(ran, sight))  # it waits for that
+        return can_return and sight.serves and all(each.is_well or each.is_drained for each in members)
+    if _has_lasting_fault(sight):
+        return sight.is_steady
+    return sight.is_sound and not any(each.is_drained for each in members)
 
 
 def _is_possible(ran: Ran, sight: Sight) -> bool:
     """Returns whether the shape of the cluster leaves no reason for a refusal."""
     if _CHOOSING_OPTIONS & {*ran.words} or ("--scheduled" in ran.words and "--switchover" in ran.words):
         return False
+    if _has_lasting_fault(sight):
+        return False
     named = set(runs.named(ran, sight))
-    candidates = _candidates(sight)
+    candidates = sight.candidates
     has_patroni = any(each.runs_patroni for each in sight.members.values())
     if has_patroni and sight.is_synchronous:  # Patroni hands over only to a synchronous standby
         candidates = {name for name in candidates if sight.members[name].is_synchronous}
@@ -389,14 +331,12 @@ def _meets_unusable_value(record: Record, followed: AdviceFollowed) -> bool:
     return any(each.is_requested or each.member in stopped for each in failures)
 
 
-COSTS = "a procedure costs what it announced"
 NOT_FIRST = "the primary tries no change first"
 TRUE = "exit code 0 is true"
 NOT_MISSED = "a drained host is not missed"
 SUCCEEDS = "procedures succeed when all is sound"
 ADVICE = "advice works"
 INVARIANTS = (
-    Invariant(COSTS, costs_as_announced),
     Invariant(NOT_FIRST, primary_is_not_first),
     Invariant(TRUE, success_is_true),
     Invariant(NOT_MISSED, drained_host_is_not_missed),

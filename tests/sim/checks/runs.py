@@ -1,19 +1,17 @@
-"""What the invariants of commands share: what else happened during a run, and what its words and its announcement say."""
+"""What the invariants of commands share: what else happened during a run, and what it has said and done."""
 
-import re
 from collections.abc import Iterator
 from typing import TypeVar
 
 from tests.sim import callers, modes
-from tests.sim.record import ActBegan, HostTakenDown, Record, RequestSent, StartFailed
-from tests.sim.record_procedures import Ran, Sight, SwitchedOff
+from tests.sim.checks.journal import SLOWEST_START
+from tests.sim.record import ActBegan, HostTakenDown, LastingFault, Record, RequestSent, StartFailed
+from tests.sim.record_agents import AgentBegan
+from tests.sim.record_procedures import Ran, Sight, StoppedOnRequest, SwitchedOff
 
 E = TypeVar("E")
 LINGERS = 40.0
 """For so many seconds after its end a fault or a request may still be felt."""
-_PAUSE = r"Writes (will )?pause|Commits will wait|by a switchover|accepts no writes|Stop all"
-_SERVERS_OF_CLUSTER = r"(?m)^sim\d*: ((?:\w+(?: \(the leader\))?(?:, |$))+)$"
-"""The question for a fleet has such a line for each cluster."""
 
 
 def events(record: Record, kind: type[E]) -> list[E]:
@@ -23,11 +21,11 @@ def events(record: Record, kind: type[E]) -> list[E]:
 # --- what else happened -------------------------------------------------------------------------------------------------
 
 
-def faults(record: Record, since: float, until: float) -> list[ActBegan]:
-    """Returns the faults that may be felt in that time, and the requests that came from no command."""
-    own = (RequestSent, HostTakenDown, StartFailed)
+def faults(record: Record, since: float, until: float, lingers: float = LINGERS) -> list[ActBegan]:
+    """Returns the passing faults that may be felt in that time, and the requests that came from no command."""
+    own = (RequestSent, HostTakenDown, StartFailed, LastingFault)
     others = (act for act in events(record, ActBegan) if act.kind not in modes.OF_OPERATOR and not isinstance(act, own))
-    return [act for act in others if act.at <= until and since < act.until + LINGERS]
+    return [act for act in others if act.at <= until and since < act.until + lingers]
 
 
 def work(record: Record, since: float, until: float) -> Iterator[Ran | SwitchedOff]:
@@ -64,37 +62,37 @@ def is_troubled(ran: Ran) -> bool:
     return bool(ran.trouble) and not (ran.trouble in callers.OF_OUTPUT and has_begun)
 
 
-# --- what a run says ----------------------------------------------------------------------------------------------------
+def follows_boot(record: Record, ran: Ran) -> bool:
+    """Returns whether a member has just booted. It may have yet to report, or to wait out a promise."""
+    ttl = max(each.before.ttl for each in ran.effects.values())
+    if "just booted" in ran.output:
+        return any(ran.began - ttl - 1 < each.at <= ran.began for each in events(record, AgentBegan))
+    return any(each.procedure == "reboot" and ran.began - ttl < each.at <= ran.began for each in events(record, Ran))
+
+
+def has_met_bad_start(record: Record, ran: Ran) -> bool:
+    """Returns whether a server may have failed to start, or was too slow at it. Only the attempt shows either."""
+    is_too_slow = "still starting" in ran.output and record.primary_start_timeout <= SLOWEST_START
+    return is_too_slow or any(each.before.has_unusable_value for each in ran.effects.values())
+
+
+def has_replayed_remote_wal(ran: Ran, name: str) -> bool:
+    """Returns whether the archive has made a standby diverge, because its cluster was promoted against the warning."""
+    before, _, cost = ran.effect_on(name)
+    return ran.procedure == "promote-cluster" and before.remote_accepts_writes and name in cost.diverged
+
+
+# --- what a run says and does -------------------------------------------------------------------------------------------
 
 
 def named(ran: Ran, sight: Sight) -> list[str]:
-    """Returns the members that the command line is about, also by the address of their host."""
-    if "--host" in ran.words and ran.procedure != "demote-cluster":
-        number = int(ran.words[ran.words.index("--host") + 1].rpartition(".")[2])
-        return list(sight.members)[number - 1 : number]
-    words_after_others = zip(ran.words[1:], ran.words[2:], strict=False)
-    return [word for before, word in words_after_others if word in sight.members and before != "--leader"]
+    """Returns the members of that cluster that the command line is about."""
+    return [name for name in ran.named if name in sight.members]
+
+
+def stops(record: Record, ran: Ran) -> list[StoppedOnRequest]:
+    return [each for each in events(record, StoppedOnRequest) if each.sender == ran.label]
 
 
 def last_words(ran: Ran) -> str:
     return " ".join(ran.output.splitlines()[-3:])
-
-
-def announces_pause(announced: str) -> bool:
-    of_fleet = "In each cluster, writes pause" in announced
-    return of_fleet or bool(re.search(_PAUSE, announced))
-
-
-def announces_loss(announced: str) -> bool:
-    return bool(re.search(r"WAL[^.]* (will|may) be lost|written after .* will be lost|are (lost|missing) here", announced))
-
-
-def announces_new_leader(announced: str) -> bool:
-    return bool(re.search(r"(will be|is) promoted|will hand over|(by|for) a switchover", announced))
-
-
-def announced_stops(announced: str, name: str) -> int:
-    """Returns how often the announcement says that this member's server stops."""
-    stops = r"will be restarted|will be stopped|will hand over|of \w+ .* by a switchover|gets the data|stops and"
-    listed = (each for line in re.findall(_SERVERS_OF_CLUSTER, announced) for each in re.findall(r"(?:^|, )(\w+)", line))
-    return len(re.findall(rf"\b{name} ({stops})", announced)) + sum(each == name for each in listed)

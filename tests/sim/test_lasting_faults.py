@@ -1,0 +1,63 @@
+"""Commands on a cluster that already has a fault. The first leader is a, and its synchronous standby is b."""
+
+import pytest
+
+from pgctl.model.overview import forecast
+from pgctl.model.overview.announcement import NO_WAIT, WritesWait
+from tests.sim import callers, lasting_faults, modes
+from tests.sim.callers import Caller
+from tests.sim.checks import consent, costs, runs
+from tests.sim.generators import LEADER, Act
+from tests.sim.history import run
+from tests.sim.lasting_faults import TABLE
+from tests.sim.modes import Mode
+from tests.sim.plans import busy_plan, work
+from tests.sim.record_procedures import Ran
+from tests.sim.shrink import shorter
+
+pytestmark = pytest.mark.sim
+
+
+def play(fault, member, *acts, **settings):
+    """Returns the runs of a history that violates nothing."""
+    outcome = run(1, lasting_faults.add(busy_plan(*acts, first="a", after=0.0, **settings), TABLE[fault], member))
+    assert not outcome.violations, shorter(outcome)
+    return runs.events(outcome.record, Ran)
+
+
+@pytest.mark.parametrize("fault", ["a standby lacks the DCS", "a host is down", "a standby's agent is down"])
+def test_a_passing_fault_of_the_same_kind_does_not_lift_it(fault):
+    ran = play(fault, "c", Act(1, TABLE[fault].kind, "c", 1.0), Act(8, "pgctl restart MEMBER", "b"))[0]
+    assert not ran.effects["sim"].before.members["c"].is_well
+
+
+def test_an_unannounced_pause_under_force_is_noticed(monkeypatch):
+    monkeypatch.setattr(forecast, "measured_downtime", lambda *_: WritesWait(NO_WAIT))
+    plan = lasting_faults.add(work(modes.CHANGE_SIZE, modes.PENDING), TABLE["a standby's agent is down"], "c")
+    assert {costs.COSTS, consent.COVERED} <= {each.invariant for each in run(1, plan).violations}
+
+
+def test_status_advises_no_restart_of_a_member_that_does_not_answer():
+    assert not play("a REST port is blocked", "c", Act(1, modes.CHANGE_SIZE, LEADER, 8.0))
+
+
+@pytest.mark.parametrize("fault", ["a REST port is blocked", "a standby lacks the DCS"])
+def test_status_advises_no_upgrade_that_would_be_refused(fault):
+    assert not play(fault, "c", Act(1, modes.INSTALL_BINARIES, LEADER, 8.0))
+
+
+def test_a_switchover_announces_the_wait_for_a_silent_member():
+    (ran,) = play("a REST port is blocked", "c", Act(1, "pgctl switchover", LEADER))
+    assert ran.code == 0 and "longer if the agents get no answer from c" in ran.output
+
+
+def test_a_restart_that_cannot_bring_a_stream_back_says_so_and_does_not_wait_for_commits():
+    restart = Act(1, "pgctl restart MEMBER", "b")
+    ran = play("a standby cannot stream", "b", restart, members=("a", "b"), beside=(Mode.STRICT,))[0]
+    assert ran.code == 0 and "stream again" not in ran.output
+    assert "warning: b still does not stream" in ran.output and "as before the command, commits wait" in ran.output
+
+
+def test_a_stop_gives_a_lost_request_up():
+    stop = Act(1, "pgctl stop", LEADER, caller=Caller(trouble=callers.REQUEST_LOST, step=2))
+    assert "no stop is seen under way" in play("a standby cannot stream", "c", stop)[0].output
