@@ -14,6 +14,8 @@ MOST_REFUSALS = 12
 """While sessions still arrive, so many failed checks are needed. Later sessions are of clients that connect directly."""
 LONGEST_INTERVAL = 35.0
 """A client that lets more seconds pass between two checks is taken for monitoring, and not for a balancer."""
+_SHORT_INTERVAL = 4.0
+"""Two checks within so many seconds are a balancer's, which usually has 2 or 3 s. A new agent has seen no more checks."""
 _INTERVALS_KEPT = 4
 _MOST_TRACKED = 1024
 
@@ -75,13 +77,14 @@ class RoleChecks:
     def _may_send_clients(self, check: _CheckHistory, now: float) -> bool:
         """Returns whether the sender of these checks is a balancer that may still consider this member up.
 
-        HAProxy has said so itself. Any other sender counts as a balancer once it has checked three times, and until it is
+        HAProxy has said so itself. Any other sender counts as a balancer once it has checked repeatedly, and until it is
         overdue, by a whole interval and a second. It is taken to have dropped this member after enough failed checks.
         """
         if check.has_said_up:
             return now - check.at <= LONGEST_INTERVAL
         interval = max(check.intervals, default=0.0)
-        still_checks_regularly = len(check.intervals) >= 2 and now - check.at <= 2 * interval + 1
+        is_balancer = len(check.intervals) >= 2 or 0 < interval <= _SHORT_INTERVAL
+        still_checks_regularly = is_balancer and now - check.at <= 2 * interval + 1
         sessions_arrive = self._newest_session_at is not None and self._newest_session_at >= check.at - interval
         refusals_needed = MOST_REFUSALS if sessions_arrive else ENOUGH_REFUSALS
         return still_checks_regularly and check.refusals < refusals_needed

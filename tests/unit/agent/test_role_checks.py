@@ -27,6 +27,10 @@ def test_it_is_waited_for_by_its_own_checks_and_while_sessions_arrive(interval, 
     assert refusals == needed
 
 
+def test_an_agent_that_has_just_started_knows_it_by_two_checks():
+    assert checked((0, 3)).balancers_still_sending(4) == (HAPROXY,)
+
+
 def test_a_check_that_passes_begins_the_count_again():
     checks = checked((0, 1, 2))
     for at in range(3, 12):
