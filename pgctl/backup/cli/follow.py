@@ -245,6 +245,8 @@ def hand_over(context: CommandContext, cluster: Cluster, recovery: Recovery) -> 
     name = recovery.member.name
     request = FailoverRequest(leader=None, candidate=name, restored_to=recovery.to.astimezone(UTC).isoformat())
     runner = Runner(context, cluster)
+    if cluster.settings.failsafe_mode:
+        runner.wait(partial(_await_end_of_boot_wait, name))
     result = runner.take(_HandOver(request, operations.HAND_OVER, recovery=recovery))
     if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown(f"it is not known whether {name} becomes the leader", detail=result.detail)
@@ -258,6 +260,12 @@ def hand_over(context: CommandContext, cluster: Cluster, recovery: Recovery) -> 
     if (time_up := runner.wait(partial(_await_standbys, cluster), Detail.KEYS, explained=standbys)) is not None:
         hint = "`pgctl list` shows how far they are."
         raise OutcomeUnknown("the wait for the standbys timed out", detail=time_up.reason, hint=hint)
+
+
+def _await_end_of_boot_wait(name: str, seen: Observation) -> Wait | None:
+    """Waits while a member whose host has just booted may not take over. The primary would be stopped in vain."""
+    reason = f"{name} has just booted, and may not take over yet"
+    return seen.wait_at_most("boot", reason, seen.keys.settings.ttl) if seen.answer(name).may_lead_in else None
 
 
 def _standbys_not_streaming(before: Cluster, cluster: Cluster) -> list[Member]:
