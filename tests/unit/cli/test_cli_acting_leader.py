@@ -29,6 +29,11 @@ def test_a_primary_that_is_neither_in_failsafe_mode_nor_paused_is_no_leader(clus
     assert cluster.rows("list")[0]["Role"] == "Leader"
 
 
+@pytest.mark.parametrize("line", ["query -c SELECT", "psql"])
+def test_a_session_is_meant_for_it(cluster: FakeCluster, report: dict, line: str) -> None:
+    assert "the leader a cannot reach the DCS" in cluster.run(*line.split()).stderr
+
+
 def test_dsn_names_its_server_if_it_reports_that(cluster: FakeCluster, report: dict) -> None:
     assert "does not report its server's address" in cluster.run("dsn").stderr
     report["pgctl"] = {"conn_url": "postgres://a.example:5433/postgres"}
