@@ -52,13 +52,15 @@ def overdue_or_ignored_drains(cluster: Cluster, reading: Reading) -> Iterator[Fi
         elif now >= drain.until or drain.is_misdated(now):
             how_long = "a wrong clock has put the end at" if drain.is_misdated(now) else "was due back at"
             is_back = answer is not None and answer.answered
+            lacks_stream = is_back and reading.picture.members[name].lacks_stream  # `undrain` would wait for that
+            condition = f"if {name} streams again, " if lacks_stream else ""
             options = () if is_back else ("--no-wait",)
             undrain = reading.command("undrain", name, *options)
             extend_drain = reading.command("drain", name, "--for", "1h")
             yield Finding(
                 f"{name} is still drained, and {how_long} {show_moment(drains.moment(drain.until))}",
                 f"it is {drain}",
-                f"run `{undrain}`, or `{extend_drain}` if the work continues",
+                f"{condition}run `{undrain}`, or `{extend_drain}` if the work continues",
                 name,
             )
 

@@ -130,7 +130,9 @@ def leader_partitioned(reading: Reading) -> Iterator[Finding]:
         yield Finding(f"the agent of the leader {leader.name} hangs", evidence, remedy, leader.name)
     elif reading.cannot_read_dcs(leader):
         can_hand_over = leader.failsafe is True and leader.knows_failsafe_handover
-        alternative = f", or move the primary with `{reading.command('switchover')}`" if can_hand_over else ""
+        alternative = (
+            f". If a standby is eligible, `{reading.command('switchover')}` moves the primary" if can_hand_over else ""
+        )
         yield Finding(
             f"the leader {leader.name} cannot reach the DCS",
             f"its agent last read the DCS {show_duration(leader.dcs_unseen_for)} ago",

@@ -16,6 +16,7 @@ from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_list, show_version
 from pgctl.upgrade.cli import agents, read
@@ -148,6 +149,8 @@ def _no_candidate_blocker(cluster: Cluster, members_to_restart: Sequence[Member]
     if cluster.synchronous:  # the switchover names no candidate, so it goes only to a synchronous standby
         candidates = [member for member in candidates if sync_eligibility.may_confirm(cluster, member)]
     if needs_switchover and standbys and not candidates:
+        if membership.silent_members(cluster):  # one of them may be a candidate when it is back
+            return ("no standby that is up may take over",)
         return ("no standby may take over: `pgctl restart` stops each server for some seconds",)
     return ()
 

@@ -10,7 +10,7 @@ from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored import drains
 from pgctl.model.stored.drains import Drain
 from pgctl.model.stored.sync import SyncState
-from pgctl.verdict import judge, reboot
+from pgctl.verdict import drained, judge, reboot
 from tests.unit.agent import site
 from tests.unit.verdict.readings import NOW, healthy, read
 
@@ -81,6 +81,14 @@ def test_status_says_how_a_drained_member_takes_over(mode, nofailover, commands)
     cluster = site.cluster("b", leader=None, settings=Settings(synchronous_mode=mode), sync=SyncState("a"))
     remedy = judge.judge(with_drain(cluster, "b", DRAIN._replace(nofailover=nofailover))).problems[0].remedy
     assert [each for each in ("undrain", "reload", "failover") if f"pgctl {each} prod" in remedy] == commands
+
+
+@pytest.mark.parametrize("state", ["streaming", ""])
+def test_the_end_of_an_overdue_drain_is_advised_for_a_member_that_streams(state):
+    reading = with_drain(healthy(), "c", DRAIN._replace(until=DRAIN.at + 1))
+    answers = tuple(replace(each, report=each.report._replace(replication_state=state)) for each in reading.answers)
+    (finding,) = drained.overdue_or_ignored_drains(reading.cluster, replace(reading, answers=answers))
+    assert finding.remedy.startswith("run " if state else "if c streams again, run ")
 
 
 @pytest.mark.parametrize("text", ["", "[]", '{"c": 1}', '{"c": {"at": 1e300, "until": "soon", "by": []}}'])

@@ -157,7 +157,10 @@ def check_names(cluster: Cluster, names: Sequence[str]) -> None:
             hint=f"{hint} Known members: {', '.join(sorted(known))}.".strip(),
         )
     if cluster.leader_name in names:
-        raise RequestRefused(f"{cluster.leader_name} is the leader", hint="Use `pgctl switchover` first, and then stop it.")
+        raise RequestRefused(
+            f"{cluster.leader_name} is the leader",
+            hint="If a standby can take over, use `pgctl switchover`, and then stop it.",
+        )
     acting_leader.require_dcs(cluster)
     if cluster.leader_member is None:
         raise _no_leader_error(cluster)

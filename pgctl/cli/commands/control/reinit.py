@@ -273,11 +273,7 @@ def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]
         raise UsageError("no member is named", hint=f"Standbys of {cluster.scope}: {', '.join(standbys) or 'none'}.")
     members = target.select_members(cluster, names)
     if any(member.name == cluster.leader_name for member in members):
-        has_candidate = any(
-            member.name != cluster.leader_name and member.state == State.RUNNING and not member.tags.nofailover
-            for member in cluster.members
-        )
-        hint = "Use `pgctl switchover` first." if has_candidate else "No standby could take over from it."
+        hint = "If a standby can take over, use `pgctl switchover` first."
         raise PgctlError(f"{cluster.leader_name} is the leader: its data cannot be deleted", hint=hint)
     return members
 

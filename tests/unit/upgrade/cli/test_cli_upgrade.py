@@ -572,3 +572,5 @@ def test_a_minor_upgrade_does_not_begin_if_no_standby_may_take_over(prod: FakeCl
         prod.member(name, **fields)
     refused = prod.run("upgrade", "--force")
     assert (refused.exit_code, restarts(prod)) == (1, []) and "no standby may take over" in refused.stderr
+    prod.put("status", {"optime": 1, "retain_slots": ["a", "b", "c", "d"]})
+    assert "no standby that is up may take over" in prod.run("upgrade", "--force").stderr
