@@ -75,6 +75,8 @@ def _no_leader_finding(cluster: Cluster, reading: Reading, problem: str) -> Find
     has_sign_of_life = cluster.members or reading.listening or any(answer.answered for answer in reading.answers)
     if not has_sign_of_life:
         remedy = f"{remedy.rstrip('.')}. If the cluster is retired, `{reading.command('remove')}` deletes its keys"
+    if reading.with_acting_leader.picture.is_led:
+        problem = "the leader lock has expired"
     return Finding(problem, _evidence(cluster, reading, _NO_LEADER), remedy, cause=error_messages.show(errors, reading.now))
 
 

@@ -7,7 +7,7 @@ no I/O.
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
 from typing import NamedTuple
@@ -20,7 +20,7 @@ from pgctl.model.failover import election, failover_outcome, sync_eligibility
 from pgctl.model.failover.election import Blocker, Reason
 from pgctl.model.failover.failover_outcome import Outcome
 from pgctl.model.members.member import State
-from pgctl.model.overview import agent_advice, pictures
+from pgctl.model.overview import acting_leader, agent_advice, pictures
 from pgctl.model.overview.pictures import Picture, Source
 from pgctl.model.reports.dcs_servers import LAGS, NOT_REPLICATED, DcsServer, DcsServers, FailoverDelay, Health
 from pgctl.model.reports.etcd_status import EtcdStatus
@@ -132,6 +132,12 @@ class Reading:
         """The state of each member, as it follows from the DCS and the answers."""
         known = self.known_cluster or Cluster(self.scope)
         return pictures.draw(known, self.answers, self.listening, dcs_answers=self.cluster is not None)
+
+    @property
+    def with_acting_leader(self) -> "Reading":
+        """The reading in which a leader that has outlived its lock is the leader. The checks report the missing lock."""
+        cluster = self.cluster and acting_leader.add(self.cluster, self.answers)
+        return self if cluster is self.cluster else replace(self, cluster=cluster)
 
     @cached_property
     def answer_by_name(self) -> Mapping[str, PeerStatus]:

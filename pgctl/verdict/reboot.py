@@ -30,8 +30,7 @@ _ETCD_MEMBERS_UNREAD = "the members of etcd could not be read, so its quorum is 
 
 def blockers(reading: Reading, name: str) -> tuple[str, ...]:
     """Returns a sentence for each reason why the host of that member, or of that etcd member, must stay up."""
-    if reading.cluster is not None:
-        reading = replace(reading, cluster=acting_leader.add(reading.cluster, reading.answers))
+    reading = reading.with_acting_leader
     verdict = judge.judge(reading)
     cluster = reading.cluster
     if reading.is_denied:

@@ -170,8 +170,9 @@ def _cluster_fields(
 ) -> Document:
     """Returns the fields of `/overview` that exist only once this member has read the cluster from the DCS."""
     picture = cluster_reading.picture
-    members = tuple(restarts.without_useless_restart(cluster, member) for member in picture.cluster.members)
-    cluster_endpoint = documents.write_cluster(picture.cluster._replace(members=members))
+    shown = cluster_reading.with_acting_leader.picture.cluster
+    members = tuple(restarts.without_useless_restart(cluster, member) for member in shown.members)
+    cluster_endpoint = documents.write_cluster(shown._replace(members=members))
     fields: Document = {key: cluster_endpoint[key] for key in ("pause", "scheduled_switchover") if key in cluster_endpoint}
     if snapshot.cluster_read_at is not None:
         fields["store_read_at"] = _timestamp(snapshot.cluster_read_at, now, wall)

@@ -35,6 +35,7 @@ class MemberLine(NamedTuple):
 
 def members(reading: Reading) -> tuple[MemberLine, ...]:
     """Returns a line for each member, the leader first."""
+    reading = reading.with_acting_leader
     lines = []
     for row in sorted(cluster_view.rows(reading.picture, for_people=True), key=lambda row: not row.leader):
         member_picture = reading.picture.members[row.name]

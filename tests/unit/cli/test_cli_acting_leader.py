@@ -22,6 +22,12 @@ def test_a_piped_list_shows_it_as_the_leader(cluster: FakeCluster, report: dict)
     assert "cannot reach the DCS" in cluster.run("list", "--all").stdout
 
 
+def test_status_agrees(cluster: FakeCluster, report: dict) -> None:
+    result = cluster.run("status")
+    assert result.exit_code == 1 and "| a      | Leader " in result.stdout
+    assert "the leader lock has expired" in result.stdout and "no leader" not in result.stdout
+
+
 def test_a_primary_that_is_neither_in_failsafe_mode_nor_paused_is_no_leader(cluster: FakeCluster, report: dict) -> None:
     del report["failsafe_mode_is_active"]
     assert cluster.rows("list")[0]["Role"] == "Replica"

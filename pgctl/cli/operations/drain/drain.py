@@ -93,7 +93,7 @@ def preview(context: CommandContext, scope: str, options: DrainOptions, planned:
     reading = survey.read(context, scope)
     if reading.store_error is not None:
         raise reading.store_error
-    acting_leader.require_dcs(acting_leader.add(reading.picture.cluster, reading.answers), reading.answers)
+    acting_leader.require_dcs(reading.with_acting_leader.picture.cluster, reading.answers)
     _require_drain_support(context, reading, options.name)
     cluster = reading.picture.cluster
     cluster_with_planned_drains = cluster._replace(drains={**dict.fromkeys(planned, Drain()), **cluster.drains})
