@@ -291,7 +291,8 @@ def _summary(reading: Reading, draft: Verdict, level: Level) -> str:
     role = "Primary" if draft.writes.work else "Standby leader"
     name = leader.name if leader else reading.last_leader
     if level is Level.DEGRADED:
-        serves = "accepts writes" if draft.writes.work else "runs"
+        # Only its agent knows whether commits wait.
+        serves = "accepts writes" if draft.writes.work and name not in reading.listening else "runs"
         return f"{role} {name} {serves}, but {_most_urgent_problem(draft)}."
     since = leader_since(reading.known_cluster, leader.name) if reading.known_cluster and leader else None
     duration = f" for {show_duration((reading.now - since).total_seconds())}" if since else ""

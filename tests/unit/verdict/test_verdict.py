@@ -142,6 +142,7 @@ def test_promises_that_are_left_from_a_dcs_outage_prevent_no_failover():
 def test_a_lost_primary_counts_before_its_lease_ends():
     assert judge.judge(read(healthy(), lost="a")).headline == "prod: down. No writes: a is unreachable."
     assert judge.judge(read(healthy(), lost="a", listening=frozenset("a"))).level is Level.DEGRADED
+    assert "Primary a runs, but" in judge.judge(read(healthy(), lost="a", listening=frozenset("a"))).headline
 
 
 def test_a_caller_that_reaches_no_agent_believes_only_bad_news_of_the_dcs():
