@@ -87,7 +87,7 @@ def _shaped(rng: random.Random, plan: Plan, members: tuple[str, ...]) -> Plan:
 
 def with_patroni(rng: random.Random, plan: Plan) -> Plan:
     """One cluster in three has members that behave as Patroni does: all of them, or some."""
-    if rng.random() > 1 / 3:
+    if rng.random() > 1 / 3 or plan.cross_site:  # the agent underneath would obey a site that Patroni does not publish
         return plan
     needs_latest = plan.mode is Mode.QUORUM or any(tag == NOSTREAM for _, tag, _ in plan.tags)
     version = rng.choice(patroni_model.VERSIONS[: 1 if needs_latest else None])

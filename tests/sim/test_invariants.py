@@ -72,7 +72,7 @@ def test_only_the_commits_of_a_machine_that_resumes_do_not_end_an_outage(resumes
 def test_a_wait_may_include_only_commits_that_no_probe_could_see(probed_at, least, is_true):
     told = telling(refused=WriteDowntime(least, None), waited=14.0)
     commits = [(1.0, 1, "a"), (7.0, 2, "b"), (7.2, 3, "b"), (20.0, 4, "b")]
-    told = replace(told, acknowledged=commits, probes=[(probed_at, "b"), (20.0, "b")])
+    told = replace(told, acknowledged=commits, probes=[(6.5, "b"), (probed_at, "b"), (20.0, "b")])
     assert (list(downtimes_are_true(told)) == [HELD]) is is_true
 
 

@@ -232,7 +232,8 @@ def _is_last_moment(record: Record, at: float, opening: WritesBegan) -> bool:
 def _first_visible_commit(record: Record, opening: WritesBegan) -> float:
     """Returns when commits began to work, without the times in which a standby came and went between two probes."""
     commits = [at for at, _, member in record.acknowledged if member == opening.member and at >= opening.at]
-    probes = [at for at, member in record.probes if member == opening.member]
+    # The agent begins to measure when it has seen its job end. The cycle of the first probe may have begun before that.
+    probes = [at for at, member in record.probes if member == opening.member and at >= opening.at][1:]
     since = min(commits, default=inf)
     for last, following in pairwise((*commits, inf)):
         if following - last > CLOSE:
