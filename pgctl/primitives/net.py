@@ -62,7 +62,10 @@ class Tls:
     def context(self) -> ssl.SSLContext:
         """Returns a new client context with these settings. Raises ConfigError if a file or a text cannot be used."""
         try:
-            context = ssl.create_default_context(cafile=self.cacert or None, cadata=self.cacert_text or None)
+            if self.verify or self.cacert or self.cacert_text:
+                context = ssl.create_default_context(cafile=self.cacert or None, cadata=self.cacert_text or None)
+            else:  # the system's CAs are slow to load, and would not be used
+                context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.check_hostname = self.verify and self.check_host
             context.verify_mode = ssl.CERT_REQUIRED if self.verify else ssl.CERT_NONE
             if self.cert:
@@ -437,9 +440,11 @@ def speaks_tls(url: str, timeout: Seconds) -> bool:
     The probe trusts no CA, so a failed verification is the expected proof: the server has presented a certificate.
     """
     server, _ = _split_url(url)
+    context = Tls(verify=False).context()
+    context.verify_mode = ssl.CERT_REQUIRED
     try:
         with _connect(server.host, server.port, timeout / 2) as connection:
-            tls_files.probe_context(verify=True).wrap_socket(connection, server_hostname=server.host).close()
+            context.wrap_socket(connection, server_hostname=server.host).close()
     except (OSError, ValueError) as error:
         return isinstance(error, ssl.SSLCertVerificationError)
     return True

@@ -60,15 +60,6 @@ def adjust(context: Any) -> None:
     context.sslsocket_class = _Socket
 
 
-def probe_context(verify: bool = False) -> ssl.SSLContext:
-    """Returns a context for looking at a server's certificate. It trusts no CA, so with `verify` every handshake fails."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = verify
-    context.verify_mode = ssl.CERT_REQUIRED if verify else ssl.CERT_NONE
-    adjust(context)
-    return context
-
-
 class RenewedContext(Generic[Context]):
     """Holds the context that `load` builds from `files`, and builds it again when one of them has changed.
 

@@ -91,10 +91,7 @@ class LocalServer:
     def set_dynamic_section(self, document: object) -> None:
         self._in_cycle = True  # a cycle has read the DCS, and probes the server next
 
-    end_orphans = wait_for_callback = close = keep_data = staticmethod(nothing)
-
-    def check_slot_copy(self, conf: ServerConfig) -> None:
-        pass
+    end_orphans = wait_for_callback = close = keep_data = check_slot_copy = staticmethod(nothing)
 
     def check_restart(self, conf: ServerConfig) -> None:
         """No dry run shows that a server cannot start with `changes_model.UNUSABLE`."""

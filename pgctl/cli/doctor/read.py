@@ -31,8 +31,8 @@ from pgctl.model.reports.dcs_servers import FailoverDelay
 from pgctl.model.settings import poolers
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
-from pgctl.primitives import tls_files
 from pgctl.primitives.errors import ConfigError, StoreUnreachable
+from pgctl.primitives.net import Tls
 from pgctl.primitives.units import Seconds, parse_bool
 from pgctl.rest import certificates
 from pgctl.verdict.reading import Certificate, LocalAgent, LocalUnit, LoginProblem, Reading
@@ -159,7 +159,7 @@ def _login_error(role: Credentials, password: str, address: tuple[str, int], key
 
 def _read_server_certificate_expiry(host: str, port: int) -> datetime | None:
     """Returns when the server's certificate expires, or None if it presents none. Source: PostgreSQL 15, 55.2.10."""
-    context = tls_files.probe_context()
+    context = Tls(verify=False).context()
     try:
         with socket.create_connection((host, port), _TIMEOUT_S) as plain:
             plain.sendall(_SSL_REQUEST)

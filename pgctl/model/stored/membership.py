@@ -50,13 +50,6 @@ def all_stream(cluster: Cluster, names: Collection[str]) -> bool:
     return all(member is not None and is_streaming(member) and member.timeline == leader.timeline for member in others)
 
 
-def archive_problems(cluster: Cluster) -> tuple[str, ...]:
-    """Returns the problems of the archive. The cluster works, but could not be restored to a recent point in time."""
-    leader = cluster.leader_member
-    leader_problems = leader.archive_problems if leader is not None else ()
-    return (*leader_problems, *(problem.text for problem in cluster.backup.problems))
-
-
 def silent_members(cluster: Cluster) -> dict[str, str]:
     """Returns the API URL, or "", of each member that has no key but is still known.
 

@@ -14,7 +14,6 @@ from contextlib import AbstractContextManager, closing, suppress
 from pgctl.config.layout import Layout
 from pgctl.model.reports import api_answers
 from pgctl.model.values import addresses
-from pgctl.primitives import tls_files
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import (
     NoReply,
@@ -122,7 +121,7 @@ def has_other_ca(member: str, fingerprint: str, trusted_text: str) -> bool:
 
 def _presented_chain(name: str, port: int) -> list[str]:
     """Returns the certificates that a server presents, unverified, in PEM; none if it has no TLS. Raises OSError."""
-    context = tls_files.probe_context()  # the CA is not known yet; the caller compares it with the token
+    context = Tls(verify=False).context()  # the CA is not known yet; the caller compares it with the token
     with socket.create_connection((name, port), _CONNECT_TIMEOUT * 2) as connection:
         try:
             with context.wrap_socket(connection, server_hostname=name) as tls_connection:

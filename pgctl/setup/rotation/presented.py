@@ -5,7 +5,7 @@ import ssl
 from typing import NamedTuple
 
 from pgctl.config.layout import Layout
-from pgctl.primitives import tls_files
+from pgctl.primitives.net import Tls
 
 SSL_REQUEST = bytes.fromhex("00000008 04d2162f")
 """The message by which a client of PostgreSQL asks for TLS. The answer is one byte: S for yes, N for no."""
@@ -25,7 +25,7 @@ class Listener(NamedTuple):
 
 def read_certificate(listener: Listener, layout: Layout) -> str | None:
     """Returns the certificate that the program presents, unverified; None if it has no TLS. Raises OSError."""
-    context = tls_files.probe_context()
+    context = Tls(verify=False).context()
     context.load_cert_chain(layout.certificate, layout.key)
     with socket.create_connection((listener.address, listener.port), _TIMEOUT) as connection:
         connection.sendall(listener.opening)
