@@ -111,6 +111,7 @@ class StoredBackup(NamedTuple):
     """What is shown to people: the kind, the times and the size."""
     annotations: Mapping[str, object]
     has_checksum_errors: bool = False
+    is_block_incremental: bool = False
 
 
 class Archive(NamedTuple):
@@ -208,7 +209,8 @@ def _parse_archive(db: Mapping[str, object], backup_rows: Sequence[Mapping[str, 
 
 def _parse_backup(row: Mapping[str, object], last_segment: str, identifier: str) -> StoredBackup:
     label = str(row.get("label"))
-    size = json_values.number(json_values.fields(row.get("info")).get("size"))
+    sizes = json_values.fields(row.get("info"))
+    size = json_values.number(sizes.get("size"))
     lsn = json_values.fields(row.get("lsn"))
     timestamp = json_values.fields(row.get("timestamp"))
     start_lsn = lsns.parse(str(lsn.get("start")))
@@ -230,6 +232,7 @@ def _parse_backup(row: Mapping[str, object], last_segment: str, identifier: str)
         run=Run(kind, started=started, ended=ended, label=label, size=size),
         annotations=json_values.fields(row.get("annotation")),
         has_checksum_errors=json_values.flag(row.get("error")),
+        is_block_incremental="size-map" in json_values.fields(sizes.get("repository")),
     )
 
 

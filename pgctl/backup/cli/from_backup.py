@@ -23,7 +23,7 @@ from typing import Any, TypeVar
 
 import click
 
-from pgctl.backup import contents, kinds, origin, repository, service, signs_of_life
+from pgctl.backup import contents, kinds, origin, repository, service, signs_of_life, tuning
 from pgctl.backup.cli import enable, new_cluster, questions
 from pgctl.backup.cli.former_service import PROXY_ADVICE, FormerService
 from pgctl.backup.inventory import AskPgBackRest
@@ -166,6 +166,8 @@ def choose_restore(
     context.print_status(f"reading {source.location}")
     with _temporary_access(source) as ask:
         plan = origin.choose(ask, to, label, timeline)
+    if plan.stored_backup.is_block_incremental:  # pgBackRest 2.45 would not refuse it, but hang
+        _require_program(source._replace(command_options={tuning.BLOCK_INCREMENTAL: "y"}), installed)
     _require_program(source, installed, plan.contents.archive.major)  # again, now that PostgreSQL's version is known
     backup = plan.stored_backup.backup
     end_time = times.to_text(times.local_time(Wall(plan.end_time)))

@@ -1,12 +1,14 @@
 """How `setup --from-backup` looks for the old cluster, and follows the restore."""
 
 from datetime import UTC, datetime
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import click
 import pytest
 
+from pgctl.backup import contents
 from pgctl.backup.cli import from_backup
+from pgctl.backup.repository import Repository
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.procedures.procedure import Observation, Progress, TimeUp, Wait
@@ -43,3 +45,13 @@ def test_a_restore_is_followed_for_as_long_as_it_works_and_silence_is_no_failure
     assert isinstance(after_an_hour(), TimeUp)
     with pytest.raises(PgctlError, match="the restore failed: no WAL"):
         after_an_hour(job={"name": "bootstrap", "ended": True, "ok": False, "progress": "no WAL"})
+
+
+def test_block_increments_are_not_given_to_a_pgbackrest_that_would_hang(monkeypatch):
+    row = {"lsn": {"start": "0/28", "stop": "0/99"}, "info": {"repository": {"delta": 14336, "size-map": 29552}}}
+    stored = contents._parse_backup(row, f"{1:08X}{0:016X}", "7")
+    monkeypatch.setattr(from_backup.new_cluster, "installed_version", lambda: "2.45")
+    monkeypatch.setattr(from_backup, "_temporary_access", MagicMock())
+    monkeypatch.setattr(from_backup.origin, "choose", lambda *_: Mock(stored_backup=stored))
+    with pytest.raises(PgctlError, match="does not know block incremental backups"):
+        from_backup.choose_restore(Mock(), Repository("/r", "", {}), None, None, None)
