@@ -11,6 +11,7 @@ from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.server import error_messages
 from pgctl.model.server.error_messages import ErrorMessage, Subject
 from pgctl.model.server.observations import Edit, Limit, UnreachedAgent
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import is_in_future, show_bytes, show_count
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.members import CRITICAL_SPACE
@@ -59,15 +60,13 @@ def crashes(reading: Reading) -> Iterator[Finding]:
             yield Finding(problem, evidence, _CRASH_REMEDY, answer.name, cause=cause, follows=follows)
 
 
-def recent_crashes(reading: Reading) -> Iterator[Finding]:
+def recent_crashes(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports what each member has logged about its crashes of the last day. A recovery does not remove their cause."""
-    if reading.cluster is None:
-        return
     now = reading.now.timestamp()
     errors_by_member: dict[str, list[ErrorMessage]] = {}
-    for crash in leader_change.logged_crashes(reading.cluster.known_events):
+    for crash in leader_change.logged_crashes(cluster.known_events):
         at = leader_change.time_of(crash).timestamp()
-        if now - at < _CRASH_REPORTED_FOR_S and not is_in_future(at, now) and reading.cluster.member(crash.member):
+        if now - at < _CRASH_REPORTED_FOR_S and not is_in_future(at, now) and cluster.member(crash.member):
             errors_by_member.setdefault(crash.member, []).append(ErrorMessage(Subject.CRASH, crash.why, last=at))
     for name, errors in errors_by_member.items():
         yield Finding(

@@ -12,4 +12,4 @@ from tests.unit.verdict.readings import EVENT_HISTORY, NOW, healthy, read
 def test_a_members_crash_is_reported_for_a_day(name, hours_ago, count):
     crash = Event(events.stamp(NOW.timestamp() - 3600 * hours_ago), "crash", name, why="PANIC: could not fsync file")
     reading = read(healthy()._replace(event_history=events.with_event(EVENT_HISTORY, crash)))
-    assert [crash.why in finding.cause for finding in observed.recent_crashes(reading)] == [True] * count
+    assert [crash.why in finding.cause for finding in observed.recent_crashes(reading.cluster, reading)] == [True] * count
