@@ -110,9 +110,10 @@ def has_role(cluster: Cluster, member: Member, role: str) -> bool:
         case "standby-leader":
             return is_leader and member.role != Role.PRIMARY
         case "replica" | "standby":
+            if not cluster.leader_name and member.role == Role.PRIMARY and member.state == State.RUNNING:
+                return False  # it may have lost only its lock
             # During a major upgrade a member may follow by logical replication. Its server is not a standby.
-            is_primary = member.role == Role.PRIMARY and member.state == State.RUNNING  # it may have lost only its lock
-            return not is_leader and not is_primary and not cluster.upgrade.is_upgrade_subscriber(member.name)
+            return not is_leader and not cluster.upgrade.is_upgrade_subscriber(member.name)
     return True  # the role "any"
 
 
