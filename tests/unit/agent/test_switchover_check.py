@@ -16,7 +16,8 @@ ADDRESS = "192.0.2.2:8008"
 
 def test_the_leaders_reason_reaches_the_operator_beside_patronis_text():
     reading = read()
-    timed_out = client._peer_status(client._timed_out(ApiCall("db2", f"http://{ADDRESS}/patroni"), 2.0))
+    call = ApiCall("db2", f"http://{ADDRESS}/patroni")
+    timed_out = client._peer_status(CallResult(call, problem=f"no answer within 2.0 s from {call.address}"))
     reply = switchover_check.refusal(
         reading.cluster, REQUEST, {**reading.answer_by_name, "db2": timed_out}, NOW, failover=False
     )

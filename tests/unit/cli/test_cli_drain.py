@@ -34,7 +34,7 @@ def test_a_question_without_an_answer_leaves_no_outcome_open(prod):
     prod.agent("b").answers["GET", "/patroni"][1].update({"pgctl": {"version": "1.0.0"}})
     prod.withhold_answer("b", "/drain")
     result = prod.run("--timeout", "1", "drain", "b")
-    assert result.exit_code == 1 and "b of prod cannot be drained" in result.stderr, result.output
+    assert result.exit_code == 1 and "--timeout has expired, and nothing was changed" in result.stderr, result.output
 
 
 def test_a_host_is_found_in_all_clusters_although_it_is_down(prod):
