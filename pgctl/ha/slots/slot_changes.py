@@ -70,7 +70,7 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     give_up = tuple(name for name in existing if steps[name] is Step.GIVE_UP)
     remaining = [slot for name, slot in existing.items() if name in wanted and name not in drop]
     advance = _advances(view, remaining, give_up, leading=leading)
-    notes = (*_notes(view, drop), *(_GIVEN_UP_NOTE.format(name) for name in give_up))
+    notes = (*_notes(view, wanted, drop), *(_GIVEN_UP_NOTE.format(name) for name in give_up))
     return SlotPlan(drop=drop, create=create, advance=advance, notes=notes, clear_xmin=clear_xmin, give_up=give_up)
 
 
@@ -233,14 +233,14 @@ def local_position(view: View) -> Lsn:
     return Lsn((server.lsn if server.phase is Phase.PRIMARY else server.replay_lsn) or 0)
 
 
-def _notes(view: ReadView, dropped: tuple[str, ...]) -> Iterator[str]:
+def _notes(view: ReadView, wanted: dict[str, WantedSlot], dropped: tuple[str, ...]) -> Iterator[str]:
     """Yields a sentence for each thing that an operator should know. Its text stays the same while it is true."""
     members_by_slot: dict[str, list[str]] = {}
     for member in wanted_slots.members_without_nostream(view):
         members_by_slot.setdefault(slot_name(member.name), []).append(member.name)
     yield from _configuration_notes(view, members_by_slot)
-    for slot in undeclared(view) or ():
-        if slot.name in dropped or slot.active:
+    for slot in view.server.slots:
+        if (slot.name in dropped or slot.active) and _is_undeclared(view, slot, wanted.get(slot.name)):
             fate = "it is dropped once its client disconnects" if slot.active else "it is dropped"
             yield (
                 f"replication slot {slot.name} belongs to no member and no setting: {fate}; "
@@ -270,11 +270,18 @@ def undeclared(view: View) -> tuple[UndeclaredSlot, ...] | None:
     if not others:  # the usual case, which every health check pays for
         return ()
     wanted = wanted_slots.wanted(read_view, leading=read_view.cluster.leader_name == view.me)
-    unwanted = [slot for slot in others if _is_unwanted(read_view, slot, wanted.get(slot.name))]
     return tuple(
         UndeclaredSlot(slot.name, slot.type, slot.database, slot.plugin, slot.active)
-        for slot in unwanted
-        if _is_of_outside_client(read_view, slot)
+        for slot in others
+        if _is_undeclared(read_view, slot, wanted.get(slot.name))
+    )
+
+
+def _is_undeclared(view: ReadView, slot: Slot, definition: WantedSlot | None) -> bool:
+    return (
+        _is_unwanted(view, slot, definition)
+        and slot.name not in wanted_slots.owners(view)
+        and _is_of_outside_client(view, slot)
     )
 
 
