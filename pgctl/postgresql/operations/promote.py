@@ -131,7 +131,7 @@ def _await_end_of_recovery(
     next_call_at = instance.after(_SLOW_REPLAY_INTERVAL)
     progress_deadline = ProgressDeadline(instance, STARTUP, deadline, "replaying the rest of the WAL")
     while not controldata.is_in_production(instance):
-        if postmasters.find(instance) is None:
+        if (postmaster := postmasters.find(instance)) is None:
             raise ServerError("the server ended while it was being promoted", hint="Read the server log.")
         if progress_deadline.has_passed():
             raise ServerError(
@@ -140,10 +140,22 @@ def _await_end_of_recovery(
                 hint="Read the server log: replay makes no progress, as when a restore_command hangs.",
             )
         if instance.clock.now() >= next_call_at:
+            _end_slot_sync_worker(postmaster)
             on_slow_replay()
             next_call_at = instance.after(_SLOW_REPLAY_INTERVAL)
         instance.clock.sleep(_WAKE_EVERY)
         wake(startup_pids)
+
+
+def _end_slot_sync_worker(postmaster: Postmaster) -> None:
+    """Ends the slot sync worker, for which a promotion waits. Source: PostgreSQL 17, slotsync.c (ShutDownSlotSync).
+
+    In some minor releases, such as 17.9, it misses the server's own signal while it waits for a primary whose host is gone.
+    """
+    for pid, title in postmasters.titles(postmaster).items():
+        if title.endswith(": slotsync worker"):
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
 
 
 def startup_processes(postmaster: Postmaster | None) -> list[int]:
