@@ -21,11 +21,10 @@ from pgctl.cli.output import times
 from pgctl.cli.procedures import member_operations, permission
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.member_operations import LONGEST
-from pgctl.model.event_history.events import EventKind
 from pgctl.model.members.member import Member, Role
 from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait, leader_premise
-from pgctl.model.overview.forecast import measured_downtime
+from pgctl.model.overview.forecast import switchover_downtime
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -89,6 +88,8 @@ def propose(
     if dry_run and recovery_plan is not None:
         recovery_plan = check_archive(context, member, to, recovery_plan)
     announcement = announce(recovery, recovery_plan, status.report.restored_to or "")
+    if not only:
+        announcement = announcement._replace(writes=switchover_downtime(cluster, statuses))
     if not recovery.is_on_leader:
         how_long = f"from the moment when {member.name} stops until a standby streams again"
         announcement = stop_costs.of_replacing_data(announcement, reading, (member.name,), how_long)
@@ -297,7 +298,6 @@ def _with_handover(announcement: Announcement, recovery: Recovery, plan: Recover
             f"After that, {leader} stops and {handover}",
             f"Today's data is kept on {leader}, beside its data directory.",
         ),
-        writes=measured_downtime(cluster.event_history, EventKind.SWITCHOVER),
         loss=loss,
         question=f"Recover {cluster.scope} to {target_text}?",
         # Another recovery of a cluster's only member changes the timeline, and not the leader.
