@@ -354,7 +354,7 @@ class CommandExecutor:
         premises = None if view.cluster is None else Premises.of(view.cluster)
         request = RestartRequest(self.requests.next_id, restart.timeout, by=restart.by, premises=premises)
         self._scheduled_request_id = request.id
-        self.requests.submit(request, Instant(self.clock.now() + timeout))
+        self.requests.submit(request, Instant(self.clock.now() + timeout), is_scheduled=True)
 
     def _advance_rolling_restart(self, view: View, job: JobState | None) -> None:
         """Takes the next step of a scheduled restart of several members. `view` must be of a cycle that has just ended."""

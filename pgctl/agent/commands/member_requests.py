@@ -53,6 +53,7 @@ class MemberRequests:
         self.next_id = 1
         self.current: MemberRequest | None = None
         self._deadline = Instant(0)
+        self._is_scheduled = False
         self._deferred: ReinitRequest | None = None
         """The last request that was deferred. The current request is deferred if it is this same object."""
         self._last_started_request: MemberRequest | None = None
@@ -85,13 +86,17 @@ class MemberRequests:
             return f"another request {ApiAnswer.BUSY}"
         return f"reinitialize {ApiAnswer.BUSY}" if self.current is not None and not for_reinit else None
 
-    def submit(self, request: MemberRequest, deadline: Instant) -> None:
-        """Makes the request, whose id must be `next_id`, the current one."""
+    def submit(self, request: MemberRequest, deadline: Instant, *, is_scheduled: bool = False) -> None:
+        """Makes the request, whose id must be `next_id`, the current one.
+
+        A scheduled one is tried until its deadline, because it has no client that could repeat it.
+        """
         if self.current is not None:
             self._ended.add(EventKind.REPLACED, self.current, ended_by=request.by)
         self.next_id += 1
         self.current = request
         self._deadline = deadline
+        self._is_scheduled = is_scheduled
 
     def find_open(self, kind: type[MemberRequest]) -> MemberRequest | None:
         """Returns the request of that kind which is waiting for its job, or whose job is running."""
@@ -129,7 +134,8 @@ class MemberRequests:
     def note_cycle(self, view: View, decision: Decision, job: JobState | None) -> None:
         """Remembers the job's state after a cycle, and whether that cycle has refused the current request."""
         self._job_after_cycle = job
-        if view.member_request is None or view.member_request is self._deferred:  # its client knows that it waits
+        may_wait = view.member_request is self._deferred or (self._is_scheduled and not self._is_past_deadline())
+        if view.member_request is None or may_wait:
             refusal = acceptance.refusal_by_rule(decision)
         else:
             refusal = acceptance.refusal(view.member_request, view, decision)

@@ -402,6 +402,18 @@ def test_a_restart_that_no_rule_takes_up_is_refused_after_one_cycle(client: Comm
     assert client.executor.requests.current is None
 
 
+def test_a_scheduled_restart_outlives_a_failed_read_of_the_dcs_until_it_is_too_late(client: CommandClient) -> None:
+    client.executor.schedule.put(ScheduledRestart(datetime.fromtimestamp(client.clock.wall(), UTC).isoformat()))
+    client.executor.begin_scheduled(view())
+    without_dcs = view(cluster=None, member_request=client.executor.requests.current)
+    client.finish_cycle(without_dcs)
+    assert client.executor.requests.current is not None
+    client.clock.time += 120
+    client.finish_cycle(without_dcs)
+    assert client.executor.requests.current is None
+    assert [event.why for event in client.executor.ended.events] == ["nothing was done, because a cannot read the DCS"]
+
+
 def test_a_restart_whose_client_has_stopped_waiting_is_not_begun(client: CommandClient) -> None:
     assert client.order("POST", "/restart", {}, limit=-1).status == 503
     assert client.executor.requests.current is None
