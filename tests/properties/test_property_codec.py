@@ -167,7 +167,7 @@ EVENTS = st.builds(
     WORDS,
     st.none() | REFUSED,
     waited=st.none() | REFUSED,
-)
+).map(lambda event: event._replace(synchronous=False) if event.restored_to else event)  # a recovery is never lossless
 SEEN = st.builds(Reported, WORDS, st.integers(0, 2**32 - 1), st.booleans(), WORDS, st.dictionaries(NAMES, WORDS))
 
 
