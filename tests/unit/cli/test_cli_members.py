@@ -380,6 +380,7 @@ def test_forget_asks_the_leader_for_each_member_that_is_gone(prod: FakeCluster) 
     result = prod.run("forget", "old-1", "old_2", "--force")
     forgotten = "".join(f"{name} is forgotten, and no longer counts as a member.\n" for name in ("old-1", "old_2"))
     assert (result.exit_code, result.stdout) == (0, forgotten), result.stderr
+    assert "the address of old-1 is not known any more: make sure yourself" in result.stderr
     assert prod.agent("a").changes() == [(*FORGOTTEN, {"member": "old-1"}), (*FORGOTTEN, {"member": "old_2"})]
     prod.agent("a").answers[FORGOTTEN] = (501, "Server does not support this operation")
     (refused,) = json.loads(prod.run("forget", "prod", "old-1", "--force", "-f", "json").stdout)

@@ -39,8 +39,8 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> None
     """Forget a permanently lost member, and drop its replication slot.
 
     Without this command, the other servers keep the WAL that the member lacks for the time in `member_slots_ttl`. Stop its
-    agent and its server first: the command refuses a member that still runs. It ends when the leader keeps nothing for
-    the member any more.
+    agent and its server first: the command refuses a member that it sees running. It ends when the leader keeps nothing
+    for the member any more.
     """
     etcd_options = context.own_etcd  # None unless the DCS is the etcd of `pgctl setup`
     etcd_hosts = own_hosts.etcd_hosts()
@@ -70,6 +70,11 @@ def _forget_members(
         announcement = Announcement(
             "forgetting",
             question=f"The WAL that {listed} lacks will not be kept any longer. Forget {listed}?",
+            warnings=tuple(
+                f"the address of {name} is not known any more: make sure yourself that its agent and its server are stopped"
+                for name in names
+                if current.member(name) is None and name not in current.failsafe_members
+            ),
             changes=tuple(map(_title, names)),
             if_unfinished="The same command does the rest.",
             cluster=current,
@@ -89,7 +94,7 @@ def _forget_members(
 
 
 def _refuse_running_members(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
-    """Raises RequestRefused if the agent or the server of one of these members still runs, or if that is unknown."""
+    """Raises RequestRefused if the agent or the server of one of these members is seen to run, or the leader is silent."""
     reading = survey.ask_members(context, cluster, poll_dcs=dcs_poll.skip)
     signs_by_member = {name: sign for name in names if (sign := reboot.sign_of_life(reading, name))}
     if signs_by_member:
