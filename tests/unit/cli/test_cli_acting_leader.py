@@ -1,5 +1,7 @@
 """The commands while the leader alone has lost the DCS: it serves in failsafe mode, without its lock and its key."""
 
+import json
+
 import pytest
 
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
@@ -77,6 +79,7 @@ def test_a_pause_is_not_confirmed_without_it(cluster: FakeCluster, report: dict,
         del cluster.agent("a").answers["GET", "/patroni"]
     result = cluster.run("--timeout", "1", "pause", "--wait")
     assert result.exit_code == 3 and "not applied that yet: a" in result.stderr and "is paused" not in result.output
+    assert json.loads(cluster.run("--timeout", "1", "pause", "--wait", "-f", "json").stdout)["result"] == "outcome unknown"
 
 
 def test_no_host_may_reboot(cluster: FakeCluster, report: dict) -> None:

@@ -62,7 +62,10 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
             context.warn(*acting_leader.settings_warnings(cluster))
     elif not wait and not is_already_so:
         sentence += " The agents are applying that now, and --wait waits for them."
-    return render(cluster.scope, sentence, "paused" if paused else "resumed", detail, late_members)
+    result = "paused" if paused else "resumed"
+    if membership.last_leader(cluster) in late_members:
+        result = Outcome.UNKNOWN.value
+    return render(cluster.scope, sentence, result, detail, late_members)
 
 
 def _await_agents(context: CommandContext, cluster: Cluster, paused: bool) -> tuple[str, ...]:
