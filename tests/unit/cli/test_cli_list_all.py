@@ -1,6 +1,7 @@
 """`pgctl list --all`: every cluster of the store's namespace in a line."""
 
 import json
+import time
 
 import pytest
 import yaml
@@ -104,9 +105,9 @@ def test_a_store_that_is_away_ends_with_4(cluster: FakeCluster) -> None:
     assert cluster.run("-d", "etcd3://127.0.0.1:9", "--timeout", "0.3", "list", "--all").exit_code == 4
 
 
-@pytest.mark.parametrize(("until", "problems"), [(2**35, []), (1, ["c is stopped"])])
-def test_a_drained_member_is_no_problem_until_it_is_due_back(prod: FakeCluster, until, problems) -> None:
+@pytest.mark.parametrize(("due_in", "problems"), [(3600, []), (-1, ["c is stopped"]), (2**30, ["c is stopped"])])
+def test_a_drained_member_is_no_problem_until_it_is_due_back(prod: FakeCluster, due_in, problems) -> None:
     prod.member("c", state="stopped")
-    prod.put("drains", {"c": {"until": until}})
+    prod.put("drains", {"c": {"until": time.time() + due_in}})
     assert prod.rows("list", "--all")[0]["problems"] == problems
     assert prod.rows("list")[0]["problems"] == problems
