@@ -571,6 +571,8 @@ def _url_error(call: ApiCall) -> str | None:
         is_usable = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
     except ValueError:
         is_usable = False
+    if not call.api_url:
+        return "the DCS has no address of it"
     is_printable = call.api_url.isprintable() and " " not in call.api_url
     return None if is_usable and is_printable else f'"{call.api_url}" is not the address of an API'
 

@@ -27,9 +27,6 @@ class Failover(NamedTuple):
     lossless: bool = False
 
 
-WITHOUT_ANSWERS = Failover(f"unknown: {promises.NO_ANSWERS}")
-
-
 def failover(reading: Reading) -> Failover:
     """Predicts what an automatic failover would do if the leader's host were lost now, with all that runs on it."""
     results = promises.evaluate(reading)

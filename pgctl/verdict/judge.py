@@ -23,7 +23,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives.units import show_duration, show_list
 from pgctl.verdict import checks, commits, drained, kept_data, promises, promotion, proxies, quorum, scheduled, sites, trials
 from pgctl.verdict.checks import Extension, Impact
-from pgctl.verdict.failover_forecast import WITHOUT_ANSWERS, Failover, failover
+from pgctl.verdict.failover_forecast import Failover, failover
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.promises import Result
 from pgctl.verdict.reading import Reading
@@ -268,7 +268,7 @@ def _may_run_unseen_in_failsafe_mode(reading: Reading, answers: list[PeerStatus]
 def _as_unknown(draft: Verdict, summary: str) -> Verdict:
     """Returns the verdict with the level `unknown`, and without any claim that writes or a failover would work."""
     if draft.failover.candidates:
-        draft = draft._replace(failover=WITHOUT_ANSWERS)
+        draft = draft._replace(failover=Failover("unknown: answers of agents are missing"))
     return draft._replace(level=Level.UNKNOWN, summary=summary, writes=Writes(work=False, why="that is unknown"))
 
 

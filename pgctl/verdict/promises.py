@@ -26,7 +26,6 @@ from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.observation import HOLDS, Observation, Seen, fails, not_checked, unknown
 from pgctl.verdict.reading import Reading
 
-NO_ANSWERS = "the agents give no answer"
 _ROLE_SETTINGS_QUERY = "SELECT setdatabase, setrole, setconfig FROM pg_db_role_setting"
 
 
@@ -103,7 +102,7 @@ def _observe_candidate(reading: Reading) -> Observation:
         has_standby = bool(reading.picture.members.keys() - {reading.last_leader})
         return fails("no standby reports to the DCS" if has_standby else "there is no standby")
     if reading.answers and not any(answer.answered for answer in reading.answers):
-        return unknown(NO_ANSWERS)
+        return unknown("the agents give no answer")
     if outcome.candidates:
         return HOLDS
     if reading.in_doubt:  # of these standbys it is unknown whether they could take part in an election

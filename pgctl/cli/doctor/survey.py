@@ -98,7 +98,7 @@ def ask_members(
         # so all are asked once more, at the same time.
         answering = [member for member, answer in zip(members, answers, strict=True) if answer.answered]
         polled = context.client.status(answering, budget=budget, path=schema.DETAILED_FOR_POLLS, keep_connections=False)
-        new_answers = {answer.name: answer for answer in polled}
+        new_answers = {answer.name: answer for answer in polled if not answer.is_cut_short}
         answers = tuple(new_answers.get(answer.name, answer) for answer in answers)
         listening_servers |= listening(context.client, answering, polled)
     poll = poll_dcs() if poll_dcs else dcs_poll.poll_for_cluster(context, cluster.scope, within)

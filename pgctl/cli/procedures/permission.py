@@ -37,7 +37,7 @@ def find_unready_members(context: CommandContext, members: Sequence[Member], *, 
     reasons = {}
     for answer in context.client.call_all(calls, budget=context.budget(3.0)):
         if answer.response is None:
-            reasons[answer.call.name] = f"is unreachable ({answer.problem})" if answer.call.api_url else "has no API"
+            reasons[answer.call.name] = f"is unreachable ({answer.problem})"
             continue
         if busy and (job := member_operations.describe_job(explanation_document.read(answer.document))) is not None:
             reasons[answer.call.name] = f"is busy: {job}"

@@ -269,7 +269,7 @@ def of_restart(
         "restart",
         tuple(steps),
         writes,
-        f"Sessions on these servers will end. {loss}" if members else loss,
+        f"Sessions on these servers will end. {loss}" if restarted else loss,
         problems,
         warnings=warnings,
         costs=(*costs, *(Cost(f"that {warning}") for warning in warnings)),
@@ -412,9 +412,10 @@ def of_reinit(
     steps = [reinit_step(name, data_go_first.get(name), sets_aside=name in set_aside) for name in ready]
     other_standbys = [member for member in cluster.members if member.name not in {*names, cluster.leader_name}]
     eligible = _eligible_by_keys(cluster, other_standbys)
-    steps.append(
-        f"Until then {', '.join(eligible) or 'no member'} could take over from {cluster.leader_name or 'a leader'}."
-    )
+    if ready:
+        steps.append(
+            f"Until then {', '.join(eligible) or 'no member'} could take over from {cluster.leader_name or 'a leader'}."
+        )
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     if cluster.leader is None:
         problems = (*problems, "there is no leader, and there is nothing to clone")

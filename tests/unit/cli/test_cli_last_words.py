@@ -73,7 +73,7 @@ def test_a_report_shows_what_it_has_learned_in_time(prod):
     run_out_of_time_at_status(prod, run, "c")
     run_command(prod, "--timeout 1 status", run)
     assert "Leader" in run.stdout and run.stdout.startswith("prod: unknown. --timeout has expired before"), run
-    assert "unreachable" not in run.stdout, run
+    assert "unreachable" not in run.stdout and "give no answer" not in run.stdout, run
 
 
 def test_an_expired_timeout_is_no_evidence_that_a_server_stays_down(prod):

@@ -62,8 +62,8 @@ def restart(
 
     The named members, by default all, restart one after another. A member that does not answer is skipped. If a server does
     not start again, the rest are not restarted. For cron: `pgctl restart --pending --force` prints nothing unless something
-    went wrong or a member is down. If a server does not start with changed settings, its agent starts it with the former
-    ones. No other server is then restarted for those settings, until you undo the change or give --insist.
+    went wrong, or a member is down during a restart. If a server does not start with changed settings, its agent starts it
+    with the former ones. No other server is then restarted for those settings, until you undo the change or give --insist.
 
     The command ends when commits work and the standbys stream again.
 
