@@ -155,9 +155,16 @@ def logged_crashes(events: Sequence[Event]) -> list[Event]:
     return sorted({event for event in events if event.what == EventKind.CRASH and not event.noticed}, key=time_of)
 
 
+def _longest_known_downtime_s(failover: Event) -> float:
+    """Returns the upper bound of the write downtime, or its lower bound if only that is known."""
+    if failover.refused is None:
+        return 0.0
+    return failover.refused.max_s or failover.refused.min_s
+
+
 def _quoted_crash(event_history: EventHistory, failover: Event) -> str:
     """Returns in parentheses the first crash that the former leader logged around the write downtime, or an empty text."""
-    downtime_s = (failover.refused.max_s or failover.refused.min_s) if failover.refused else 0.0
+    downtime_s = _longest_known_downtime_s(failover)
     for crash in logged_crashes(event_history.events):
         before_promotion_s = (time_of(failover) - time_of(crash)).total_seconds()
         is_close = -_CRASH_NOTICED_WITHIN_S <= before_promotion_s <= downtime_s + _CRASH_NOTICED_WITHIN_S
