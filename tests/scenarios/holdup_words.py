@@ -18,14 +18,17 @@ attached c  |  detached c                      after `peer c`: it says that it s
 next-record 0/50  [on c]                       after `server` or that peer: where the record after its last one would end
 local-commits 'the role app'                   after `cluster`: what the leader has found to lower synchronous_commit
 unanswered b                                   after `member b`: its key says that its server gives its agent no session
+followed a                                     after `server`: this agent has configured that upstream
 """
 
 from dataclasses import replace
 
 from pgctl.ha.replication.outdated_dcs import OutdatedLock
 from pgctl.ha.replication.replay_progress import Standstill
+from pgctl.ha.replication.upstreams import LastUpstream
 from pgctl.ha.sync.slow import AwaitedPosition, Confirmations
 from pgctl.ha.vacancy import Vacancy
+from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import KeptNames
 from pgctl.model.wal import lsns
 from pgctl.model.wal.history import History, HistoryLine
@@ -143,6 +146,11 @@ def unanswered(draft, words):
     draft.cluster = draft.cluster._replace(members=members)
 
 
+def followed(draft, words):
+    name = words.first()
+    draft.memory = draft.memory.put(LastUpstream(Upstream(name, name, 5432)))
+
+
 READERS = {
     "replay": replay,
     "hazard": hazard,
@@ -158,6 +166,7 @@ READERS = {
     "outdated": outdated,
     "setting": setting,
     "unanswered": unanswered,
+    "followed": followed,
     "attached": attached,
     "detached": detached,
     "next-record": next_record,

@@ -3,6 +3,7 @@
 from pgctl.ha.actions import failsafe as actions
 from pgctl.ha.actions import server_jobs
 from pgctl.ha.facts import cluster, failsafe, jobs, server
+from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import waits
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.rule import fact, local_rule
@@ -10,11 +11,13 @@ from pgctl.ha.types.view import View
 
 
 @fact(
-    "this member cannot read the DCS, and follows a leader in failsafe mode",
-    "this member reads the DCS, is paused or busy, or has promised nothing to a leader in failsafe mode",
+    "this member cannot read the DCS, and knows which server to follow",
+    "this member reads the DCS, is paused or busy, or knows no server to follow",
 )
 def follows_without_dcs(view: View) -> bool:
-    return situation(view) is Situation.CUT and server.bound_by_promise(view) and not cluster.paused(view)
+    """A restart keeps the upstream that this agent has configured. A leader in failsafe mode is found again (cut.58)."""
+    knows_upstream = upstreams.observe(view).upstream is not None or server.bound_by_promise(view)
+    return situation(view) is Situation.CUT and knows_upstream and not cluster.paused(view)
 
 
 GUARDS = (
