@@ -19,8 +19,10 @@ NOT_OFFERED = {
 
 
 @pytest.mark.pg(">= 13")
-def test_the_names_of_the_server_are_offered(pg_bindir):
+def test_the_names_of_the_server_are_known(pg_bindir):
     listed = subprocess.run([pg_bindir / "postgres", "--describe-config"], capture_output=True, text=True, check=True)
-    names = {line.split("\t")[0] for line in listed.stdout.splitlines()}
-    missing = names - set(parameter_names.NAMES) - NOT_OFFERED
+    contexts = {name: context for name, context, *_ in (line.split("\t") for line in listed.stdout.splitlines())}
+    missing = set(contexts) - set(parameter_names.NAMES) - NOT_OFFERED
     assert {name for name in missing if not name.startswith("recovery_target")} == set()
+    set_at_start = {name for name in parameter_names.NAMES if contexts.get(name) == "postmaster"}
+    assert set_at_start - {"restore_command"} <= parameter_names.SET_AT_START

@@ -19,7 +19,7 @@ from pgctl.dcs.store import Rejected
 from pgctl.model.members.member import Member, RejectedParameter
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.server.server_config import OverriddenSetting
-from pgctl.model.settings import config_owners, postgresql_section
+from pgctl.model.settings import config_owners, parameter_names, postgresql_section
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values, merge
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, RequestRefused
@@ -30,6 +30,8 @@ _REPORT_TIMEOUT = 5.0
 """Seconds for an agent that has read new parameters to check them, reload its server, and report."""
 _LATE_WRITE_TIMEOUT = 3.0
 """Seconds for a write whose answer was lost to show in the DCS."""
+_UNKNOWN_TO_PATRONI = 501
+"""Patroni answers a request that it does not know with this HTTP status."""
 _STATUSES_OF_KNOWN_REQUEST = (200, 403, 503)
 """An agent that knows the requests for pause and resume answers them with one of these HTTP statuses."""
 
@@ -50,6 +52,8 @@ class ParameterCheck(NamedTuple):
     rejected: tuple[str, ...]
     restarts: Restarts
     overridden: MembersByOverride = MappingProxyType({})
+    likely_restarts: Restarts = MappingProxyType({})
+    """For each member that runs Patroni and so cannot say, the changed parameters that usually need a restart."""
 
 
 def change_of_settings(title: str) -> Change:
@@ -177,35 +181,44 @@ def check_parameters(
         for setting in check.overridden:
             overridden.setdefault(setting, []).append(name)
     rejected = _describe_rejections(context, results) if new_values else ()
-    return ParameterCheck(rejected, restarts, overridden)
+    changed_names = json_values.fields(parameter_patch.get("parameters"))
+    set_at_start = tuple(name for name in changed_names if name.lower() in parameter_names.SET_AT_START)
+    likely_restarts = {result.member: set_at_start for result in results if result.status == _UNKNOWN_TO_PATRONI}
+    return ParameterCheck(rejected, restarts, overridden, likely_restarts)
 
 
-def await_pending_restarts(context: CommandContext, cluster: Cluster, restarts: Restarts) -> None:
+def await_pending_restarts(context: CommandContext, cluster: Cluster, check: ParameterCheck) -> Restarts:
     """Waits until the members report the restarts that a stored change needs, and warns of those that do not.
 
     `pgctl restart --pending` relies on these reports. If a script ran it at once, it would skip a member that is late.
+    Returns the restarts of `check`, with those that members of Patroni have reported.
     """
-    awaited = {name for name, parameters in restarts.items() if parameters}
+    restarts = dict(check.restarts)
+    awaited = {name: parameters for name, parameters in {**restarts, **check.likely_restarts}.items() if parameters}
     if not awaited:
-        return
+        return restarts
 
     def why_not_reported(current: Cluster) -> str | None:
         """Removes the members that have reported from `awaited`, and names those that are left."""
-        awaited.difference_update(
-            member.name for member in current.members if _has_pending_restart_for(member, restarts.get(member.name) or ())
-        )
+        for member in current.members:
+            pending = _pending_among(member, awaited.get(member.name, ()))
+            # A parameter that was only likely to need a restart may already have its new value.
+            if pending and (pending == awaited[member.name] or member.name in check.likely_restarts):
+                restarts[member.name] = pending
+                del awaited[member.name]
         return f"no pending restart shows for {show_list(sorted(awaited))}" if awaited else None
 
     Runner(context, cluster).wait_until(why_not_reported, cluster.settings.loop_wait + _REPORT_TIMEOUT)
     if awaited:
         context.warn(f"no pending restart shows for {show_list(sorted(awaited))} yet: check `pgctl list` before you restart")
+    return restarts
 
 
-def _has_pending_restart_for(member: Member, parameters: Sequence[str]) -> bool:
-    """Returns whether a restart is pending for these parameters, and not only for those of an earlier change."""
+def _pending_among(member: Member, parameters: Sequence[str]) -> tuple[str, ...]:
+    """Returns those of the parameters for which a restart is pending. It may be pending only for an earlier change."""
     reasons = {reason.name.lower() for reason in member.pending_restart_reason}
     # A member that does not name its pending parameters counts as soon as any restart is pending.
-    return member.pending_restart and (not reasons or reasons.issuperset(map(str.lower, parameters)))
+    return tuple(name for name in parameters if member.pending_restart and (not reasons or name.lower() in reasons))
 
 
 def _describe_rejections(context: CommandContext, results: Sequence[MemberResult]) -> tuple[str, ...]:
@@ -230,7 +243,7 @@ def _describe_rejections(context: CommandContext, results: Sequence[MemberResult
 
 
 def _warn_of_unchecked_parameters(context: CommandContext, results: Sequence[MemberResult]) -> None:
-    runs_patroni = any(result.status == 501 for result in results)  # Patroni's answer to an unknown request
+    runs_patroni = any(result.status == _UNKNOWN_TO_PATRONI for result in results)
     refusals = [result.text for result in results if result.status]
     why = "they run Patroni" if runs_patroni else next(iter(refusals), "no agent answered")
     context.warn(f"the members did not check whether their servers can take these parameters: {why}")

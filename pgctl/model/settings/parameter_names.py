@@ -1,6 +1,6 @@
 """Parameters of PostgreSQL 13 to 19 that the cluster's settings may hold, as `postgres --describe-config` lists them.
 
-The list serves shell completion, and hints for a misplaced parameter. A name that it lacks may still be valid.
+`NAMES` serves shell completion, and hints for a misplaced parameter. A name that it lacks may still be valid.
 """
 
 _TEXT = """
@@ -86,3 +86,19 @@ wal_consistency_checking
 """
 LISTS = frozenset(_LISTS.split())
 """The parameters whose value is a list with commas, in lower case."""
+
+_SET_AT_START = """
+archive_mode autovacuum_freeze_max_age autovacuum_max_workers autovacuum_multixact_freeze_max_age
+autovacuum_worker_slots bonjour bonjour_name commit_timestamp_buffers data_sync_retry dynamic_shared_memory_type
+event_source external_pid_file hba_file hosts_file huge_page_size huge_pages ident_file io_max_combine_limit
+io_max_concurrency io_method jit_provider logging_collector max_active_replication_origins max_connections
+max_files_per_process max_locks_per_transaction max_logical_replication_workers max_notify_queue_pages
+max_pred_locks_per_transaction max_prepared_transactions max_repack_replication_slots max_replication_slots
+max_wal_senders max_worker_processes min_dynamic_shared_memory multixact_member_buffers multixact_offset_buffers
+notify_buffers old_snapshot_threshold reserved_connections serializable_buffers shared_buffers shared_memory_type
+shared_preload_libraries subtransaction_buffers superuser_reserved_connections track_activity_query_size
+track_commit_timestamp transaction_buffers unix_socket_directories unix_socket_group unix_socket_permissions wal_buffers
+wal_decode_buffer_size wal_level wal_log_hints
+"""
+SET_AT_START = frozenset(_SET_AT_START.split())
+"""The parameters that only a restart changes, in at least one version. Those of extensions are not known."""

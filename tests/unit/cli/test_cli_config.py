@@ -291,6 +291,29 @@ def test_it_returns_once_the_members_report_their_pending_restarts(prod, monkeyp
     assert result.stderr.partition(": check")[0] == warning
 
 
+@pytest.mark.parametrize(
+    ("parameter", "still_to_report", "needs_restart"),
+    [("Max_Connections", "", ["Max_Connections"]), ("work_mem", "abc", None)],
+)
+def test_members_of_patroni_are_awaited_for_a_parameter_that_is_set_at_the_start(
+    prod, monkeypatch, parameter, still_to_report, needs_restart
+):
+    late = list("abc")
+
+    def next_report(*_):
+        key = f"members/{late.pop()}"
+        prod.put(key, {**prod.get(key), "pending_restart": True, "pending_restart_reason": {"max_connections": {}}})
+
+    monkeypatch.setattr(CommandContext, "wait_for_change", next_report)
+    for agent in prod.agents.values():
+        agent.answers["POST", "/config"] = (501, "Unsupported method")
+    unchanged_at_start = () if still_to_report else ("-p", "max_wal_senders=10")
+    result = prod.run("edit-config", "-p", f"{parameter}=200", *unchanged_at_start, "-y", "-f", "json")
+    assert (result.exit_code, "".join(late)) == (0, still_to_report)
+    assert json.loads(result.stdout)["needs_restart"] == dict.fromkeys("abc", needs_restart)
+    assert "no pending restart" not in result.stderr
+
+
 def test_a_value_that_members_override_is_named_and_stored(prod):
     by_sql = {"name": "work_mem", "reason": 'ALTER SYSTEM sets it to "8MB"'}
     for name, overridden in zip("abc", ([by_sql], [], [by_sql]), strict=True):

@@ -334,7 +334,7 @@ def _store(context: CommandContext, edit: _Edit) -> CommandOutput:
     if isinstance(written, Rejected):
         raise _changed_meanwhile_error()
     if not check.rejected:  # a value that a server rejects never becomes pending
-        settings_operations.await_pending_restarts(context, cluster, check.restarts)
+        check = check._replace(restarts=settings_operations.await_pending_restarts(context, cluster, check))
     elif any(check.restarts.values()):
         context.warn("pending restarts were not awaited, because a value is rejected: check `pgctl list` before you restart")
     return render(cluster, new_config, check, changed=True)
