@@ -71,14 +71,22 @@ def test_nothing_acknowledged_is_lost_in_quorum_mode(build: Build) -> None:
 
 @pytest.mark.expiry
 def test_standbys_that_start_without_an_upstream_vote_in_quorum_mode(build: Build) -> None:
-    """All hosts are lost, and only the standbys return. Each votes once it has replayed its own WAL."""
-    cluster = build(settings={"synchronous_mode": "quorum"}).start()
+    """All hosts are lost, and only the standbys return. Each votes once it has replayed its own WAL.
+
+    The archive is so slow to answer that the startup process never sleeps.
+    """
+    slow_archive = {
+        "parameters": {"wal_retrieve_retry_interval": "100ms"},
+        "recovery_conf": {"restore_command": "sleep 0.2; false"},
+    }
+    cluster = build(settings={"synchronous_mode": "quorum", "postgresql": slow_archive}).start()
     cluster.wait("synchronous standbys are published", synchronous(cluster, 2))
     leader, listed = cluster.wait_leader(), standbys(cluster)
     with Writer(cluster) as writer:
         writer.wait_more(20)
         for name in (leader, *listed):
             cluster.lose_host(name)
+        cluster.wait("the leader lock has expired", lambda: cluster.read().leader is None)
         for name in listed:
             cluster.start_agent(name)
         cluster.wait_leader(other_than=leader)

@@ -252,9 +252,21 @@ class Probe:
         ages = wraparound.read(conn, row["ages"], int(row["version"]), deadline)
         subscriptions = observations.async_subscriptions(conn, deadline) if row["may_subscribe"] else ()
         state = replace(self._state_from_row(postmaster, row), wraparound=ages, async_subscriptions=subscriptions)
-        self._last_state = holdups.with_replay_wait(state, row, conn, deadline)
+        state = holdups.with_replay_wait(state, row, conn, deadline)
+        self._last_state = replace(state, awaits_wal=True) if self._has_replayed_all_files(state, deadline) else state
         self._last_row = row
         return self._last_state
+
+    def _has_replayed_all_files(self, state: ServerState, deadline: Instant) -> bool:
+        """Returns whether the replay of a standby that has never had an upstream stands at the end of pg_wal.
+
+        Its wait event may never show that: while a restore_command is slow to fail, the startup process does not sleep.
+        """
+        stands_still = self._last_state is not None and self._last_state.replay_lsn == state.replay_lsn
+        if state.phase is not Phase.STANDBY or state.awaits_wal or state.receive_lsn is not None or not stands_still:
+            return False
+        until = min(deadline, self._instance.after(_WALDUMP_TIMEOUT_S))
+        return waldump.read_end(self._instance, until) == (state.timeline, state.replay_lsn)
 
     def _state_after_failed_query(
         self, postmaster: Postmaster, failure: ServerError, attempt_began: float, deadline: Instant
