@@ -10,6 +10,7 @@ import pytest
 from pgctl.agent import leadership
 from pgctl.agent.driver import Driver
 from pgctl.agent.shared.lease import SharedLease
+from pgctl.dcs.store import Applied
 from pgctl.ha.failover import failsafe, failsafe_service, leader_records, resumption
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import HoldLease, Resign, WriteFailsafe, WriteSync
@@ -19,6 +20,7 @@ from tests.sim import modes
 from tests.sim.agent import PromiseFile
 from tests.sim.checks.failsafe import RESUMES
 from tests.sim.checks.liveness import DESPITE_FAULT
+from tests.sim.dcs_model import MemberStore
 from tests.sim.failure_modes import TWO_TTL
 from tests.sim.generators import SYNCHRONOUS, Act, Plan
 from tests.sim.history import run
@@ -283,3 +285,31 @@ def test_a_round_makes_up_for_a_change_that_the_outage_has_cut_short(monkeypatch
     assert resumes()
     monkeypatch.setattr(leader_records, "_record_after_round", lambda *_: None)
     assert not resumes()
+
+
+def test_a_request_for_the_lock_that_arrives_late_does_not_let_the_leader_resume(monkeypatch):
+    """It arrives after the promises have ended, and shows b a leader again. The unlisted c has stalled meanwhile."""
+    sound_call, delayed = MemberStore._call, []
+
+    def call(store, verb, budget, apply):
+        node, world = store._node, store._world
+        if verb == "hold" and node.name == "a" and node.agent.real.services.lease.read().failsafe and not delayed:
+
+            def arrive():
+                with store._shared_store.changing:
+                    store._shared_store.expire()
+                    delayed.append(apply())
+                world.keep_leases()
+
+            node.cut_from_store = True
+            world.in_thread(14.0, arrive)
+        return sound_call(store, verb, budget, apply)
+
+    monkeypatch.setattr(MemberStore, "_call", call)
+    acts = (
+        C_IS_UNLISTED, Act(12, "cut store", "a", 10), Act(20, modes.STALL_AT_LOCK, "c", 35), Act(25, "cut store", "a", 70),
+        Act(26, "cut way", "a", 14, "b"), Act(39.5, "cut store", "b", 50),
+    )  # fmt: skip
+    outcome = run(1, plan(*acts, tags=(("b", "nofailover", True),)))
+    assert [type(result) for result in delayed] == [Applied]
+    assert not outcome.violations, shorter(outcome)

@@ -97,6 +97,8 @@ class Topology(NamedTuple):
     """The last write expected the key to have this revision. It may still arrive as long as the key has it."""
     promised_until: Instant | None = None
     """The members' promises last until this time, and the leader has not been seen with the lock since it needed them."""
+    lock_may_arrive: bool = False
+    """A request that creates the lock got no answer, and this leader has not written the key since (`resumption`, 3)."""
 
 
 def observe(view: View) -> Topology:

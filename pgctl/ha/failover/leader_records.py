@@ -129,6 +129,8 @@ def _record_after_round(view: View) -> LeaderRecord | None:
     answers = view.failsafe_answers
     if answers is None or view.server.phase is not Phase.PRIMARY or view.busy or is_outdated(view):
         return None
+    if view.recall(Topology).lock_may_arrive:  # (3)
+        return None
     record = view.leader_record
     if record is None and (last_view := as_last_read(view)) is not None:
         # The lock may have expired before that reading.
@@ -155,7 +157,7 @@ def _is_settled(view: ReadView) -> bool:
     has_lock = view.lease.held and not view.lease.failsafe
     if not has_lock or view.server.phase is not Phase.PRIMARY or view.busy:
         return False
-    if topology.unconfirmed or topology.stored != view.cluster.failsafe:
+    if topology.lock_may_arrive or topology.unconfirmed or topology.stored != view.cluster.failsafe:
         return False
     return not next_step.choose(view).pending
 

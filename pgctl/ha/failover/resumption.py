@@ -26,7 +26,8 @@ comes with the checksum that the record of L expects. L resumes only if all memb
 
    The unlisted member may stall after such an answer, while the listed one gets its record back from a reading in which L
    has the lock again. But L removes its own record before it creates the lock, and as a new leader it writes no other
-   before it has written `/failsafe`, which voids the stalled request.
+   before it has written `/failsafe`, which voids the stalled request. If its request for the lock gets no answer, it may
+   arrive after the promises have ended. So not even a round brings the record back then.
 
 4. No member leads afterwards. The promises last as long as the new lease, as in every round. But a member may have won an
    election before its promise, and stalled until after it, while L has made commits and could change no key. So a member
