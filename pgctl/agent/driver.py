@@ -242,6 +242,8 @@ class Driver:
         """
         if isinstance(request, WriteConf):
             return request  # if the same configuration is still being written, that write counts for this request
+        if isinstance(request, KeepLeaderRecord) and request.record is None:
+            return request  # on a slow disk a second removal would be late again
         if lane in lanes.WAL_COMPARISONS:
             state = self._server_state  # a late answer holds only for the data that were compared
             return request, state.postmaster, state.phase, state.timeline, state.control
@@ -489,7 +491,7 @@ class Driver:
             return Answer(EffectOutcome.REJECTED, f"{lanes.CONFIGURATION} is still running")
         if isinstance(job, Rebuild) and self._calls.busy(lanes.REMOVAL):
             return Answer(EffectOutcome.REJECTED, f"{lanes.REMOVAL} is still running")
-        for lane in (lanes.CONFIGURATION, lanes.HISTORY, lanes.MISSING_WAL):  # the job outdates their late results
+        for lane in (lanes.CONFIGURATION, lanes.RECORD, *lanes.WAL_COMPARISONS):  # the job outdates their late results
             self._calls.forget(lane)
         refusal = self._services.jobs.start(job)
         return APPLIED if refusal is None else Answer(EffectOutcome.REJECTED, refusal)
