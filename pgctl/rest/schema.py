@@ -129,8 +129,8 @@ def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerS
     is_up_to_date = is_queried_for_each_answer or bool(
         (report.cluster_unlocked and not report.stale_lsn) or report.current_lsn
     )
-    # pgctl's agent says whether its position is the end of all its WAL. For Patroni that follows from a received position,
-    # because a server that has begun to stream has replayed all of its local WAL.
+    # pgctl's agent says whether its position is the end of all its WAL. Patroni does not, and its position is taken for
+    # that. Right after a start it is only what the server has replayed so far.
     reports_end_of_all_wal = report.final_lsn and not report.stale_lsn
     is_end_of_all_wal = bool(wal.received_location if is_patroni else reports_end_of_all_wal)
     # After a power cut the DCS may come up late. A server that still recovers must remain worth waiting for in an election.

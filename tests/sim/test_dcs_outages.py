@@ -3,11 +3,14 @@
 import pytest
 
 from tests.sim import modes
+from tests.sim.agent import LeaderRecordFile
 from tests.sim.faults import Injector
 from tests.sim.generators import Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import Mode
+from tests.sim.plans import busy_plan
 from tests.sim.record import WritesBegan, WritesEnded
+from tests.sim.scheduler import sleep
 from tests.sim.shrink import shorter
 
 pytestmark = pytest.mark.sim
@@ -58,15 +61,30 @@ def test_a_standby_without_the_dcs_votes_for_a_switchover_in_a_pause():
     assert promoted.at - stopped.at < 5
 
 
-def test_a_position_from_an_earlier_election_is_no_vote(monkeypatch):
+@pytest.mark.parametrize("more", [(), (Act(7, "refuse login", "c", 30),)], ids=["", "the query for the vote fails"])
+def test_a_position_from_an_earlier_election_is_no_vote(monkeypatch, more):
     """The loop of c sticks when it has seen no leader. Then a gets its lock back, and only c confirms its last commits."""
     monkeypatch.setattr(Injector, "_calm", lambda injector: True)
     lock_lost = (Act(5.5, modes.OPEN, "a", 2), Act(5.9, modes.STALL_AT_LOCK, "a", 0.4), Act(6, "revoke lease", "a"))
     acts = (
         *lock_lost,
         Act(6.2, "stick loop", "c", 35),
+        *more,
         Act(8, modes.REFUSE_STREAM, "b", 30),
         Act(8.3, "full disk", "a", 30),
     )
     outcome = run(1, Plan(15.0, "", acts, Mode.QUORUM, count=1, first="a", after=0.0))
     assert not outcome.violations, shorter(outcome)
+
+
+def test_a_leader_with_a_slow_disk_gets_its_lock_back_after_an_outage(monkeypatch):
+    """It removes its leader record first, which takes longer than a cycle waits."""
+
+    def flush(file):
+        if file._node.name == "a" and 1022 < file._node.world.now < 1050:  # from the end of the outage on
+            sleep(3)
+
+    monkeypatch.setattr(LeaderRecordFile, "_flush", flush)
+    outcome = run(1, busy_plan(Act(3, "cut store from all", "a", 20), first="a"))
+    assert not outcome.violations, shorter(outcome)
+    assert not any(isinstance(event, WritesEnded) for event in outcome.record.events)

@@ -143,7 +143,11 @@ def electable_member(view: View) -> str | None:
 def successor(view: View) -> str:
     """Returns the member that should request a switchover from this leader, whose commits wait, or "" if there is none."""
     streaming = [sender for sender in view.server.senders if sender.state == "streaming"]
-    able = (peer for peer in _possible_leaders(view) if any(sender.confirms_as(peer.name) for sender in streaming))
+    able = (
+        peer
+        for peer in _possible_leaders(view)
+        if peer.knows_failsafe_handover and any(sender.confirms_as(peer.name) for sender in streaming)
+    )
     best = max(able, key=lambda peer: peer.position, default=None)
     return best.name if best is not None and commits_stalled_for(view) else ""
 

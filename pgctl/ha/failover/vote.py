@@ -44,10 +44,12 @@ def must_detach(view: View) -> bool:
 
 
 def needs_current_position(view: View) -> bool:
-    """Returns whether a candidate may take this standby's position for a vote, although WAL can arrive between cycles."""
-    cluster = view.last_read
-    is_voter = view.settings.synchronous and (cluster is None or cluster.sync.is_standby(view.me))
-    return is_voter and view.server.phase is Phase.STANDBY and not view.server.detached and not view.another_leads
+    """Returns whether a candidate may take this standby's position for a vote, although WAL can arrive between cycles.
+
+    That `/sync` does not list this member proves nothing, because it may have changed since the last cycle.
+    """
+    is_attached = view.server.phase is Phase.STANDBY and not view.server.detached
+    return view.settings.synchronous and is_attached and not view.another_leads
 
 
 def _has_seen_leader_vanish(peer: PeerStatus) -> bool:

@@ -229,11 +229,10 @@ def _as_voter(election: Election, member: PeerStatus, members: Collection[PeerSt
     """Returns the member's status, marked as not final while the member may still confirm the former primary's commits.
 
     `detached` is False if the member still has an upstream, and None if it does not say, as with Patroni. Even if the
-    former primary has retired, a position from the member's last cycle may be from before its last commits. And a standby
-    that has received nothing since its start reports only what it has replayed.
+    former primary has retired, a position from the member's last cycle may be from before its last commits.
     """
     cluster = election.cluster
-    is_position_recent = member.final or (member.report.current_lsn and member.received)
+    is_position_recent = member.final or member.report.current_lsn
     has_seen_last_commit = is_position_recent and is_primary_retired(cluster, members)
     may_still_confirm = member.detached is False and cluster.synchronous and not has_seen_last_commit
     return replace(member, up_to_date=False, final=False) if may_still_confirm else member

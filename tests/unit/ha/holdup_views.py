@@ -18,6 +18,6 @@ def seen(*lines: str) -> View:
     return replace(view, memory=update_memory.update(view))
 
 
-def answer(view: View, promise: Promise | None = None) -> PeerStatus:
-    body = api_status.status(AgentSnapshot("test", view, promise=promise), view.now)
+def answer(view: View, promise: Promise | None = None, *, has_current_lsn: bool = False) -> PeerStatus:
+    body = api_status.status(AgentSnapshot("test", view, promise=promise), view.now, has_current_lsn=has_current_lsn)
     return schema.read_status(view.me, json.dumps(body))

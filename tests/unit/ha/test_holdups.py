@@ -7,10 +7,12 @@ import pytest
 
 from pgctl.ha import emptied_dcs, update_memory
 from pgctl.ha.actions import reconcile
+from pgctl.ha.failover import candidates, failsafe_service
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.reporting import member_key
 from pgctl.ha.sync import slow
 from pgctl.model.documents import member_document
+from pgctl.model.failover import failover_outcome
 from pgctl.model.overview import pictures
 from pgctl.model.server.server_state import KeptNames
 from pgctl.model.stored.failsafe import Ping, Promise
@@ -18,6 +20,7 @@ from pgctl.model.wal.history import History, HistoryLine
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.config import dcs_copies
 from pgctl.verdict import availability
+from tests.scenarios import reader
 from tests.unit.ha.holdup_views import answer, seen
 
 LEADER = (
@@ -77,6 +80,17 @@ def test_a_standby_that_still_replays_its_own_wal_after_a_start_gives_no_vote() 
     restarted = replace(view.server, receive_lsn=None, detached=True)
     assert answer(replace(view, server=restarted)).detached is False
     assert answer(replace(view, server=replace(restarted, awaits_wal=True))).detached
+
+
+@pytest.mark.parametrize(
+    ("has_asked_for_wal", "was_queried", "votes"), [(True, True, True), (True, False, False), (False, True, False)]
+)
+def test_a_standby_with_an_upstream_votes_only_with_a_present_position_of_all_its_wal(has_asked_for_wal, was_queried, votes):
+    view = seen("host c; sync quorum published a,b,c votes 1; server standby lsn 0/60; peer a lsn 0/50")
+    if not has_asked_for_wal:
+        view = replace(view, server=replace(view.server, receive_lsn=None))
+    voter = failover_outcome._as_voter(candidates.election_for(view), answer(view, has_current_lsn=was_queried), view.peers)
+    assert voter.up_to_date is votes
 
 
 def test_a_position_is_final_only_at_the_end_of_the_wal_and_without_a_leader() -> None:
@@ -157,3 +171,14 @@ def test_a_file_of_a_later_release_is_left_alone(tmp_path: Path) -> None:
     file.write_text(text)
     dcs_copies.write_promotion(tmp_path, PROMOTION)
     assert file.read_text() == text and dcs_copies.read_promotion(tmp_path) == History()
+
+
+def test_a_leader_whose_commits_wait_names_no_successor_that_runs_patroni() -> None:
+    view = reader.read(
+        [
+            "host a", "cluster unreadable", "record a,b,c,d", "server primary lsn 0/60", "walsender b lsn 0/60",
+            "walsender c lsn 0/50", "lease 25 failsafe", "memory commits-stalled 31", "peer b lsn 0/60 reads-dcs",
+            "peer c lsn 0/50 reads-dcs report none",
+        ]
+    )  # fmt: skip
+    assert failsafe_service.successor(view) == "c"
