@@ -16,7 +16,7 @@ from pgctl.cli.views import cluster_view
 from pgctl.model.overview import pictures
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import SILENT
-from pgctl.primitives.errors import ExitCode, StoreUnreachable
+from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.escapes import escape_lines
 from pgctl.rest.schema import COMPATIBLE_VERSION
 
@@ -140,7 +140,8 @@ def _switchover_answer(context: CommandContext, parameters: Parameters, output: 
             yield f"{timestamp} Switchover scheduled"
         case _:
             yield f"{timestamp} {result['action'].capitalize()} failed, details: {result.get('detail', '')}"
-    with suppress(StoreUnreachable):  # the switchover has happened all the same
+    # The exit code is decided by now, so a reading that fails, or that --timeout cuts short, costs only the table.
+    with suppress(PgctlError):
         picture = pictures.draw(context.read_cluster(result["cluster"]))
         yield from _list_answer(context, parameters, cluster_view.render((picture,)))
 

@@ -3,16 +3,21 @@
 import os
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from pgctl.cli import invocation
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.commands.inspect import query
 from pgctl.cli.commands.inspect.query import QueryResult
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.cli.patronictl import ANSWERS, PatronictlContext
+from pgctl.primitives.errors import NoReply
 from tests.unit.cli.agent_replies import switch_over
-from tests.unit.cli.fake_cluster import FakeCluster
+from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
+from tests.unit.cli.patience import PatientPatronictl, VirtualClock
 
 ROOT = Path(__file__).parents[3]
 
@@ -133,3 +138,24 @@ def test_after_waiting_a_copy_is_called_completed() -> None:
 def test_a_dsn_of_any_member_names_one_host(prod: FakeCluster) -> None:
     assert prod.patronictl("dsn", "-r", "any").stdout == "host=a.example port=5432\n"
     assert prod.run("dsn", "-r", "any").stdout == "host=a.example,b.example,c.example port=5432,5432,5432\n"
+
+
+def test_a_failover_keeps_its_ending_if_the_timeout_cuts_the_table_short(cluster: FakeCluster, capsys) -> None:
+    cluster.create({"failsafe_mode": True})
+    cluster.put("failsafe", {name: cluster.agent(name).url for name in "abc"})
+    for key in ("leader", "members/a"):
+        cluster.store.delete(key, budget=BUDGET)
+    clock = VirtualClock()
+
+    def run_out_of_time(_body):
+        clock.skipped = 1
+        raise NoReply("timed out")
+
+    cluster.agent("a").answers["GET", "/patroni"] = run_out_of_time
+    output = CommandOutput(value={"cluster": "prod", "action": "failover", "result": "unknown"})
+    with closing(PatientPatronictl((), cluster.agents, clock)) as context:
+        context.configure({"config_file": str(cluster.config), "timeout": 1})
+        context.complete_parameters("failover", {"force": True})
+        context.outbox.conclude(Outcome.UNKNOWN)
+        assert invocation.end(output, context, debug=False) == 3
+    assert "Failover failed" in capsys.readouterr().out
