@@ -5,6 +5,7 @@ These clusters together are called the *fleet*.
 
 import sys
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from pgctl.cli import cluster_patterns
@@ -12,8 +13,13 @@ from pgctl.cli.context import EMPTY_DCS, CommandContext, NoSuchCluster
 from pgctl.dcs import cluster_store, namespace
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Snapshot, Store
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Alarm, Cluster
+from pgctl.primitives import threads
+from pgctl.primitives.errors import ConfigError
 
+CLUSTERS_AT_ONCE = 96
+"""So many clusters are asked at once. Each request takes a file descriptor, of which a process usually has 1024."""
 _MAX_SNAPSHOT_AGE = 5.0
 """The keys are read again after so many seconds.
 
@@ -30,6 +36,10 @@ class Entry(NamedTuple):
 
     cluster: Cluster
     snapshot: Snapshot
+
+    @property
+    def scope(self) -> str:
+        return self.cluster.scope
 
     @property
     def malformed(self) -> tuple[str, ...]:
@@ -54,11 +64,13 @@ def read(
     """Yields the clusters that match a pattern, or all if there is none, sorted by name. Excluded ones are left out.
 
     One request reads all keys. Each cluster is parsed only when it is yielded, so that thousands need little memory.
-    Raises ConfigError, StoreUnreachable, and NoSuchCluster for a pattern that matches nothing.
+    Those whose members must be asked for an acting leader come last, so that they can be asked side by side.
+    Raises ConfigError, StoreUnreachable, TimeIsUp, and NoSuchCluster for a pattern that matches nothing.
 
     `for_verdict` is for a caller that goes on to ask each cluster's members, which takes time. The alarms of the DCS are
     then added, the keys are read again when they get old, and the clusters for which no time is left are `Unread`.
     """
+    leaderless: list[Entry] = []
     with context.open_namespace() as store:
         namespace_snapshot = store.snapshot(budget=context.budget())
         read_at = context.clock.now()
@@ -86,9 +98,26 @@ def read(
                 yield Unread(scope, TIME_IS_UP)
             else:
                 cluster = ClusterStore(store, scope).parse_snapshot(snapshot, event_history=event_history)
-                if cluster.members and not for_verdict:  # nobody is asked in a cluster that was retired
-                    cluster = context.with_acting_leader(cluster)
-                yield Entry(cluster._replace(alarms=alarms), snapshot)
+                entry = Entry(cluster._replace(alarms=alarms), snapshot)
+                # Nobody is asked in a cluster that was retired, which has no members.
+                if cluster.members and not for_verdict and membership.possible_failsafe_leaders(cluster):
+                    leaderless.append(entry)
+                else:
+                    yield entry
+    if leaderless:
+        yield from _with_acting_leaders(context, leaderless)
+
+
+def _with_acting_leaders(context: CommandContext, entries: Sequence[Entry]) -> list[Entry]:
+    """Asks these clusters at once for a leader that continues without the DCS, and returns them sorted by name."""
+
+    def ask(entry: Entry) -> Entry:
+        return entry._replace(cluster=context.with_acting_leader(entry.cluster))
+
+    with suppress(ConfigError):  # a user who cannot call the members still gets the clusters
+        _ = context.client  # made here, so that all threads share it
+    asked = threads.as_completed(ask, entries, "cluster", max_parallel=CLUSTERS_AT_ONCE)
+    return sorted(asked, key=lambda entry: entry.scope)
 
 
 def is_time_up(context: CommandContext, needed: float = _MIN_TIME_TO_ASK) -> bool:

@@ -13,7 +13,7 @@ from pgctl.cli import fleet
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import dcs_poll
 from pgctl.cli.doctor.dcs_poll import DcsPoll
-from pgctl.cli.fleet import Entry, Unread
+from pgctl.cli.fleet import CLUSTERS_AT_ONCE, Entry, Unread
 from pgctl.cli.views import without_store
 from pgctl.model.overview import pictures
 from pgctl.model.stored import membership
@@ -32,8 +32,6 @@ _FIRST_ANSWER_S = 2.5
 """A member has this long to answer the request for new trials."""
 _TRIALS_SHARE = 0.4
 """The share of that time for which the member waits for its trials to end, before it answers anyway."""
-CLUSTERS_AT_ONCE = 96
-"""So many clusters are asked at once. Each request takes a file descriptor, of which a process usually has 1024."""
 
 
 def read(context: CommandContext, scope: str, *, trials: bool = True, is_routine: bool = False) -> Reading:

@@ -1,6 +1,7 @@
 """The commands while the leader alone has lost the DCS: it serves in failsafe mode, without its lock and its key."""
 
 import json
+import threading
 
 import pytest
 
@@ -22,6 +23,20 @@ def report(cluster: FakeCluster) -> dict:
 def test_a_piped_list_shows_it_as_the_leader(cluster: FakeCluster, report: dict) -> None:
     assert [(row["Member"], row["Role"], row["State"]) for row in cluster.rows("list")][0] == ("a", "Leader", "running")
     assert "cannot reach the DCS" in cluster.run("list", "--all").stdout
+
+
+@pytest.mark.parametrize("line", ["list --all", "history --all", "restart --pending --all --force"])
+def test_the_clusters_of_a_fleet_are_asked_for_it_side_by_side(cluster: FakeCluster, line: str) -> None:
+    scopes = ("one", "two", "three")
+    all_are_asked = threading.Barrier(len(scopes), timeout=BUDGET)
+    for scope in scopes:
+        store = cluster.open(scope)
+        store.put("config", json.dumps({"failsafe_mode": True}), budget=BUDGET)
+        store.put("failsafe", json.dumps({"a": cluster.agent(scope).url}), budget=BUDGET)
+        store.put("members/b", json.dumps({"role": "replica", "state": "running"}), budget=BUDGET)
+        cluster.agent(scope).answers["GET", "/patroni"] = lambda _: (503, all_are_asked.wait())
+    result = cluster.run(*line.split())
+    assert not all_are_asked.broken and all(cluster.agent(scope).asked and scope in result.output for scope in scopes)
 
 
 def test_status_agrees(cluster: FakeCluster, report: dict) -> None:

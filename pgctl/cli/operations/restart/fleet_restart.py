@@ -14,7 +14,6 @@ from typing import NamedTuple
 from pgctl.cli import fleet, target
 from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.context import CommandContext
-from pgctl.cli.doctor import survey
 from pgctl.cli.operations.restart import restart_forecast, restart_turn, rolling_restart
 from pgctl.cli.operations.restart.restart_turn import RestartOptions, current_cluster
 from pgctl.cli.operations.restart.rolling_restart import RollingRestart
@@ -68,7 +67,7 @@ class FleetRestart:
         self._skipped_results: list[ClusterResult] = []
         self._failed_clusters: dict[str, Cluster] = {}
         """The clusters in which a server was last seen not to start."""
-        entries = list(fleet.read(context, patterns, event_history=False))
+        entries = sorted(fleet.read(context, patterns, event_history=False), key=lambda entry: entry.scope)
         clusters = [entry.cluster for entry in entries if isinstance(entry, fleet.Entry)]
         refreshed_clusters = _with_answers_of_patroni(context, clusters)
         for entry in entries:
@@ -334,7 +333,7 @@ def _with_answers_of_patroni(context: CommandContext, clusters: Sequence[Cluster
         _ = context.client  # made here, so that all threads share it
     return {
         cluster.scope: cluster
-        for cluster in threads.as_completed(ask, patroni_clusters, "cluster", max_parallel=survey.CLUSTERS_AT_ONCE)
+        for cluster in threads.as_completed(ask, patroni_clusters, "cluster", max_parallel=fleet.CLUSTERS_AT_ONCE)
     }
 
 
