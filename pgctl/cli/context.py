@@ -143,6 +143,12 @@ class CommandContext:
         client.waits_once = True
         return client
 
+    def require_whole_readings(self) -> None:
+        """Has a reading that --timeout cuts short raise TimeIsUp from now on, also in a report."""
+        self.is_report = False
+        if "client" in vars(self):  # `cached_property` puts it there on its first use
+            self.client.accepts_partial_results = False
+
     def _open_client(self) -> "MemberClient":
         from pgctl.rest.client import MemberClient  # noqa: PLC0415 - so `list` starts faster
 

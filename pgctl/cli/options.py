@@ -59,7 +59,7 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
         @wraps(function)
         def run(**parameters: Any) -> Any:
             context: CommandContext = click.get_current_context().obj
-            context.is_report = name in _REPORTS and parameters.get("interval") is None  # a watch ends at --timeout
+            context.is_report = name in _REPORTS
             if not context.is_patronictl and name not in _READ_ONLY_COMMANDS:
                 _refuse_empty_values(click.get_current_context())
             # `everything` is the parameter of --all, and `patterns` that of --match.

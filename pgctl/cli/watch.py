@@ -66,6 +66,7 @@ def repeat(context: CommandContext, draw: Draw, interval: float | None) -> ExitC
     redraw = _Screen().redraw if is_on_terminal(context) else _draw_or_warn
     with suppress(KeyboardInterrupt):
         cluster = redraw(context, draw)
+        context.require_whole_readings()  # half a reading is better than no output, but must not replace a whole one
         with suppress(TimeIsUp):
             while _await_next_output(context, cluster, interval):
                 cluster = redraw(context, draw)

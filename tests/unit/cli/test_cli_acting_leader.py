@@ -5,7 +5,9 @@ import threading
 
 import pytest
 
+from pgctl.primitives.errors import NoReply
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
+from tests.unit.cli.troubles import Run, run_command
 
 
 @pytest.fixture
@@ -37,6 +39,19 @@ def test_the_clusters_of_a_fleet_are_asked_for_it_side_by_side(cluster: FakeClus
         cluster.agent(scope).answers["GET", "/patroni"] = lambda _: (503, all_are_asked.wait())
     result = cluster.run(*line.split())
     assert not all_are_asked.broken and all(cluster.agent(scope).asked and scope in result.output for scope in scopes)
+
+
+@pytest.mark.parametrize("line", ["list --all", "list", "status"])
+def test_a_watch_has_an_output_although_the_timeout_ends_the_wait_for_it(cluster: FakeCluster, report: dict, line: str):
+    run = Run()
+
+    def run_out_of_time(_body):
+        run.clock.skipped = 1
+        raise NoReply("timed out")
+
+    cluster.agent("a").answers["GET", "/patroni"] = run_out_of_time
+    run_command(cluster, f"--timeout 1 {line} -W", run)
+    assert run.code == 0 and "prod" in run.stdout, run
 
 
 def test_status_agrees(cluster: FakeCluster, report: dict) -> None:
