@@ -134,3 +134,30 @@ def test_an_answer_is_awaited_only_while_there_is_a_sign_of_the_work(prod, monke
     run_command(prod, "restart b --force", run)
     is_answer_due.set()
     assert run.code == code and ("no restart is seen under way" in run.stdout) is bool(code), run
+
+
+def test_an_agent_that_is_too_slow_to_explain_itself_shows_its_work_by_its_status(prod, monkeypatch):
+    monkeypatch.setattr(restart_request, "_POLL_INTERVAL", 0.001)
+    prod.slow.add("b/restart")
+    run = Run()
+    is_answer_due = threading.Event()
+    answers = prod.agent("b").answers
+    _, status = answers["GET", "/patroni"]
+
+    def restart(_body):
+        status["state"] = "restarting"
+        is_answer_due.wait()
+        status["state"] = "running"
+        return DONE
+
+    def time_out(_body):
+        if status["state"] == "restarting":
+            run.clock.skipped += 20
+        if run.clock.skipped >= 300:
+            is_answer_due.set()
+        raise NoReply("timed out")
+
+    answers |= {("GET", "/explain"): time_out, ("POST", "/restart"): restart}
+    run_command(prod, "restart b --force", run)
+    is_answer_due.set()
+    assert run.code == 0, run

@@ -13,7 +13,7 @@ from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.model.members.member import Member
 from pgctl.model.overview import restarts
 from pgctl.model.reports.api_answers import ApiAnswer
-from pgctl.model.reports.explanation import Explanation
+from pgctl.model.reports.explanation import NO_EXPLANATION, Explanation
 from pgctl.model.settings.settings_table import Settings
 from pgctl.primitives.errors import TimeIsUp
 from pgctl.primitives.units import Seconds
@@ -45,13 +45,15 @@ def send(
             if context.seconds_until_timeout() < -_POLL_INTERVAL:
                 return MemberResult(member.name, Outcome.UNKNOWN, "--timeout has expired before its answer")
             try:
-                (explanation,) = member_operations.explain(context, member)
+                # An explanation takes two requests, so a slow agent may answer only the one for its status in time.
+                (status,) = member_operations.ask_status(context, [member])
+                explanation = member_operations.explain(context, member)[0] if status.answered else NO_EXPLANATION
             except TimeIsUp:  # the request's own answer may still have come
                 continue
             if job_step := member_operations.describe_job_step(explanation):
                 context.print_progress(member.name, job_step)
             now = context.clock.now()
-            if explanation.running_job is not None or explanation.state in restarts.IN_TRANSITION:
+            if explanation.running_job is not None or {status.state, explanation.state} & restarts.IN_TRANSITION:
                 worked_at = now
             elif now > worked_at + _ANSWER_WITHIN and reports_end(explanation):
                 # Its event has the result, as for a restart that has outlasted its request.
