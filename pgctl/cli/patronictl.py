@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TextIO
 
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.output import messages, prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
@@ -192,8 +193,16 @@ def _flush_answer(context: CommandContext, parameters: Parameters, output: Comma
     return answer(context, parameters, output)
 
 
-def _pause_answer(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
-    yield f"Success: cluster management is {output.value['result']}"
+def _pause_answer(state: str) -> Answer:
+    """Returns the answer of the command that leaves the cluster in this state, which is "paused" or "resumed"."""
+
+    def answer(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
+        if output.value["result"] == Outcome.UNKNOWN:
+            yield f"Failed: the leader has not confirmed that cluster management is {state}"
+        else:
+            yield f"Success: cluster management is {state}"
+
+    return answer
 
 
 def _edit_config_answer(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
@@ -268,8 +277,8 @@ ANSWERS: Mapping[str, Answer] = {
     "reload": _answer_per_member("Reload request received for member {} and has been processed", action="reload"),
     "reinit": _reinit_answer,
     "flush": _flush_answer,
-    "pause": _pause_answer,
-    "resume": _pause_answer,
+    "pause": _pause_answer("paused"),
+    "resume": _pause_answer("resumed"),
     "edit-config": _edit_config_answer,
     "list": _list_answer,
     "topology": _topology_answer,

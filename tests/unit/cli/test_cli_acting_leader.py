@@ -112,6 +112,17 @@ def test_a_pause_is_not_confirmed_without_it(cluster: FakeCluster, report: dict,
     assert json.loads(cluster.run("--timeout", "1", "pause", "--wait", "-f", "json").stdout)["result"] == "outcome unknown"
 
 
+@pytest.mark.parametrize(("command", "state"), [("pause", "paused"), ("resume", "resumed")])
+def test_patronictl_claims_no_success_without_it(cluster: FakeCluster, report: dict, command: str, state: str) -> None:
+    cluster.put("config", {"failsafe_mode": True, "pause": command == "pause"})
+    report["pause"] = command != "pause"
+    result = cluster.patronictl("--timeout", "1", command, "--wait")
+    assert (result.exit_code, result.stdout) == (
+        3,
+        f"Failed: the leader has not confirmed that cluster management is {state}\n",
+    )
+
+
 def test_no_host_may_reboot(cluster: FakeCluster, report: dict) -> None:
     assert "it cannot reach the DCS" in cluster.run("may-reboot", "a").stdout
     assert "a continues in failsafe mode" in cluster.run("may-reboot", "b").stdout
