@@ -169,6 +169,8 @@ class Server:
     delayed_at: int = 0
     """With a delay it has replayed only so many records, those of its clone."""
     follows_archive: bool = False
+    has_streamed: bool = False
+    """It has received WAL since its start."""
 
     warms_for: float = 0.0
     """Seconds that prewarming takes. With 0 there are no hot pages."""
@@ -326,6 +328,11 @@ class Server:
         reached = self.end(len(self.wal) if standby and self.stalled else self.flushed)  # a standby tells what is written
         to_replay = self.unreplayed * UNREPLAYED + int(self.backlog * REPLAYED_A_SECOND)
         to_replay += self.held_back * RECORD
+        replayed = Lsn(at + self.boasts * RECORD - to_replay)
+        # After a start it shows only what it has replayed, until that is all of its WAL and it asks an upstream for more.
+        has_asked = self.has_streamed or (self.upstream is not None and not to_replay)
+        if standby and not has_asked:
+            reached = min(reached, replayed)
         from_archive = "in archive recovery" if standby and self.follows_archive else None
         return ServerState(
             self.phase,
@@ -340,9 +347,10 @@ class Server:
             checkpoint_timeline=self.control_timeline if up else None,
             redo_lsn=position(self.last_redo) if up else None,
             lsn=reached if up else None,
-            receive_lsn=reached if standby else None,
+            receive_lsn=reached if standby and has_asked else None,
+            awaits_wal=standby and not has_asked and not to_replay,
             detached=standby and self.upstream is None and not self.streams,
-            replay_lsn=Lsn(at + self.boasts * RECORD - to_replay) if standby else None,
+            replay_lsn=replayed if standby else None,
             replication_state="streaming" if self.streams and standby else from_archive,
             senders=senders,
             sync_names=self.names_text if up else "",
@@ -382,7 +390,7 @@ class Server:
         self.phase = Phase.STARTING
         self.control = "in archive recovery" if standby else "in production"
         self.target = self.history_files[max(self.history_files)] if standby and self.history_files else None
-        self.streams = self.hung = self.postmaster_hangs = self.restored = False
+        self.streams = self.has_streamed = self.hung = self.postmaster_hangs = self.restored = False
         self.torn_at, self.busy = None, False
         self.starts += 1
         self.born = self.starts

@@ -61,7 +61,7 @@ def receive(server: Server, source: Server) -> bool:
         # A WAL receiver flushes what it has when its timeline ends.
         server.flushed = max(server.flushed, min(theirs, dict(source.switches).get(server.timeline, mine)))
         server.timeline, server.switches = source.timeline, list(source.switches)
-    server.streams = True
+    server.streams = server.has_streamed = True
     if not server.apply_delay:
         server.changes.limit_of_primary = source.changes.limit_of_primary
     if source.torn_at == len(server.wal):
