@@ -356,8 +356,8 @@ def sync(draft: Draft, words: Words) -> None:
     )
     state = SyncState(listed[0], tuple(listed[1:]), words.number("votes") or 0) if listed else SyncState()
     draft.cluster = draft.cluster._replace(settings=settings, sync=state)
-    if words.flag("old"):
-        draft.memory = draft.memory.put(OwnSyncWrites(upon=(draft.cluster.revision("sync"),)))
+    overwritten = (draft.cluster.revision("sync"),) if words.flag("old") else ()
+    draft.memory = draft.memory.put(OwnSyncWrites(overwritten, was_any_applied=True))
 
 
 def names(draft: Draft, words: Words) -> None:

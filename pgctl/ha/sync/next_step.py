@@ -11,7 +11,7 @@ counts as proven. Every step that needs no proof is also safe under the names be
 
 A DCS that lags may show `/sync` as it was before the last write. The leader would then remove names that the present `/sync`
 needs. So a revision that this leader has overwritten is not trusted: the leader writes it back first, which fails if it is
-old.
+old. A new agent does that too, because a write of its predecessor may still be on its way.
 
 Without the DCS a primary is started with the names that it last ran with. Each write of `/sync` was decided under names in
 effect, so they enforce whatever `/sync` says by now. The last reading of `/sync` may be from before such a write.
@@ -62,6 +62,8 @@ class OwnSyncWrites(NamedTuple):
 
     upon: tuple[Revision, ...] = ()
     """`/sync` had these revisions just before the writes."""
+    was_any_applied: bool = False
+    """Until one was, a write of the previous agent may still arrive."""
 
 
 class NamesInEffect(NamedTuple):
@@ -87,7 +89,7 @@ def choose(view: ReadView) -> SyncStep:
     1. `/sync` names this member as its leader. If synchronous mode is off, `/sync` is emptied instead, and nothing follows.
     2. This agent has written a primary's names to the configuration.
     3. PostgreSQL runs with those names.
-    4. The reading of `/sync` is not one that this leader has already overwritten.
+    4. The reading of `/sync` is not one that this leader has already overwritten, or that its previous agent may have.
     """
     cluster = view.cluster
     revision = cluster.revision("sync")
@@ -102,7 +104,8 @@ def choose(view: ReadView) -> SyncStep:
     if parse_sync_names(written.sync_names) != parse_sync_names(running):
         reason = f"PostgreSQL has not taken up {written.sync_names or 'no names'!r} yet"
         return SyncStep(written.sync_names, pending=True, reason=reason, rewrite=True)
-    if revision in view.recall(OwnSyncWrites).upon:
+    own_writes = view.recall(OwnSyncWrites)
+    if revision in own_writes.upon or not own_writes.was_any_applied:
         reason = "the DCS may not show the last write yet"
         return SyncStep(written.sync_names, WriteSync(cluster.sync, revision), pending=True, reason=reason)
     return _step_from_planner(view, written.sync_names, revision)
@@ -132,9 +135,11 @@ def note_write(memory: Memory, upon: Revision, answer: Answer) -> Memory:
     The revision that the write has made is not remembered. Kubernetes keeps the revision when the same text is written
     again, so that revision would never be trusted.
     """
-    new_revision = answer.revision if answer.outcome is EffectOutcome.APPLIED else None
-    overwritten = (*memory.of(OwnSyncWrites).upon, upon)[-REMEMBERED_WRITES:]
-    return memory.put(OwnSyncWrites(tuple(revision for revision in overwritten if revision != new_revision)))
+    earlier = memory.of(OwnSyncWrites)
+    is_applied = answer.outcome is EffectOutcome.APPLIED
+    new_revision = answer.revision if is_applied else None
+    overwritten = (revision for revision in (*earlier.upon, upon)[-REMEMBERED_WRITES:] if revision != new_revision)
+    return memory.put(OwnSyncWrites(tuple(overwritten), earlier.was_any_applied or is_applied))
 
 
 def rewrite_sync(view: View) -> tuple[WriteSync, ...]:

@@ -24,6 +24,9 @@ later. So a position is final once the standby has stopped receiving from the fo
 primary reports that it is no primary any more, and the position was read for this answer or when the leader lock was gone.
 The winner stops receiving by its promotion. So in every set of standbys that could confirm a commit of the former primary,
 at least one no longer does.
+
+Known weakness: the members are asked at the same time. So a primary that has outlived its lock could commit after an
+attached voter's answer, and crash before its own.
 """
 
 from collections.abc import Collection, Mapping

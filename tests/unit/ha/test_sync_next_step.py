@@ -62,6 +62,15 @@ def test_what_was_written_over_is_written_once_more() -> None:
     assert [[write.revision for write in each] for each in (calm, again, settled)] == [[], [READ], []]
 
 
+def test_a_new_agent_writes_until_no_write_of_its_predecessor_can_arrive() -> None:
+    view = seen(READ)
+    first, memory = run(view, view.memory.put(OwnSyncWrites()), lambda _: Answer(EffectOutcome.REJECTED))
+    later = seen(Revision(READ + 1))
+    second, memory = run(later, view.memory.put(memory.of(OwnSyncWrites)), lambda _: Answer(revision=Revision(READ + 1)))
+    third, _ = run(later, view.memory.put(memory.of(OwnSyncWrites)), lambda _: APPLIED)
+    assert [[write.revision for write in each] for each in (first, second, third)] == [[READ], [READ + 1], []]
+
+
 def test_a_write_without_an_answer_settles_nothing() -> None:
     view = seen(READ)
     asked, memory = run(
