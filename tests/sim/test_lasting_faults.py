@@ -7,7 +7,7 @@ from pgctl.model.overview.announcement import NO_WAIT, WritesWait
 from tests.sim import callers, lasting_faults, modes
 from tests.sim.callers import Caller
 from tests.sim.checks import consent, costs, runs
-from tests.sim.generators import LEADER, Act
+from tests.sim.generators import LEADER, Act, Plan
 from tests.sim.history import run
 from tests.sim.lasting_faults import TABLE
 from tests.sim.modes import Mode
@@ -75,3 +75,12 @@ def test_an_upgrade_advises_no_restart_of_a_member_that_does_not_answer(fault, m
 def test_a_stop_does_not_promise_that_another_one_reaches_a_lost_host():
     ran = play("a host is down", "c", Act(1, "pgctl stop", LEADER))[0]
     assert ran.code == 1 and "hint: If the agents on all hosts answer again, `pgctl stop`" in ran.output
+
+
+def test_a_recovery_ends_although_a_standby_can_never_stream():
+    """Its host is away when the command begins, so nothing tells that it did not stream before."""
+    acts = (Act(2, "pgctl recover --to TARGET", "b", 8.0, pause=3.0), Act(4.5, "lose host", "c", 10))
+    plan = Plan(9.0, "", acts, Mode.SYNCHRONOUS, first="a", after=0.0, lasting=(Act(0, modes.REFUSE_STREAM, "c"),))
+    outcome = run(1, plan)
+    assert not outcome.violations, shorter(outcome)
+    assert runs.events(outcome.record, Ran)[0].code == 3

@@ -19,7 +19,6 @@ from pgctl.cli.operations.switchover.switchover import Switchover
 from pgctl.cli.output import times
 from pgctl.cli.procedures import jobs, member_operations
 from pgctl.cli.procedures.jobs import JobState
-from pgctl.cli.procedures.member_operations import LONGEST
 from pgctl.cli.procedures.procedure import Detail, Observation, SentRequest, Sources, Step, TimeUp, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.event_history.events import Event, EventKind
@@ -41,6 +40,8 @@ _ANSWER_WITHIN = Seconds((operations.RECOVER.within or 0.0) + 5.0)
 """The answer comes when the member has checked the archive, or when the agent's own time for that is over."""
 _ARRIVES_WITHIN = 30.0
 """Seconds for a request whose answer was lost to show in the member's status."""
+_STANDBYS_STALL_AFTER = 300.0
+"""Seconds without progress after which the standbys are given up. Before a rewind they wait for the leader's checkpoint."""
 
 
 class Recovery(NamedTuple):
@@ -277,11 +278,25 @@ def _standbys_not_streaming(before: Cluster, cluster: Cluster) -> list[Member]:
 
 
 def _await_standbys(before: Cluster, seen: Observation) -> Wait | TimeUp | None:
-    """Returns None once the standbys stream again, except those that were unreachable before."""
+    """Returns None once the standbys stream again, except those that were unreachable before.
+
+    A rewind, a clone or a replay may take any time. But a standby may also have a fault that keeps it from streaming.
+    """
     if seen.store_error is not None:
-        return seen.wait("standbys", f"the DCS does not answer ({seen.store_error})", LONGEST)
-    notes = {}
-    for member in _standbys_not_streaming(before, seen.keys):
-        job = member_operations.describe_job(seen.explanations.get(member.name, NO_EXPLANATION))
-        notes[str(member.name)] = job or "; ".join(member.problems) or member.state
-    return seen.wait("standbys", f"no WAL streams to {', '.join(notes)}", LONGEST, notes=notes) if notes else None
+        return seen.wait("standbys", f"the DCS does not answer ({seen.store_error})", _STANDBYS_STALL_AFTER)
+    standbys = _standbys_not_streaming(before, seen.keys)
+    if not standbys:
+        return None
+    running_jobs = [member_operations.describe_job(seen.explanations.get(each.name, NO_EXPLANATION)) for each in standbys]
+    notes = {
+        str(member.name): job or "; ".join(member.problems) or member.state
+        for member, job in zip(standbys, running_jobs, strict=True)
+    }
+    return seen.wait(
+        "standbys",
+        f"no WAL streams to {', '.join(notes)}",
+        _STANDBYS_STALL_AFTER,
+        distances={member.name: -(member.replay_lsn or 0) for member in standbys},
+        is_at_work=any(running_jobs) or any(member.state == State.STARTING for member in standbys),
+        notes=notes,
+    )
