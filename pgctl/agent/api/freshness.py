@@ -23,7 +23,7 @@ MAX_POSITIONS_AGE = 0.1
 """Seconds for which WAL positions are reused, so that no client can flood the server with sessions. They must be recent,
 because rates are computed from metrics.
 """
-_MAX_POSITIONS_AGE_BEFORE_HANDOVER = 0.02
+_MAX_POSITIONS_AGE_BEFORE_PROMOTION = 0.02
 """For a switchover or a vote they must be newer still, because only a member with all commits may take over."""
 _QUERY_TIMEOUT = Seconds(1.0)
 
@@ -35,7 +35,7 @@ def max_positions_age(request: HttpRequest, last_view: View) -> float | None:
     if request.endpoint != schema.STATUS:
         return None
     if failover_requests.is_handover_near(last_view) or vote.needs_current_position(last_view):
-        return _MAX_POSITIONS_AGE_BEFORE_HANDOVER
+        return _MAX_POSITIONS_AGE_BEFORE_PROMOTION
     return None
 
 
