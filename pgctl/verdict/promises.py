@@ -77,7 +77,9 @@ class Result(NamedTuple):
 def _observe_dcs(reading: Reading) -> Observation:
     if reading.cluster is not None:
         return HOLDS
-    return fails(f"the DCS {reading.dcs_trouble}") if reading.is_dcs_outage else unknown("this host cannot read the DCS")
+    # Without the DCS a member of Patroni names no others, and those may well reach it.
+    fails_all_members = reading.is_dcs_outage and reading.were_all_asked
+    return fails(f"the DCS {reading.dcs_trouble}") if fails_all_members else unknown("this host cannot read the DCS")
 
 
 def _lacks_settings(cluster: Cluster) -> bool:

@@ -122,6 +122,12 @@ def test_a_leader_in_failsafe_mode_blames_etcd_only_if_its_standbys_cannot_read_
     assert verdict.problems[0].remedy.startswith(remedy)
 
 
+def test_one_member_without_the_dcs_says_nothing_of_those_that_were_not_asked():
+    reading = reporting(without_dcs(healthy()), "a", cluster_unlocked=True, failsafe_mode_is_active=True, unseen_for=40)
+    only_a = replace(reading, earlier_cluster=None, answers=(reading.answer_by_name["a"],))
+    assert judge.judge(only_a).failover.text.startswith("unknown")
+
+
 @pytest.mark.parametrize("has_seen_no_leader", [True, False])
 def test_a_standby_that_reads_the_dcs_and_finds_no_leader_shows_that_there_is_no_outage(has_seen_no_leader):
     reading = reporting(without_dcs(healthy()), "abc", cluster_unlocked=True, unseen_for=2)
