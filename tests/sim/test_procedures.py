@@ -107,14 +107,19 @@ def test_a_recovery_turns_the_cluster_back(members):
     assert ran.code == 0 and ran.effects["sim"].cost.lost_commits
 
 
-def test_a_standby_cluster_is_promoted_and_demoted_twice():
-    """The second promotion continues the remote primary's WAL, and not that of its own clean shutdown."""
+@pytest.mark.parametrize("primary_start_timeout", [300.0, 0.0])
+def test_a_standby_cluster_is_promoted_and_demoted_twice(primary_start_timeout):
+    """The second promotion continues the remote primary's WAL, and not that of its own clean shutdown.
+
+    A demotion is no crash, so the leader keeps its lock even if a crashed primary would get no time to start.
+    """
     acts = (
         Act(1, modes.REMOTE_STOPS, LEADER, 4.0),
         Act(2, modes.PROMOTE_CLUSTER, LEADER, 16.0),
         Act(3, modes.PROMOTE_CLUSTER, LEADER, 2.0, caller=Caller(("--force",))),
     )
-    events = play(busy_plan(*acts, first="a", after=0.0, mode=Mode.STANDBY, beside=()))
+    plan = busy_plan(*acts, first="a", after=0.0, mode=Mode.STANDBY, beside=())
+    events = play(replace(plan, primary_start_timeout=primary_start_timeout))
     assert codes(events) == [("promote-cluster", 0), ("demote-cluster", 0)] * 2
 
 

@@ -65,6 +65,7 @@ class Downtime(NamedTuple):
     """This member released the leader lock at this time, because its server failed. It is None once another leads."""
     needs_recovery: bool = False
     """The server went down as a primary without a shutdown checkpoint, and no job had stopped it."""
+    stopped_by_job: bool = False
 
 
 def observe(view: View) -> Downtime:
@@ -101,7 +102,7 @@ def _observe_while_not_up(view: View, downtime: Downtime, *, awaits_promotion: b
         control = view.server.control
         primary_stopped_uncleanly = control is not None and divergence.was_primary(control) and not control.cleanly_stopped
         needs_recovery = primary_stopped_uncleanly and not stopped_by_job and not view.server.standby_signal
-        downtime = downtime._replace(needs_recovery=needs_recovery)
+        downtime = downtime._replace(needs_recovery=needs_recovery, stopped_by_job=stopped_by_job)
     return downtime._replace(primary_up=False, since=view.began(downtime.since), crashes=crashes)
 
 
@@ -116,6 +117,8 @@ def start_timeout(view: View) -> float:
     limit = view.settings.primary_start_timeout
     if view.server.phase is Phase.STANDBY:
         return max(SHORT_START_TIMEOUT, limit or DEFAULT_START_TIMEOUT)
+    if view.recall(Downtime).stopped_by_job and remote_primary.standby_cluster(view) is not None:
+        limit = limit or SHORT_START_TIMEOUT  # a demotion is no crash, so its server is started
     control = view.server.control
     is_inconsistent_clone = view.server.standby_signal and control is not None and control.incomplete
     return min(limit, SHORT_START_TIMEOUT) if view.settings.synchronous or is_inconsistent_clone else limit
