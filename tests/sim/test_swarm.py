@@ -8,6 +8,7 @@ from pgctl.ha.failover import vote
 from pgctl.ha.sync import next_step, slow
 from tests.sim import swarm
 from tests.sim.checkers import INVARIANTS
+from tests.sim.generators import Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import Mode, drawable
 from tests.sim.postgres_model import Server
@@ -86,3 +87,22 @@ def only_remembered_evidence(monkeypatch):
 def test_a_fix_that_is_taken_out_is_missed(monkeypatch, mutate, seed, invariant):
     mutate(monkeypatch)
     assert seed in SEEDS and invariant in {finding.invariant for finding in run(seed, mode=Mode.SWARM).violations}
+
+
+ONCE_FAILED = {
+    "a forced restart of a fleet takes members that report late": (32000438, Plan(
+        15.0, "",
+        (Act(1.5, "lower a limit", "b", 1.0), Act(2, "pgctl restart --pending --all --force", "c", 8.0, pause=0.27)),
+        Mode.SYNCHRONOUS, after=0.0, first="a", patroni=(("a", "4.1.0"), ("b", "4.1.0")),
+    )),
+    "strict mode's only standby is recovered": (32000522, Plan(
+        30.0, "", (Act(2, "pgctl recover --to TARGET --member MEMBER --only", "b", 2.0, pause=3.0),),
+        Mode.QUORUM, after=0.0, beside=(Mode.STRICT,), members=("a", "b"), first="a",
+    )),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("name", ONCE_FAILED)
+def test_a_history_that_once_failed_breaks_nothing(name):
+    outcome = run(*ONCE_FAILED[name])
+    assert not outcome.violations, shorter(outcome)

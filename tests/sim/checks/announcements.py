@@ -68,7 +68,9 @@ def stops(announced: Announcement, ran: Ran, name: str) -> int:
         return name in ran.named and stops_primary(announced, ran.scope_of(name))
     steps = "\n".join(announced.steps)
     listed = (each for line in re.findall(_SERVERS_OF_CLUSTER, steps) for each in re.findall(r"(?:^|, )(\w+)", line))
-    return len(re.findall(rf"\b{name} ({_STOPS})", steps)) + sum(each == name for each in listed)
+    count = len(re.findall(rf"\b{name} ({_STOPS})", steps)) + sum(each == name for each in listed)
+    is_cluster_listed = has_step(announced, f"^{ran.scope_of(name)}: ")
+    return max(count, is_cluster_listed and has_step(announced, "^Other servers of these clusters are restarted too"))
 
 
 def quote(announced: Announcement) -> str:

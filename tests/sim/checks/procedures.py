@@ -104,6 +104,7 @@ def success_is_true(record: Record) -> Seen:
             yield HELD
 
 
+_NOT_SERVING = "the leader does not serve"
 _CHOOSING_OPTIONS = frozenset({"--role", "--any", "--pg-version", "--match", "--exclude", "--site"})
 """With these only the announcement says which members are meant."""
 
@@ -148,8 +149,10 @@ def _not_so(ran: Ran, effect: Effect) -> Iterator[str]:
         return
     is_start = ran.procedure == "start" and not before.has_unusable_value
     if is_start or (before.is_steady and not before.is_paused):
-        as_before = () if is_start else list(_out_of_service(ran, before))
-        yield from (each for each in _out_of_service(ran, after) if each not in as_before)
+        expected = [] if is_start else list(_out_of_service(ran, before))
+        if "--only" in ran.words and "until a standby streams again" in ran.announcement.writes.text:
+            expected.append(_NOT_SERVING)  # strict mode's only standby stays at the recovery target
+        yield from (each for each in _out_of_service(ran, after) if each not in expected)
     is_for_all = not _CHOOSING_OPTIONS & {*ran.words} and not runs.named(ran, before)
     for name, member in after.members.items():
         if ran.procedure == "upgrade" and member.has_old_binaries:
@@ -181,7 +184,7 @@ def _need_not_stream(sight: Sight, name: str) -> bool:
 
 def _out_of_service(ran: Ran, sight: Sight) -> Iterator[str]:
     if not sight.serves:
-        yield "the leader does not serve"
+        yield _NOT_SERVING
     for name, member in sight.members.items():
         if runs.has_replayed_remote_wal(ran, name) or (member.has_lasting_fault and _is_warned_of(ran, name)):
             continue

@@ -84,6 +84,10 @@ class FleetRestart:
             elif why := restarts.blocker(cluster) or fleet_restart_checks.outage(cluster):
                 self._skipped_results.append(_skipped(cluster.scope, why))
 
+    @property
+    def _asks_nobody(self) -> bool:
+        return self._options.force or prompt.assumes_yes()
+
     # --- beforehand ---
 
     def predict(self) -> CommandOutput:
@@ -138,6 +142,8 @@ class FleetRestart:
             restart = RollingRestart(cluster, turns, self._options, not_streaming=())
             steps += [f"  {sentence}" for sentence in restart_forecast.second_restarts(restart)]
             titles += [self._options.title(cluster.scope, member.name) for member in turns]
+        if steps and self._asks_nobody:
+            steps.append("Other servers of these clusters are restarted too, if that is pending in their cluster's turn.")
         cost = "for a switchover" if self._options.switchover else "while its leader restarts"
         question = f"Restart these servers of {show_count(len(self._due_clusters), 'cluster')}, one at a time?"
         announcement = Announcement(
@@ -262,7 +268,7 @@ class FleetRestart:
     def _unannounced(self, restart: RollingRestart) -> str:
         """Returns the members that would be restarted although the question has not named them."""
         announcement = self._context.outbox.announcement
-        if announcement is None or self._options.force or prompt.assumes_yes():
+        if announcement is None or self._asks_nobody:
             return ""
         scope = restart.before.scope
         return ", ".join(
