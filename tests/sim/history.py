@@ -97,7 +97,8 @@ def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
     if drawn.questions:
         world.questioner.plan(drawn.acts, drawn.questions)
     over = min(SPAN + 10.0, max((act.at + act.lasts for act in drawn.acts), default=0.0))
-    world.run(world.now + over + drawn.after)
+    last_beginning = max((act.at for act in drawn.acts), default=0.0)  # a command must not begin after `finish`
+    world.run(world.now + max(over + drawn.after, last_beginning))
     injector.procedures.finish()
     if drawn.downtime is not None:
         liveness_phases.await_recovery(world, drawn)

@@ -7,6 +7,7 @@ import pytest
 from pgctl.ha.failover import vote
 from pgctl.ha.sync import next_step, slow
 from tests.sim import swarm
+from tests.sim.callers import Caller
 from tests.sim.checkers import INVARIANTS
 from tests.sim.generators import Act, Plan
 from tests.sim.history import run
@@ -94,6 +95,14 @@ ONCE_FAILED = {
         15.0, "",
         (Act(1.5, "lower a limit", "b", 1.0), Act(2, "pgctl restart --pending --all --force", "c", 8.0, pause=0.27)),
         Mode.SYNCHRONOUS, after=0.0, first="a", patroni=(("a", "4.1.0"), ("b", "4.1.0")),
+    )),
+    "--pg-version leaves out the members that a lowered limit would hold up": (32000652, Plan(
+        9.0, "",
+        (
+            Act(1, "lower a limit", "b", 1.0),
+            Act(2, "pgctl restart --pending --force", "a", 8.0, caller=Caller(("--pg-version", "14.1"))),
+        ),
+        first="a", after=0.0,
     )),
     "strict mode's only standby is recovered": (32000522, Plan(
         30.0, "", (Act(2, "pgctl recover --to TARGET --member MEMBER --only", "b", 2.0, pause=3.0),),

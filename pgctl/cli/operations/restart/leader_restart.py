@@ -25,7 +25,7 @@ from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.membership import is_streaming
 from pgctl.model.wal import lsns
 from pgctl.primitives.errors import PgctlError
-from pgctl.primitives.units import show_duration, version_number
+from pgctl.primitives.units import show_duration
 
 _CATCH_UP_PATIENCE = 20.0
 """Seconds for a restarted standby to make progress.
@@ -54,9 +54,8 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
             return obstacle
         leader = current_cluster(seen).member(name)
         # An agent checks --pg-version and --pending for a restart, but not for a switchover, so they are checked here.
-        is_new_enough = self.options.version and seen.answer(name).version >= version_number(self.options.version)
         is_no_longer_pending = self.options.pending and leader is not None and not leader.pending_restart
-        if is_new_enough or is_no_longer_pending:
+        if self._is_new_enough(seen) or is_no_longer_pending:
             return Turn.not_needed(name)
         why = blocker(seen) or self.await_replay(seen)
         if isinstance(why, Wait):

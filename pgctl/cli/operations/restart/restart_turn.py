@@ -33,7 +33,7 @@ from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import Explanation
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.units import parse_duration, parse_seconds
+from pgctl.primitives.units import parse_duration, parse_seconds, version_number
 from pgctl.rest import operations
 from pgctl.rest.client import PendingCall
 from pgctl.rest.operations import Restart
@@ -238,11 +238,17 @@ class RestartServer(Step[Turn]):
             return Turn.skipped(name, why)
         if self.options.pending and self.options.insist and not member.pending_restart:
             return Turn.not_needed(name)
-        return (
+        hindrance = (
             self._skip_primary_if_untried(seen, member)
             or self._await_clone(seen)
             or self._await_lowered_limits(seen, member)
         )
+        return Turn.not_needed(name) if hindrance and self._is_new_enough(seen) else hindrance
+
+    def _is_new_enough(self, seen: Observation) -> bool:
+        """Returns whether --pg-version leaves this member out."""
+        wanted = self.options.version
+        return wanted is not None and seen.answer(self.member.name).version >= version_number(wanted)
 
     def _await_clone(self, seen: Observation) -> Wait | Turn | None:
         """Spares a server from which a member is being cloned. With --pending it first waits for the end of the clone.
