@@ -102,7 +102,9 @@ class Patroni:
         if name not in shared_store.rows:
             return
         has_action = self.action is not None and not isinstance(self._job, Promote)
-        text = patroni_model.key(shared_store.rows[name].value, self.status(), self.version, has_action=has_action)
+        has_received = self.node.server.look().receive_lsn is not None
+        agents_key = shared_store.rows[name].value
+        text = patroni_model.key(agents_key, self.status(), self.version, has_action=has_action, has_received=has_received)
         if self.key is None or self.key.value != text:
             with shared_store.changing:
                 shared_store._record([name])  # for those who watch

@@ -35,8 +35,11 @@ def document(text: str, version: str) -> str:
     return json.dumps(fields)
 
 
-def key(agents_key: str, status: Mapping[str, Any], version: str, *, has_action: bool) -> str:
-    """Returns the key of a member with that status. During an action, such as a restart, it says nothing of the WAL."""
+def key(agents_key: str, status: Mapping[str, Any], version: str, *, has_action: bool, has_received: bool) -> str:
+    """Returns the key of a member with that status. During an action, such as a restart, it says nothing of the WAL.
+
+    Unlike the status, it has no received position before the server has asked for WAL.
+    """
     left_out = (*_IN_KEY_AS_IN_STATUS, *_OF_SERVER)
     fields = {name: value for name, value in json.loads(agents_key).items() if name not in left_out}
     fields |= {name: status.get(name) for name in _IN_KEY_AS_IN_STATUS}
@@ -44,7 +47,7 @@ def key(agents_key: str, status: Mapping[str, Any], version: str, *, has_action:
         wal = status["xlog"]
         fields |= {
             "xlog_location": wal.get("location") or max(wal["received_location"], wal["replayed_location"]),
-            "receive_lsn": wal.get("received_location"),
+            "receive_lsn": wal.get("received_location") if has_received else None,
             "replay_lsn": wal.get("replayed_location"),
             "replication_state": status.get("replication_state"),
             "timeline": status["timeline"],

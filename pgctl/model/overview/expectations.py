@@ -78,7 +78,8 @@ def _may_have_wal_to_replay(cluster: Cluster, member: Member, answer: PeerStatus
 
     A standby whose replay is known to be paused or delayed does not count. For any other, the first evidence decides:
 
-    1. Its receive and replay positions differ. It has WAL to replay if it has received more.
+    1. Its receive and replay positions differ. It has WAL to replay if it has received more. Right after a restart only its
+       former key shows how much that is.
     2. Its key has a replay position, as from Patroni 4.1 on. A server has no receive position until it first asks its
        upstream for WAL, and only that key shows this: a REST answer repeats the replay position instead.
     3. A guess. The tag nofailover suggests a delayed standby, and so does WAL that it has confirmed and not replayed.
@@ -86,6 +87,8 @@ def _may_have_wal_to_replay(cluster: Cluster, member: Member, answer: PeerStatus
     if answer is not None and answer.replay_held:
         return False
     received = answer.received if answer else member.receive_lsn
+    if answer and answer.received == answer.replayed:
+        received = max(filter(None, (received, member.receive_lsn)), default=None)
     replayed = answer.replayed if answer else member.replay_lsn
     if received and replayed and received != replayed:
         return received > replayed

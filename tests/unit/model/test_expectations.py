@@ -57,6 +57,7 @@ def test_a_drained_standby_still_streams():
     [
         pytest.param({"receive_lsn": END, "replay_lsn": REPLAYED}, END, Expected.UNKNOWN, id="its primary has restarted"),
         pytest.param({"replay_lsn": REPLAYED}, REPLAYED, Expected.UNKNOWN, id="it has restarted"),
+        pytest.param({"receive_lsn": END, "replay_lsn": REPLAYED}, REPLAYED, Expected.UNKNOWN, id="and its key is old"),
         pytest.param({"receive_lsn": REPLAYED, "replay_lsn": REPLAYED}, REPLAYED, Expected.STREAMS, id="connection lost"),
         pytest.param({"replay_lsn": REPLAYED}, SEGMENT, Expected.STREAMS, id="it cannot connect, and its key is old"),
         pytest.param({}, END, Expected.UNKNOWN, id="before 4.1, its primary has restarted"),
