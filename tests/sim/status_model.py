@@ -7,7 +7,7 @@ import random
 from functools import partial
 from typing import Any
 
-from tests.sim import commands, patroni_model, still_world, stored
+from tests.sim import commands, patroni_model, recovery_model, still_world, stored
 from tests.sim.generators import Act
 from tests.sim.modes import Mode
 from tests.sim.record_agents import StatusTaken
@@ -95,7 +95,7 @@ def _draw_place(world: Any, rng: random.Random) -> Place:
     obstacles = ({}, {}, {"reaches_dcs": False}, {"closed_ports": (rng.choice(names),)}, {"closed_ports": names})
     if rng.random() < 0.2:
         return place._replace(reaches_dcs=True, has_access_file=True, closed_ports=rng.choice(((), (), (host,))))
-    if rng.random() < 0.3:
+    if rng.random() < 0.3 and not any(map(recovery_model.target_of, world.nodes.values())):  # Patroni has no such state
         # Patroni 3.0.2 has no quorum commit.
         version = rng.choice(patroni_model.VERSIONS[: 1 if Mode.QUORUM in world.record.modes else None])
         place = place._replace(patroni_members=rng.choice((names, names, (rng.choice(names),))), patroni_version=version)

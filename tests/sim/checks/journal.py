@@ -220,13 +220,13 @@ def causes_are_true(record: Record) -> Seen:
 
 
 def _is_last_moment(record: Record, at: float, opening: WritesBegan) -> bool:
-    """Returns whether a machine resumed at that time, after its lock had passed to another, and its fence had not yet run.
+    """Returns whether a machine resumed at that time, after it had lost its lock, and its fence had not yet run.
 
     Commits in that moment do not end the outage.
     """
     resumes = any(not each.frozen and at <= each.at <= at + 2 * RESUMES for each in _of(record, MachineFrozen))
     holders = [each.holder for each in _of(record, KeySet) if each.at <= at]
-    return resumes and holders[-1] == opening.member
+    return resumes and holders[-1] in (None, opening.member)
 
 
 def _first_visible_commit(record: Record, opening: WritesBegan) -> float:
