@@ -104,6 +104,10 @@ ONCE_FAILED = {
         ),
         first="a", after=0.0,
     )),
+    "commits wait for a drained standby whose packets are dropped": (32000997, Plan(
+        9.0, "", (Act(2, "drain", "b", 45.0), Act(12, "cut link", "a", 30.0, "b")), Mode.QUORUM, beside=(Mode.STRICT,),
+        members=("a", "b"), voters=("a", "b", "w"), first="a", after=0.0, asks_status=True,
+    )),
     "strict mode's only standby is recovered": (32000522, Plan(
         30.0, "", (Act(2, "pgctl recover --to TARGET --member MEMBER --only", "b", 2.0, pause=3.0),),
         Mode.QUORUM, after=0.0, beside=(Mode.STRICT,), members=("a", "b"), first="a",

@@ -13,7 +13,7 @@ from pgctl.ha.failover import awaited, candidates, failsafe, failsafe_handover, 
 from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.reporting import exhaustion, member_key
 from pgctl.ha.slots import slot_changes, wanted_slots
-from pgctl.ha.sync import first_checkpoint
+from pgctl.ha.sync import first_checkpoint, slow
 from pgctl.ha.types.view import View
 from pgctl.model.documents import report_document
 from pgctl.model.failover import holdups
@@ -159,7 +159,7 @@ def status(
         next_record_end=own_status.next_record_end or None,
         last_promotion=server.last_promotion if server.last_promotion.lines else None,
         unbound=failsafe.is_surely_unbound(view, snapshot.promise, snapshot.leader_record, now),
-        commits_stalled_s=round(failsafe_service.commits_stalled_for(view), 1) or None,
+        commits_stalled_s=round(failsafe_service.commits_stalled_for(view) or slow.commits_stalled_for(view), 1) or None,
         failsafe_handover=_failsafe_handover(snapshot) if view.settings.failsafe_mode else None,
         conn_url=view.host.conn_url if view.dcs_problem else None,
         replay_delayed=bool(server.apply_delay),

@@ -152,6 +152,13 @@ def problem(view: View) -> str | None:
     return f"commits wait for {names}, which took more than {limit} to confirm: check its disk and network"
 
 
+def commits_stalled_for(view: View) -> float:
+    """Returns the seconds for which commits have waited for stalled standbys, which strict mode may be unable to release."""
+    confirmations = view.recall(Confirmations)
+    blocking = _blocking_commits(view, confirmations.stalled) if confirmations.stalled and view.server.commits_wait else ()
+    return min((view.since(confirmations.unflushed[name].since) for name in blocking), default=0.0)
+
+
 def _blocking_commits(view: View, late: Set[str]) -> Set[str]:
     """Returns those of the `late` standbys that commits wait for, which is none if the other standbys are enough."""
     required = parse_sync_names(view.server.sync_names)

@@ -155,7 +155,7 @@ class MemberReport(NamedTuple):
     end_of_wal: WalEnd | None = None
     """With `vouches_for`: where its WAL ends, once that is known."""
     commits_stalled_s: float | None = None
-    """On a leader without the DCS: the seconds for which its synchronous standbys have confirmed no commit."""
+    """On a leader: the seconds for which its synchronous standbys have confirmed no commit."""
     failsafe_handover: HandoverReport | None = None
     """The last switchover in failsafe mode."""
     conn_url: str | None = None
