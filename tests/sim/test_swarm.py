@@ -108,6 +108,11 @@ ONCE_FAILED = {
         9.0, "", (Act(2, "drain", "b", 45.0), Act(12, "cut link", "a", 30.0, "b")), Mode.QUORUM, beside=(Mode.STRICT,),
         members=("a", "b"), voters=("a", "b", "w"), first="a", after=0.0, asks_status=True,
     )),
+    "the new leader's earlier stop as a standby has not begun the downtime": (32001229, Plan(
+        9.0, "", (Act(2.5, "reboot the host", "b", 1.0), Act(10.2, "lose host", "b", 90), Act(13.2, "lose host", "a", 90)),
+        Mode.QUORUM, count=2, after=0.0, members=tuple("abcd"), voters=tuple("abcd"), first="a",
+        primary_start_timeout=0.0, lasting=(Act(0, "kill agent", "other"),),
+    )),
     "strict mode's only standby is recovered": (32000522, Plan(
         30.0, "", (Act(2, "pgctl recover --to TARGET --member MEMBER --only", "b", 2.0, pause=3.0),),
         Mode.QUORUM, after=0.0, beside=(Mode.STRICT,), members=("a", "b"), first="a",

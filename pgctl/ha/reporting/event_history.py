@@ -477,10 +477,9 @@ def _preceding_stop(event: Event, earlier: tuple[Event, ...]) -> Event | None:
         if earlier_event.refused is not None or has_resumed:  # this event has ended an earlier downtime
             return earlier_event if is_stop else None
         if is_stop and earlier_event.member == former_primary and not earlier_event.failed:
-            # Without a source, a new leader's own stop counts only if that is known to have ended a primary.
-            may_have_been_standby = (
-                event.what in LEADER_CHANGES and not event.source and earlier_event.what == EventKind.STOP
-            )
+            # A new leader's own stop counts only if that is known to have ended a primary.
+            is_own_stop = event.what in LEADER_CHANGES and former_primary == event.member
+            may_have_been_standby = is_own_stop and earlier_event.what == EventKind.STOP
             return None if may_have_been_standby else earlier_event
     return None
 
