@@ -58,7 +58,9 @@ def next_start(seen: Observation, done: Sequence[Results]) -> Step[Results] | No
     cluster = seen.picture.cluster
     match done:
         case []:
-            return StartServers(_members_not_running(_primaries(cluster)), START_OF_PRIMARY)
+            # A former primary that has stayed down still has that role in its key, but does not stand in for a missing one.
+            is_missing = membership.last_leader(cluster) in membership.silent_members(cluster)
+            return StartServers([] if is_missing else _members_not_running(_primaries(cluster)), START_OF_PRIMARY)
         case [primaries]:
             return StartServers(_members_not_running(_remaining_members(cluster, primaries)), START_OF_STANDBYS)
         case [primaries, standbys]:
