@@ -35,6 +35,8 @@ class OnHost(NamedTuple):
     """Within each cluster the leader comes last."""
     doubts: tuple[str, ...]
     """Each sentence gives a reason why the host may have further members."""
+    without_address: tuple[MemberOfCluster, ...] = ()
+    """These may run on any host. No commit needs them, and as doubts they would hold up the drain of every host."""
 
 
 def find(context: CommandContext, host: str) -> OnHost:
@@ -74,7 +76,8 @@ def select(clusters: Sequence[Cluster], host: str, aliases: AliasLookup) -> OnHo
             host_aliases |= with_aliases(member_hosts)
     members = tuple(member for member, hosts in hosts_by_member.items() if with_aliases(hosts) & host_aliases)
 
-    return OnHost(members, _doubts(clusters, host, aliases, hosts_by_member, members))
+    without_address = tuple(member for member in _spare_silent_members(clusters) if member not in hosts_by_member)
+    return OnHost(members, _doubts(clusters, host, aliases, hosts_by_member, members), without_address)
 
 
 def _doubts(
@@ -108,6 +111,16 @@ def _members_that_commits_need(cluster: Cluster) -> dict[str, str]:
     names = (str(member.name) for member in membership.with_silent(cluster))
     standbys = [name for name in names if cluster.synchronous and cluster.sync.is_standby(name)]
     return {cluster.leader_name: "leader", **dict.fromkeys(standbys, "synchronous standby")}
+
+
+def _spare_silent_members(clusters: Sequence[Cluster]) -> list[MemberOfCluster]:
+    """Returns the members that have no key, and that no commit needs."""
+    return [
+        MemberOfCluster(cluster.scope, name)
+        for cluster in clusters
+        for name in membership.silent_members(cluster)
+        if name not in _members_that_commits_need(cluster)
+    ]
 
 
 def _hosts_by_member(clusters: Sequence[Cluster]) -> dict[MemberOfCluster, tuple[str, ...]]:

@@ -148,6 +148,14 @@ def test_a_lost_request_for_a_schedule_is_not_awaited_like_a_restart():
     assert ran.code == 3 and ran.idle < 60
 
 
+def test_the_drain_of_a_host_names_a_member_whose_agent_has_long_been_dead():
+    neighbour = replace(busy_plan(), members=procedure_plans.NEIGHBOURS[0], first="l")
+    plan = work("pgctl drain --host HOST", neighbours=(neighbour,), lasting=(Act(0.0, "kill agent", "b"),))
+    events = play(replace(plan, acts=tuple(replace(act, member="b") for act in plan.acts)))
+    assert codes(events) == [("drain", 0), ("undrain", 0)]
+    assert all("b of sim is left out" in each.output for each in events if isinstance(each, Ran))
+
+
 def test_a_fleet_is_restarted_and_its_host_is_drained():
     neighbour = replace(busy_plan(), members=procedure_plans.NEIGHBOURS[0], first="l")
     events = play(work(modes.CHANGE_SIZE, modes.PENDING_IN_FLEET, "pgctl drain --host HOST", neighbours=(neighbour,)))

@@ -162,11 +162,14 @@ def _not_so(ran: Ran, effect: Effect) -> Iterator[str]:
             yield f"{name} still waits for a restart with {', '.join(left)}"
     for name in runs.named(ran, before):
         member = after.members[name]
-        if ran.procedure == "drain" and (not member.is_drained or member.is_synchronous or after.leader == name):
+        # Nothing says on which host a member is whose agent has long been dead. The command must then name it.
+        is_left_out = "--host" in ran.words and member.has_lasting_fault and _is_warned_of(ran, name)
+        is_drained = member.is_drained or is_left_out
+        if ran.procedure == "drain" and (not is_drained or member.is_synchronous or after.leader == name):
             yield f"the cluster still needs {name}"
         if ran.procedure == "recover" and not (member.is_restored if "--only" in ran.words else after.leader == name):
             yield f"{name} does not serve the recovered data"
-        is_back = member.receives or _need_not_stream(after, name)
+        is_back = member.receives or _need_not_stream(after, name) or is_left_out
         if ran.procedure == "undrain" and (member.is_drained or not is_back):
             yield f"{name} is not in service"
     if ran.procedure in ("switchover", "failover") and after.leader == before.leader:

@@ -73,7 +73,7 @@ def on_host(host, names, **clusters):
         return frozenset([name]) if name[0].isdigit() else names.get(name) and frozenset(names[name])
 
     clusters = [cluster(scope, *member.split("@")) for scope, member in clusters.items()]
-    members, doubts = members_on_host.select(clusters, host, aliases)
+    members, doubts, _ = members_on_host.select(clusters, host, aliases)
     return [each.scope for each in members], doubts
 
 
@@ -137,6 +137,15 @@ def test_so_may_a_synchronous_standby_without_a_key():
     assert members_on_host.select([cluster], "db1", lambda name: frozenset([name])).doubts == (
         f"the synchronous standby b of {cluster.scope} has no known address",
     )
+
+
+def test_a_lost_member_that_no_commit_needs_is_named_and_holds_up_no_host(prod):
+    for number, name in enumerate("abc", 2):
+        prod.member(name, conn_url=f"postgres://127.0.0.{number}:5432/postgres")
+    prod.put("status", {"optime": 1, "retain_slots": ["d"]})
+    result = prod.run("undrain", "--host", "127.0.0.3", "--no-wait")
+    assert result.exit_code == 0, result.output
+    assert "d of prod is left out: it has no known address, so it may be on 127.0.0.3 too" in result.stderr
 
 
 def test_an_undrain_that_has_sent_nothing_has_failed(prod, monkeypatch):

@@ -65,7 +65,8 @@ def drain(
     ends its sessions. It is refused if the cluster needs the member. On a terminal it asks before a switchover. The command
     ends when the host may go down. The member stays drained until `pgctl undrain`, also across a reboot.
     """
-    members, doubts = _select_members(context, words, host)
+    on_host = _select_members(context, words, host)
+    members = on_host.members
     drain_options = DrainOptions("", seconds, grace)
     propose = partial(_propose, context, members, drain_options)
     if dry_run:
@@ -88,7 +89,7 @@ def drain(
 
     output = _act_on_each(context, members, drain_member, success_label="drained")
     if host is not None:
-        _report_whether_host_is_free(context, host, OnHost(members, doubts))
+        _report_whether_host_is_free(context, host, on_host)
     return output
 
 
@@ -191,6 +192,8 @@ def _select_members(context: CommandContext, words: Sequence[str], host: str | N
             problem = f'no cluster is known to have a member on the host "{host}"'
             raise PgctlError(problem, detail="; ".join(on_host.doubts), hint="Name it as `pgctl list` does.")
         context.warn(*(f"{host} may have more members: {doubt}" for doubt in on_host.doubts))
+        for scope, name in on_host.without_address:
+            context.warn(f"{name} of {scope} is left out: it has no known address, so it may be on {host} too")
         return on_host
     # A drained member whose host is down may be known only by the record of its drain.
     cluster, names = target.read_target(context, words, lambda cluster: {*target.member_names(cluster), *cluster.drains})
