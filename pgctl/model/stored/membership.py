@@ -58,7 +58,7 @@ def silent_members(cluster: Cluster) -> dict[str, str]:
     """
     names_with_key = {member.name.lower() for member in cluster.members}
     urls = _urls_of_named_members(cluster)
-    for name in _owners_of_leftover_slots(cluster, known_names=urls):
+    for name in _owners_of_leftover_slots(cluster, known_names=(*cluster.drains, *urls)):
         urls.setdefault(name, "")
     return {name: url for name, url in urls.items() if name and name.lower() not in names_with_key}
 

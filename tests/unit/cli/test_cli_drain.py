@@ -148,6 +148,13 @@ def test_a_lost_member_that_no_commit_needs_is_named_and_holds_up_no_host(prod):
     assert "d of prod is left out: it has no known address, so it may be on 127.0.0.3 too" in result.stderr
 
 
+def test_a_drained_member_is_not_missed_under_the_name_of_its_slot(prod):
+    prod.put("drains", {"db-2": {"host": "127.0.0.9"}})
+    prod.put("status", {"optime": 1, "retain_slots": ["db_2"]})
+    result = prod.run("undrain", "--host", "127.0.0.9", "--no-wait")
+    assert result.exit_code == 0 and "db-2" in result.output and "db_2" not in result.output, result.output
+
+
 def test_an_undrain_that_has_sent_nothing_has_failed(prod, monkeypatch):
     monkeypatch.setattr(drain_conditions, "STEP_TIMEOUT", 0.0)
     prod.put("drains", {"b": {"until": 2**33}})
