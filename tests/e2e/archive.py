@@ -50,6 +50,12 @@ def switch_and_wait(cluster, name, timeout=240):
     return segment
 
 
+def _await_next_second(cluster):
+    """pgBackRest and Barman count whole seconds, so a backup serves no recovery target in the second of its end."""
+    ended = int(time.time())
+    cluster.wait("another second begins", lambda: int(time.time()) > ended)
+
+
 class PgBackRest:
     """Its repository below `directory`; every member archives there, and any can be backed up."""
 
@@ -89,8 +95,7 @@ class PgBackRest:
             done = subprocess.run(self.call(*server, *words), env=environment, capture_output=True, text=True, timeout=90)
             assert done.returncode == 0, done
             self.has_stanza.touch()
-        ended = int(time.time())
-        cluster.wait("another second begins, as pgBackRest counts whole ones", lambda: int(time.time()) > ended)
+        _await_next_second(cluster)
 
 
 class Barman:
@@ -131,3 +136,4 @@ class Barman:
         for words in (["archive-wal", "main"], ["backup", "main"], ["archive-wal", "main"]):
             done = subprocess.run(self.call(*words), capture_output=True, text=True, timeout=90)
             assert done.returncode == 0, done
+        _await_next_second(cluster)
