@@ -18,3 +18,13 @@ def test_the_replay_of_the_synchronous_standby_hangs():
     assert not outcome.violations, shorter(outcome)
     taken = next(each for each in outcome.record.events if isinstance(each, KeySet) and each.holder not in (None, "a"))
     assert (taken.holder, taken.sync.standbys) == ("c", ("b",))
+
+
+def test_the_synchronous_standby_returns_after_it_has_left_the_failsafe_topology():
+    acts = (Act(5, "kill agent", "b", 45), Act(20, "lose host", "a", 60))
+    tags = (("c", "nosync", True),)
+    beside = (Mode.STRICT, Mode.FAILSAFE)
+    outcome = run(1, Plan(9.0, "", acts, Mode.SYNCHRONOUS, beside=beside, tags=tags, first="a", after=1.0))
+    assert not outcome.violations, shorter(outcome)
+    taken = next(each for each in outcome.record.events if isinstance(each, KeySet) and each.holder not in (None, "a"))
+    assert (taken.holder, taken.sync.standbys) == ("c", ("b",))

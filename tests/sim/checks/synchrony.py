@@ -9,7 +9,7 @@ from tests.sim import sync_names_model
 from tests.sim.checks import quiet
 from tests.sim.checks.invariant import HELD, PRIORITY, SYNCHRONOUS, Invariant, Seen, Watch, watched
 from tests.sim.modes import OPEN, STALL, Mode
-from tests.sim.record import ActBegan, Event, KeySet, NamesSet, Record, SyncSet, WritesBegan, WritesEnded
+from tests.sim.record import ActBegan, Event, FailsafeSet, KeySet, NamesSet, Record, SyncSet, WritesBegan, WritesEnded
 from tests.sim.record_agents import AgentBegan, ConfigSet
 from tests.sim.sync_names_model import SyncNames
 
@@ -43,11 +43,17 @@ def promoted_from_sync(record: Record) -> Seen:
     for event in record.events:
         if not isinstance(event, KeySet) or event.holder is None or event.phase != "standby" or not event.sync.active:
             continue
-        sources = event.contains & _ineligible(record, event.at)
+        sources = event.contains & (_ineligible(record, event.at) | _missing_from_failsafe(record, event))
         if event.sync.lists(event.holder) or any(map(event.sync.is_standby, sources)):
             yield HELD
         elif event.named != event.holder:
             yield f"at {event.at:.3f} {event.holder} takes the key, and is not in {event.sync}"
+
+
+def _missing_from_failsafe(record: Record, key: KeySet) -> set[str]:
+    """Returns the synchronous standbys that may not be promoted because `/failsafe` does not name them."""
+    lists = [each.named for each in record.events if isinstance(each, FailsafeSet) and each.at < key.at]
+    return set(key.sync.standbys) - lists[-1] if lists and lists[-1] else set()
 
 
 def _ineligible(record: Record, at: float) -> frozenset[str]:
