@@ -2,9 +2,13 @@
 
 import signal
 import sys
+from types import FrameType
+
+from pgctl.primitives import threads
 
 _SERVICE = ["proxy", "follow"]
 """systemd runs this command. It takes an end by SIGTERM for a clean stop, and the exit status 1 for a failure."""
+_POSTPONEMENT_S = 0.001
 
 
 class Terminated(KeyboardInterrupt):
@@ -30,8 +34,13 @@ def ignore_further_signals() -> None:
     _Signals.are_ignored = True
 
 
-def _interrupt(number: int, _frame: object) -> None:
+def _interrupt(number: int, frame: FrameType | None) -> None:
+    """Raises the interruption, or has it raised a moment later if the ending could otherwise block on a lock."""
     if _Signals.are_ignored:
+        return
+    if frame is not None and threads.would_leave_lock_held(frame):
+        signal.signal(signal.SIGALRM, lambda _alarm, later_frame: _interrupt(number, later_frame))
+        signal.setitimer(signal.ITIMER_REAL, _POSTPONEMENT_S)
         return
     if number == signal.SIGINT:
         raise KeyboardInterrupt

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -219,3 +220,41 @@ sys.exit(main.main())
 def test_ctrl_c_is_not_lost_in_a_finalizer() -> None:
     done = subprocess.run([sys.executable, "-c", INTERRUPTED_IN_A_FINALIZER], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (1, "error: interrupted, and nothing was changed\n")
+
+
+INTERRUPTED_AT_EACH_STEP_OF_A_WAIT = """
+import signal, sys, threading
+from pgctl.cli import signals
+
+def signal_at(step):
+    steps = []
+    def count(frame, event, _):  # Python runs a signal's handler when a function begins, or a built-in one has returned
+        if event in ("call", "c_return"):
+            steps.append(frame.f_code.co_name)
+            if len(steps) == step:
+                print(steps[-1])
+                signal.getsignal(number)(number, frame)
+    return count
+
+number = int(sys.argv[1])
+signal.signal(number, signal.SIG_DFL)
+for step in range(1, 20):
+    signals.install_handlers()
+    event = threading.Event()
+    try:
+        sys.setprofile(signal_at(step))
+        while True:
+            event.wait(0.0001)
+    except (KeyboardInterrupt, RuntimeError) as error:
+        assert isinstance(error.__context__ or error, signals.Terminated) == (number == signal.SIGTERM)
+    sys.setprofile(None)
+    assert not event._cond._lock.locked(), step
+"""
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_signal_leaves_no_event_locked_that_the_ending_must_set(number):
+    command = [sys.executable, "-c", INTERRUPTED_AT_EACH_STEP_OF_A_WAIT, str(number.value)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert {"__enter__", "__exit__"} <= set(done.stdout.split())
