@@ -13,6 +13,7 @@ Only this module uses kazoo's internals, for what kazoo does not offer:
 - to leave an unresponsive server, which kazoo notices only while no request is pending;
 - to let a session expire, because kazoo's `stop` would end it and delete its keys;
 - to reconnect to the last addresses of the servers while DNS does not answer;
+- to have the socket of a failed TLS handshake closed;
 - to keep errors in kazoo's thread from being printed.
 """
 
@@ -269,7 +270,11 @@ class ZookeeperConnection:
             return invoke(min(timeout, limit_s), *arguments, **keywords)
 
         def create_limited(*arguments: Any, timeout: float, **keywords: Any) -> Any:
-            return create(*arguments, timeout=min(timeout, limit_s), **keywords)
+            try:
+                return create(*arguments, timeout=min(timeout, limit_s), **keywords)
+            except OSError as error:
+                # kazoo does not close the socket of a failed TLS handshake, and the traceback would keep it open.
+                raise error.with_traceback(None)  # noqa: B904 - it is the same error
 
         connection._invoke = invoke_limited
         connection.handler.create_connection = create_limited

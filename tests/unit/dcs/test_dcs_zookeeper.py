@@ -140,8 +140,10 @@ def test_the_end_of_a_session_ends_the_wait_for_its_connection() -> None:
             waiting.result(30)
 
 
-def test_the_socket_of_a_failed_tls_handshake_is_closed() -> None:
-    """kazoo leaves that to the socket's finalizer, so nothing of ours may keep the error."""
+def test_the_socket_of_a_failed_tls_handshake_is_closed(monkeypatch) -> None:
+    """kazoo leaves that to the socket's finalizer. The errors are kept here, as a reference cycle does in Python 3.13."""
+    errors = []
+    monkeypatch.setattr(zookeeper_client, "reason_of", errors.append)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         silent.settimeout(60)
         options = {"hosts": f"127.0.0.1:{silent.getsockname()[1]}", "use_ssl": True}
