@@ -87,6 +87,7 @@ def two(tmp_path):
 
 
 def join_both(first, second):
+    """Returns the members as the join saw them. The new one may lack its name there, which etcd publishes by itself."""
     first.prepare(first.layout)
     peers = {first.name: configuration.peer_url(first.address)}
     first.worker.run(
@@ -94,7 +95,16 @@ def join_both(first, second):
     )
     services.wait_for(first.answers, what="the first etcd")
     second.prepare(first.layout)
-    return second.join()
+    joined = second.join()
+    options = configuration.section(host.text_of(first.layout.configuration), "etcd3")
+    with closing(EtcdMembers(options, SystemClock())) as members:
+
+        def has_names():
+            with suppress(StoreUnreachable):
+                return {member.name for member in members.list()} == {first.name, second.name}
+
+        services.wait_for(has_names, what="the name of the second etcd")
+    return joined
 
 
 def hand_over(one, member):
@@ -159,19 +169,19 @@ def test_the_host_that_is_left_continues_alone(two):
 def test_a_host_that_joins_becomes_an_etcd_member_and_a_later_run_finds_it(two):
     first, second = two
     joined = join_both(first, second)
-    assert {(member.name, member.learner) for member in joined} == {("db1", False), ("db2", False)}
+    assert {(member.address, member.learner) for member in joined} == {(first.address, False), (second.address, False)}
     assert etcd_members.fault_tolerance(joined) == "2 members, none may fail"
     second.start = Command(("true",))
-    hand_over(first, next(member for member in joined if member.name == "db2"))
+    hand_over(first, next(member for member in joined if member.address == second.address))
     assert {member.id for member in second.join()} == {member.id for member in joined}
     members = EtcdMembers(configuration.section(host.text_of(first.layout.configuration), "etcd3"), SystemClock())
-    members.remove(next(member for member in joined if member.name == "db2"), within=services.PATIENCE)
+    members.remove(next(member for member in joined if member.address == second.address), within=services.PATIENCE)
     assert [member.name for member in members.list()] == ["db1"]
 
 
 def test_a_host_that_was_removed_from_etcd_joins_again_over_its_old_data(two):
     first, second = two
-    mine = next(member for member in join_both(first, second) if member.name == "db2")
+    mine = next(member for member in join_both(first, second) if member.address == second.address)
     members = EtcdMembers(configuration.section(host.text_of(first.layout.configuration), "etcd3"), SystemClock())
     members.remove(mine, within=services.PATIENCE)
     joined = second.join()
