@@ -70,10 +70,11 @@ class EtcdHost:
     def listens(self):
         return not all(ThisMachine().is_port_free(self.address, port) for port in (2379, 2380))
 
-    def answers(self):
+    def member_names(self):
+        """Returns the names that its etcd knows, or None if that does not answer."""
         options = configuration.section(host.text_of(self.layout.configuration), "etcd3")
         with closing(EtcdMembers(options, SystemClock())) as members, suppress(StoreUnreachable):
-            return bool(members.list())
+            return {member.name for member in members.list()}
 
 
 @pytest.fixture
@@ -93,17 +94,10 @@ def join_both(first, second):
     first.worker.run(
         [File(first.layout.etcd, configuration.etcd_file(first.name, first.address, peers, first.layout)), first.start]
     )
-    services.wait_for(first.answers, what="the first etcd")
+    services.wait_for(first.member_names, what="the first etcd")
     second.prepare(first.layout)
     joined = second.join()
-    options = configuration.section(host.text_of(first.layout.configuration), "etcd3")
-    with closing(EtcdMembers(options, SystemClock())) as members:
-
-        def has_names():
-            with suppress(StoreUnreachable):
-                return {member.name for member in members.list()} == {first.name, second.name}
-
-        services.wait_for(has_names, what="the name of the second etcd")
+    services.wait_for(lambda: first.member_names() == {first.name, second.name}, what="the name of the second etcd")
     return joined
 
 
