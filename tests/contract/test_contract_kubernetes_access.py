@@ -84,11 +84,14 @@ def lives(namespace: Namespace, way: str, patience: float) -> None:
     since = store.snapshot(budget=SOON).revision
     watching = threading.Thread(target=lambda: watch(store, since, heard))
     watching.start()
-    namespace.open("b", **WAYS[way]).put("sync", "1", budget=SOON)
+    # Each resource has a stream of its own, which only a change on that resource puts to the test.
+    other = namespace.open("b", **WAYS[way])
+    applied(other.put("sync", "1", budget=SOON))
+    applied(other.put("leader", "b", budget=SOON))
     namespace.server.patch(
         f"{namespace.path}/pods/a", {"metadata": {"annotations": {"status": RUNNING.replace("running", "stopped")}}}
     )
-    wait_for(lambda: {"sync", "members/a"} <= frozenset().union(*heard), within=patience, what="the changes")
+    wait_for(lambda: {"sync", "leader", "members/a"} <= frozenset().union(*heard), within=patience, what="the changes")
     assert store.services(budget=SOON).get("replica") == (f"reads.{namespace.name}.svc", 5432)
     assert store.removed_members(["prod-0", "prod-1"], budget=SOON) == {"prod-1"}
     applied(store.delete("leader", budget=SOON))
