@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from pgctl.backup import contents
 from pgctl.backup.contents import Archive
-from pgctl.backup.inventory import AskPgBackRest
+from pgctl.backup.inventory import AskPgBackRest, ListingCache
 from pgctl.backup.service import Service
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings import settings_document
@@ -137,20 +137,27 @@ class ArchiveWatch:
     """Notices WAL that is archived after the watch was created. The constructor and `await_sign` raise PgctlError."""
 
     def __init__(self, ask: AskPgBackRest, archive: Archive, clock: Clock) -> None:
-        self._read_inventory = partial(contents.read_inventory, ask, archive, {})
+        self._archive = archive
         self._clock = clock
-        inventory = self._read_inventory()
+        self._listings: ListingCache = {}
+        inventory = contents.read_inventory(ask, archive, self._listings)
         self._initial_last_segments = set(inventory.files.ends)
         archived_at = max(map(inventory.read_time, self._initial_last_segments), default=0.0)
         next_segment_due_in_s = archived_at + _NEXT_SEGMENT_WITHIN - clock.wall()
         self._deadline = clock.now() + min(next_segment_due_in_s, _LONGEST_WATCH)
 
-    def await_sign(self, announce: Callable[[float], None]) -> str | None:
-        """Waits for a new segment, and returns it as evidence, or None. `announce` is told the seconds of a long wait."""
+    def await_sign(self, ask: AskPgBackRest, announce: Callable[[float], None]) -> str | None:
+        """Waits for a new segment, and returns it as evidence, or None. `announce` is told the seconds of a long wait.
+
+        Once the time of the watch is over, it reads the archive only once.
+        """
         if (wait_s := self._deadline - self._clock.now()) > _LIST_EVERY:
             announce(wait_s)
-        while not (new_segments := set(self._read_inventory().files.ends) - self._initial_last_segments):
+        while not (new_segments := self._read_last_segments(ask) - self._initial_last_segments):
             if self._clock.now() >= self._deadline:
                 return None
             self._clock.sleep(_LIST_EVERY)
         return f"it has just archived the WAL segment {max(new_segments)}"
+
+    def _read_last_segments(self, ask: AskPgBackRest) -> set[str]:
+        return set(contents.read_inventory(ask, self._archive, self._listings).files.ends)

@@ -75,7 +75,7 @@ def bootstrap(
         source = from_backup.read_repository(location, RepositoryOptions(**repository_options), needs_permanent_keys=False)
         source = from_backup.repository_as_of(source, times.parse_past(as_of, context.local_time()))
         plan = from_backup.choose_restore(context, source, target, label, timeline)
-        if not (copy or take_over) and (sign_of_life := from_backup.find_sign_of_life(context, source)):
+        if not (copy or take_over) and (sign_of_life := from_backup.OldCluster(context, source).find_sign_of_life()):
             # A refusal would be unsafe here. Nobody would read the error, and the agent would retry until the former cluster
             # happened not to answer. That attempt would then restore without --copy, although the former cluster still runs.
             context.warn(f"the old cluster still runs ({sign_of_life}), so --copy is implied; --take-over would replace it")

@@ -182,41 +182,52 @@ def choose_restore(
     return plan
 
 
-def find_sign_of_life(context: CommandContext, source: Repository) -> str | None:
-    """Returns evidence that the cluster of this repository still runs, if there is any. Raises PgctlError."""
+class OldCluster:
+    """The cluster that has written a repository, and may still run.
 
-    def announce(seconds: float) -> None:
-        context.print_message(
+    All looks for it share one watch of the archive. So only the first one waits, and a later one notices the WAL that was
+    archived while a question waited.
+    """
+
+    def __init__(self, context: CommandContext, source: Repository) -> None:
+        self._context = context
+        self._source = source
+        self._watch: ArchiveWatch | None = None
+
+    def find_sign_of_life(self) -> str | None:
+        """Returns evidence that it still runs, if there is any. Raises PgctlError."""
+        clock = self._context.clock
+        self._context.print_status("looking for the old cluster")
+        with _temporary_access(self._source) as ask:
+            archives = contents.read_archives(ask)
+            # A view of the repository at a past time (--as-of) never changes, so watching it would show nothing.
+            can_grow = bool(archives) and kinds.AS_OF_OPTION not in self._source.options
+            if can_grow and self._watch is None:
+                self._watch = ArchiveWatch(ask, archives[-1], clock)
+            stored_service = service.last_known(archives, self._source.passphrase)
+            identifiers = [archive.identifier for archive in archives]
+            sign_of_life = signs_of_life.find_running_member(stored_service, identifiers, clock)
+            return sign_of_life or (self._watch.await_sign(ask, self._announce_wait) if self._watch else None)
+
+    def require_no_sign_of_life(self) -> None:
+        if sign_of_life := self.find_sign_of_life():
+            raise RequestRefused(
+                "the old cluster still runs, so nothing was changed", detail=sign_of_life, hint=_COPY_OR_TAKE_OVER
+            )
+
+    def _announce_wait(self, seconds: float) -> None:
+        self._context.print_message(
             f"Waiting {seconds:.0f} s to see whether the old cluster still archives; --take-over skips that."
         )
 
-    context.print_status("looking for the old cluster")
-    with _temporary_access(source) as ask:
-        archives = contents.read_archives(ask)
-        # A view of the repository at a past time (--as-of) never changes, so watching it would show nothing.
-        can_grow = bool(archives) and kinds.AS_OF_OPTION not in source.options
-        watch = ArchiveWatch(ask, archives[-1], context.clock) if can_grow else None
-        stored_service = service.last_known(archives, source.passphrase)
-        sign_of_life = signs_of_life.find_running_member(
-            stored_service, [archive.identifier for archive in archives], context.clock
-        )
-        return sign_of_life or (watch.await_sign(announce) if watch else None)
 
-
-def _require_no_sign_of_life(context: CommandContext, source: Repository) -> None:
-    if sign_of_life := find_sign_of_life(context, source):
-        raise RequestRefused(
-            "the old cluster still runs, so nothing was changed", detail=sign_of_life, hint=_COPY_OR_TAKE_OVER
-        )
-
-
-def _require_old_cluster_gone(context: CommandContext, source: Repository) -> None:
+def _require_old_cluster_gone(context: CommandContext, old_cluster: OldCluster) -> None:
     """Raises RequestRefused if the old cluster shows a sign of life. The lack of one proves nothing, so it also asks."""
     parameters = click.get_current_context().params
     is_asked = prompt.is_interactive() and not (parameters["yes"] or parameters["dry_run"])
 
     def propose() -> Proposal[None]:
-        _require_no_sign_of_life(context, source)
+        old_cluster.require_no_sign_of_life()
         doubt = (
             "The old cluster shows no sign of life, but it may only be unreachable from here. If it still runs, use --copy: "
             "the new one takes over its backups, subscriptions and alerts."
@@ -283,6 +294,7 @@ class FromBackup(Origin):
         self._take_over = take_over
         self._continues_in_repository = not copy and kinds.AS_OF_OPTION not in source.options
         """Whether the new cluster writes to the repository. After --as-of its present contents may be damaged or foreign."""
+        self._old_cluster = OldCluster(context, source)
         self._needs_old_cluster_gone = False
         # `choose` sets the plan and the former service, and `configure` sets the member.
         self._plan: origin.RestorePlan
@@ -309,7 +321,7 @@ class FromBackup(Origin):
         self._set_version_and_name(options, is_first_run=is_first_run)
         self._needs_old_cluster_gone = is_first_run and not self._copy and not self._take_over
         if self._needs_old_cluster_gone:
-            _require_old_cluster_gone(context, self._repository)
+            _require_old_cluster_gone(context, self._old_cluster)
         if self._continues_in_repository:
             context.print_message("The new cluster continues in this repository.")
         if is_first_run and host.free_space(options["data_dir"]) < plan.stored_backup.backup.size:
@@ -346,7 +358,7 @@ class FromBackup(Origin):
 
     def check_again(self) -> None:
         if self._needs_old_cluster_gone:
-            _require_no_sign_of_life(self._context, self._repository)
+            self._old_cluster.require_no_sign_of_life()
 
     def member(self, member: Member) -> Member:
         """Returns the member with the name of the backup's superuser, by which the agent has to log in."""

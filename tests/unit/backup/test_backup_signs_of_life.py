@@ -126,9 +126,10 @@ def test_a_cluster_does_not_take_itself_for_another():
 def test_a_quiet_archive_is_watched_briefly_and_only_after_recent_wal(age, waited):
     clock = ManualClock()
     began = clock.now()
-    watch = ArchiveWatch(FakeArchive({segment(1): int(clock.wall()) - age}), Archive("15-1", "7", ()), clock)
+    archive = FakeArchive({segment(1): int(clock.wall()) - age})
+    watch = ArchiveWatch(archive, Archive("15-1", "7", ()), clock)
     announced = []
-    assert watch.await_sign(announced.append) is None
+    assert watch.await_sign(archive, announced.append) is None
     assert clock.now() - began == sum(announced) == waited
 
 
@@ -136,7 +137,7 @@ def test_a_quiet_archive_is_watched_briefly_and_only_after_recent_wal(age, waite
 def test_an_archive_that_grows_is_a_sign(new):
     archive = FakeArchive({segment(1): 99})
     watch = ArchiveWatch(archive, Archive("15-1", "7", ()), ManualClock())
-    assert new in watch.await_sign(lambda _: archive.times.update({new: 100}))
+    assert new in watch.await_sign(archive, lambda _: archive.times.update({new: 100}))
 
 
 def test_the_proxies_hosts_are_asked_if_an_earlier_release_has_stored_no_members(monkeypatch):

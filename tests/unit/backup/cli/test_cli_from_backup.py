@@ -1,12 +1,14 @@
 """How `setup --from-backup` looks for the old cluster, and follows the restore."""
 
+from contextlib import nullcontext
 from datetime import UTC, datetime
+from types import SimpleNamespace
 from unittest.mock import MagicMock, Mock
 
 import click
 import pytest
 
-from pgctl.backup import contents
+from pgctl.backup import contents, signs_of_life
 from pgctl.backup.cli import from_backup
 from pgctl.backup.repository import Repository
 from pgctl.cli.context import CommandContext
@@ -16,22 +18,57 @@ from pgctl.model.documents import explanation_document
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.verdict.reading import Reading
+from tests.unit.backup.fake_archive import FakeArchive, segment
+from tests.unit.dcs.manual_clock import ManualClock
 
 
-@pytest.mark.parametrize("question", ["its own", "that of setup"])
-def test_an_old_cluster_that_returns_while_a_question_waits_is_noticed(monkeypatch, question):
-    signs = [None, "db1 answers"] if question == "its own" else [None, None, "db1 answers"]
-    monkeypatch.setattr(from_backup, "find_sign_of_life", lambda *_: signs.pop(0))
+@pytest.fixture
+def old_cluster(monkeypatch):
+    """It has archived a moment ago, and none of its members answers."""
+    clock = ManualClock()
+    old = SimpleNamespace(clock=clock, archive=FakeArchive({segment(1): int(clock.wall())}), answer=None)
+    monkeypatch.setattr(from_backup, "_temporary_access", lambda _: nullcontext(old.archive))
+    monkeypatch.setattr(contents, "read_archives", lambda _: [contents.Archive("15-1", "7", ())])
+    monkeypatch.setattr(signs_of_life, "find_running_member", lambda *_: old.answer)
+    return old
+
+
+def answer_both_questions(monkeypatch, clock, meanwhile=lambda question: None):
+    """Plays `setup --from-backup` up to its first change. `meanwhile` is called while each question waits."""
     monkeypatch.setattr(from_backup, "choose_restore", lambda *_: Mock(**{"stored_backup.backup.size": 0}))
     monkeypatch.setattr(from_backup, "FormerService", Mock())
     monkeypatch.setattr(prompt, "is_interactive", lambda: True)
-    monkeypatch.setattr(prompt, "ask", lambda *_: "y")
-    origin = from_backup.FromBackup(CommandContext(), Mock(options={}), None, None, None, copy=False, take_over=False)
-    with click.Context(click.Command("setup")) as command, pytest.raises(RequestRefused, match="still runs.*db1 answers"):
+    monkeypatch.setattr(prompt, "ask", lambda *_: meanwhile("its own") or "y")
+    context = CommandContext(clock=clock)
+    origin = from_backup.FromBackup(context, Mock(options={}), None, None, None, copy=False, take_over=False)
+    with click.Context(click.Command("setup")) as command:
         command.params = {"yes": False, "dry_run": False}
         origin.choose({"asynchronous": False, "version": None, "data_dir": "/"}, None)
+        meanwhile("that of setup")
         origin.check_again()
-    assert not signs
+
+
+@pytest.mark.parametrize("sign", ["db1 answers", "archived"])
+@pytest.mark.parametrize("question", ["its own", "that of setup"])
+def test_an_old_cluster_that_returns_while_a_question_waits_is_noticed(monkeypatch, old_cluster, question, sign):
+    asked = []
+
+    def return_at_that_question(present_question):
+        asked.append(present_question)
+        if present_question == question and sign == "archived":
+            old_cluster.archive.times[segment(2)] = int(old_cluster.clock.wall())
+        elif present_question == question:
+            old_cluster.answer = sign
+
+    with pytest.raises(RequestRefused, match=f"still runs.*{sign}"):
+        answer_both_questions(monkeypatch, old_cluster.clock, return_at_that_question)
+    assert asked[-1] == question
+
+
+def test_the_archive_is_watched_for_16_seconds_in_all(monkeypatch, old_cluster):
+    began = old_cluster.clock.now()
+    answer_both_questions(monkeypatch, old_cluster.clock)
+    assert old_cluster.clock.now() - began == 16
 
 
 def test_a_restore_is_followed_for_as_long_as_it_works_and_silence_is_no_failure():
