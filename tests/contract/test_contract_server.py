@@ -23,7 +23,7 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.config import settings_copy
 from pgctl.postgresql.messages import complaints, tail
 from pgctl.postgresql.operations import remove_data, staging
-from pgctl.postgresql.process import os_processes, postmasters
+from pgctl.postgresql.process import controldata, os_processes, postmasters
 from pgctl.postgresql.sql import queries
 from pgctl.postgresql.version import DECODING_ON_DEMAND
 from pgctl.postgresql.wal import archive_backlog, timeline_history
@@ -528,8 +528,11 @@ def test_a_stop_can_be_called_off(alpha: Member) -> None:
     assert alpha.look().phase is Phase.STOPPING
 
 
-def test_the_shutdown_checkpoint_is_told_while_the_archiver_still_works(alpha: Member, tmp_path: Path) -> None:
-    """The archiver goes on only once the checkpoint is reported."""
+@pytest.mark.parametrize("is_agent_slow", [False, True])
+def test_the_shutdown_checkpoint_is_told_while_the_archiver_still_works(
+    alpha: Member, tmp_path: Path, monkeypatch, is_agent_slow
+) -> None:
+    """The archiver goes on only once the checkpoint is reported. A slow agent gets to run only after that checkpoint."""
     told = tmp_path / "told"
     archive = {"parameters": {"archive_mode": "on", "archive_command": f"until test -e {told}; do sleep 0.05; done"}}
     conf = alpha.primary_conf(postgresql={**alpha.primary_conf().postgresql, **archive})
@@ -541,6 +544,16 @@ def test_the_shutdown_checkpoint_is_told_while_the_archiver_still_works(alpha: M
         reports.append((control.cleanly_stopped, alpha.server.is_running()))
         told.touch()
 
+    def signal_and_await_checkpoint(pidfd, number, send=os_processes.signal_pidfd):
+        send(pidfd, number)
+        wait_for(is_checkpoint_written, what="the shutdown checkpoint")
+
+    def is_checkpoint_written():
+        control = controldata.read_if_possible(alpha.server.configured())
+        return control is not None and control.cleanly_stopped
+
+    if is_agent_slow:
+        monkeypatch.setattr(os_processes, "signal_pidfd", signal_and_await_checkpoint)
     alpha.server.stop(StopMode.FAST, deadline=soon(), on_safe=report)
     assert reports == [(True, True)]
 

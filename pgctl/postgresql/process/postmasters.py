@@ -280,9 +280,10 @@ def stop(
     if mode is not StopMode.IMMEDIATE and _recovers_from_crash(instance, postmaster):
         log.info("the server recovers from a crash, and has nothing to finish: an immediate stop")
         mode = StopMode.IMMEDIATE
+    content_before = controldata.content(instance)  # after the signal it may show the shutdown checkpoint already
     try:
         os_processes.signal_pidfd(pidfd, SIGNALS[mode])
-        if not _wait_for_exit(instance, pidfd, is_overdue, on_safe, while_waiting):
+        if not _wait_for_exit(instance, pidfd, content_before, is_overdue, on_safe, while_waiting):
             _force_stop(instance, postmaster, pidfd)
     finally:
         os.close(pidfd)
@@ -335,15 +336,15 @@ def _recovers_from_crash(instance: Instance, postmaster: Postmaster | None) -> b
 def _wait_for_exit(
     instance: Instance,
     pidfd: int,
+    last_content: bytes,
     is_overdue: Callable[[], bool],
     on_safe: Callable[[ControlData], None] | None,
     meanwhile: Callable[[], None],
 ) -> bool:
     """Waits for the exit, and returns False if it is overdue.
 
-    Calls `on_safe` at most once. Raises ServerError if cancelled.
+    Calls `on_safe` at most once, after pg_control has changed from `last_content`. Raises ServerError if cancelled.
     """
-    last_content = controldata.content(instance)
     while not os_processes.exited(pidfd, _POLL_INTERVAL_MS):
         if instance.cancelled():
             raise ServerError("the stop was cancelled", detail="the server is still stopping")
