@@ -34,6 +34,8 @@ from tests.sim.watchdog_model import HostWatchdog
 
 LOOP, RENEWAL = "loop", "lease renewal"
 """The names of two of the agent's threads."""
+RESTART_DELAY = 1.0
+"""Seconds after which systemd starts an agent that has failed."""
 
 
 class PromiseFile:
@@ -60,6 +62,7 @@ class LeaderRecordFile:
         self._node = node
 
     def load(self) -> LeaderRecord | None:
+        self._node.touch_files()
         record = self._node.server.leader_record
         return record and leader_record.read(leader_record.write(record))
 
@@ -75,6 +78,7 @@ class LeaderRecordFile:
 
     def _flush(self) -> None:
         server = self._node.server
+        self._node.touch_files(writes=True)
         if server.slow_disk:
             sleep(server.slow_disk)
         while server.disk_hangs or (server.stalled and server.standby):
@@ -133,6 +137,9 @@ class Agent:
     def _run(self) -> None:
         try:
             self.services.fence.start()
+            if self.node.aborts_start:
+                self.node.world.at(RESTART_DELAY, self.node.start_agent)
+                return
             reason = self.real.serve()
             self.node.world.tell(f"{self.node.name}: the agent ends {reason}")
         finally:

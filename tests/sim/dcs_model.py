@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from pgctl.dcs import keys
+from pgctl.dcs.client_errors import Refusal
 from pgctl.dcs.endpoints import Endpoints
 from pgctl.dcs.store import NO_GUARD, Applied, Item, Listener, Snapshot, WriteResult
 from pgctl.model.stored.cluster import Revision
@@ -49,8 +50,16 @@ class MemberStore(InprocStore):
     # --- the way --------------------------------------------------------------------------------------------------------
 
     def _call(self, verb: str, budget: Seconds, apply: Callable[[], T | None]) -> T:
+        def apply_unless_full() -> T | Refusal | None:
+            is_refused = self._world.dcs_only_reads and verb in ("put", "hold")
+            return Refusal("the DCS", "database space exceeded") if is_refused else apply()
+
+        ask = partial(self._ask, apply_unless_full)
         repeatable = verb not in ("put", "delete", "hold")
-        return self._endpoints.until_answered(partial(self._ask, apply), self._end_of_budget(budget), repeatable=repeatable)
+        answer = self._endpoints.until_answered(ask, self._end_of_budget(budget), repeatable=repeatable)
+        if isinstance(answer, Refusal):
+            raise answer
+        return answer
 
     def _ask(self, apply: Callable[[], T | None], server: str, timeout: Seconds) -> T:
         """Sends one request to one server. `apply` returns None if the server does not answer it."""

@@ -15,7 +15,8 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import HoldLease, ResumeLease, StartJob, WriteSync
 from pgctl.model.server.server_state import Phase
 from pgctl.primitives.units import Seconds
-from tests.sim import agent, generators, modes, stored, workload_model
+from tests.sim import agent, by_hand, generators, modes, stored, workload_model
+from tests.sim.agent import RESTART_DELAY
 from tests.sim.generators import Act
 from tests.sim.host_clock import DRIFT
 from tests.sim.node import Node
@@ -135,6 +136,11 @@ class Injector:
             **(self._remote.strikes(lasts) if self._remote else {}),
             **self._operator.strikes(act, node),
             **self.procedures.strikes(act, node),
+            **by_hand.strikes(act, node),
+            modes.ONLY_READS: lambda: self._span(self._world, "dcs_only_reads", lasts, True, False),
+            modes.HANG_FILES: lambda: self._span(node.server, "files_hang", lasts, True, False),
+            modes.UNWRITABLE: lambda: self._span(node.server, "is_unwritable", lasts, True, False),
+            modes.ABORT_START: lambda: self._abort_starts(node, lasts),
             "kill agent": lambda: self._kill(node, lasts),
             "restart agent": lambda: self._kill(node, min(lasts, 2.0)),
             modes.STOP_AGENT: lambda: self._stop_agent(node, lasts),
@@ -242,6 +248,10 @@ class Injector:
         node.kill_agent()
         self._world.at(lasts, node.start_agent)
         return True
+
+    def _abort_starts(self, node: Node, lasts: float) -> bool:
+        self._span(node, "aborts_start", lasts, True, False)
+        return self._kill(node, RESTART_DELAY)
 
     def _stop_agent(self, node: Node, lasts: float) -> bool:
         if not node.alive:
@@ -533,7 +543,7 @@ class Injector:
         self._end_lasting()
         self._world.cut_links.clear()
         self._world.cut_ways.clear()
-        self._world.witness_lost = False
+        self._world.witness_lost = self._world.dcs_only_reads = False
         self._operator.resume()
         self._operator.finish_upgrades()
         if self._remote is not None:
@@ -542,6 +552,7 @@ class Injector:
             self._take_away(node)
             node.cut_from_store, node.fail_jobs, node.host_up, node.server.hung = False, False, True, False
             node.is_rest_blocked = node.server.is_refused = False
+            node.aborts_start = node.server.files_hang = node.server.is_unwritable = False
             node.server.frozen = node.server.stalled = node.server.busy = node.suspects = False
             node.slow_jobs = node.slow_checkpoints = node.server.disk_hangs = node.server.postmaster_hangs = False
             node.device.broken = node.copies_incomplete = node.server.promotion_hangs = node.server.refuses_login = False

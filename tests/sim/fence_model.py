@@ -126,6 +126,7 @@ def start_ns(pid: int) -> int:
 
 
 def postmaster_pid(data_dir: str) -> int:
+    _host().touch_files()
     return POSTMASTER if _host().server.running else 0
 
 

@@ -136,6 +136,7 @@ class LocalServer:
         return seconds
 
     def need_disk_space(self) -> None:
+        self.node.touch_files(writes=True)
         if self.node.fail_jobs:
             self.work(0.05, 0.5)
             raise ServerError("No space left on device")
@@ -157,6 +158,7 @@ class LocalServer:
 
     def probe(self, budget: float) -> ServerState:
         self._step(budget)
+        self.node.touch_files()
         server = self.model
         state = self._with_last_commit(server.look(self.world.replication.senders(server)))
         if server.writable:
@@ -259,6 +261,7 @@ class LocalServer:
 
     def write_conf(self, conf: ServerConfig, *, reload: bool, on_reload=lambda: None) -> bool:
         self._step()
+        self.node.touch_files(writes=conf != self.node.server.conf or self.node.server.altered_names is not None)
         server = self.model
         before = server.upstream
         server.configure(conf)
@@ -373,6 +376,7 @@ class LocalServer:
         self.world.catch_up()
         self.node.crash_server("stopped")
         on_closed()
+        self.node.touch_files()
         return server.look().control
 
     # --- starting and promoting -----------------------------------------------------------------------------------------
@@ -595,6 +599,7 @@ class LocalServer:
 
 
 def _write(directory: LocalServer) -> None:
+    directory.node.touch_files()
     while directory.node.server.disk_hangs:
         sleep(0.5)
 

@@ -49,6 +49,16 @@ BLOCK_REST, REFUSE_STREAM = ONLY_LASTING = ("block REST port", "refuse stream")
 STOP_AGENT, REBOOT = ("stop agent", "reboot")
 """The agent gets SIGTERM. Once it has ended, it stays away, or its host is off, for as long as the act lasts."""
 LOSE_WITNESS = "lose witness"
+ONLY_READS = "store only reads"
+"""As a full etcd: it answers reads, renews leases and deletes keys, and refuses every other write. Like the following
+kinds it is drawn by no seed, but only swept (`sweep`)."""
+HANG_FILES, UNWRITABLE = ("hang data directory", "unwritable data directory")
+"""The agent and the fence hang on each file there, or cannot change one. The server goes on with its open files."""
+ABORT_START = "abort agent's start"
+"""The agent is killed. For as long as the act lasts, each new one fails right after it has taken over the fence."""
+START_BY_HAND, PROMOTE_BY_HAND, ALTER_SYSTEM = ("start by hand", "promote by hand", "alter system")
+TAKE_SNAPSHOT, REVERT = ("take snapshot", "revert to snapshot")
+"""`by_hand` has these five."""
 SCHEDULED_RESTART = "scheduled restart"
 """Of all members, which take turns."""
 DRAIN = "drain"

@@ -11,9 +11,10 @@ from pgctl.ha.types.view import Lease
 from pgctl.model.members.member import MemberName, Tags
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.cluster import Revision
+from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 from tests.sim import stored
-from tests.sim.agent import Agent, PromiseFile
+from tests.sim.agent import RESTART_DELAY, Agent, PromiseFile
 from tests.sim.fence_model import FenceProcess
 from tests.sim.host_clock import TOLERATED, HostClock
 from tests.sim.patroni_member import Patroni
@@ -29,16 +30,18 @@ from tests.sim.record import (
     WritesEnded,
 )
 from tests.sim.record_agents import AgentBegan, HostLost, ShutdownEnded
-from tests.sim.scheduler import Event
+from tests.sim.scheduler import Event, sleep
 from tests.sim.watchdog_model import DeviceModel, MarkModel
 from tests.sim.world import World
 
 NOTICED_WITHIN = 0.5
 """Seconds from a revoked lease until its holder believes in it no more: a watch, and a reading."""
 _FAULTS_OF_HOST = attrgetter("lose_replies", "late_requests", "stale_for", "fail_jobs", "slow_stop", "slow_steps",
-                             "copies_incomplete", "suspects", "stalls_at", "device.broken", "is_rest_blocked")  # fmt: skip
+                             "copies_incomplete", "suspects", "stalls_at", "device.broken", "is_rest_blocked",
+                             "aborts_start", "world.dcs_only_reads")  # fmt: skip
 _FAULTS_OF_SERVER = attrgetter("still", "disk_hangs", "postmaster_hangs", "refuses_login", "promotion_hangs", "stalled",
-                               "busy", "slow_disk", "unreplayed", "incomplete", "restored", "is_refused")  # fmt: skip
+                               "busy", "slow_disk", "unreplayed", "incomplete", "restored", "is_refused",
+                               "files_hang", "is_unwritable")  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -88,7 +91,9 @@ class Node:
         self.cut_from_store = self.fail_jobs = self.slow_jobs = self.copies_incomplete = False
         self.lose_replies = self.late_requests = self.slow_stop = self.slow_steps = self.slow_store = self.stale_for = 0.0
         self.slow_checkpoints = self.suspects = False
-        self.is_rest_blocked = False
+        self.is_rest_blocked = self.aborts_start = False
+        self.snapshot: Server | None = None
+        """The latest one of its disk (`by_hand`)."""
         self.lasting_fault = ""
         """The kind of the fault that nothing lifts here until everything heals."""
         self.dies_in_cycle = False
@@ -139,7 +144,7 @@ class Node:
         if self.alive:
             self.world.tell(f"{self.name}: the fence ends the agent")
             self.kill_agent()
-            self.world.at(1.0, self.start_agent)  # as systemd does
+            self.world.at(RESTART_DELAY, self.start_agent)
 
     # --- the server -------------------------------------------------------------------------------------------------
 
@@ -174,6 +179,13 @@ class Node:
             self.world.note(ShutdownEnded(self.world.now, self.name, began))
 
         begin()
+
+    def touch_files(self, *, writes: bool = False) -> None:
+        """The calling thread opens a file in the data directory. That may hang, and a write may raise ServerError."""
+        while self.server.files_hang:
+            sleep(0.5)
+        if writes and self.server.is_unwritable:
+            raise ServerError("Operation not permitted")
 
     def crash_server(self, how: str = "crashed") -> bool:
         """Whether there was a server to crash."""

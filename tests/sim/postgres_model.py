@@ -122,6 +122,9 @@ class Server:
     disk_hangs: bool = False
     postmaster_hangs: bool = False
     """With either it answers its agent and its standbys, and no client commits. A new postmaster does not hang."""
+    files_hang: bool = False
+    is_unwritable: bool = False
+    """Either hinders only the agent and the fence (`Node.touch_files`)."""
     refuses_login: bool = False
     """Its agent gets no session; clients and standbys do."""
     recovers_for: float = 0.0
@@ -154,6 +157,10 @@ class Server:
     names_text: str = ""
     written_names: str = ""
     """The same in the configuration file, which a start or a reload reads."""
+    altered_names: str | None = None
+    """Those of ALTER SYSTEM, which override them."""
+    conf: ServerConfig | None = None
+    """What its agent has written last."""
     waiting: list[tuple[int, int, float]] = field(default_factory=list)
     """Commits that nobody has acknowledged yet: (position, record, written at)."""
     checkpoint_at: int = 0
@@ -550,6 +557,10 @@ class Server:
         self.control, self.checkpoint_at, self.slots = snapshot.control, snapshot.checkpoint_at, dict(snapshot.slots)
         self.kept_settings = snapshot.kept_settings
 
+    def copy_configuration(self, other: "Server") -> None:
+        self.upstream, self.written_names, self.altered_names = other.upstream, other.written_names, other.altered_names
+        self.conf = other.conf
+
     def put_back_replaced(self) -> None:
         """The data of a stopped server become what they were before the clone."""
         if self.replaced is not None:
@@ -587,6 +598,8 @@ class Server:
         own = parameters.get("synchronous_standby_names", "") if isinstance(parameters, Mapping) else ""
         self.changes.write(parameters)
         self.written_names = str(own) if conf.sync_names is None else conf.sync_names
+        self.altered_names = self.altered_names if conf.sync_names is None else None
+        self.conf = conf
         self.closed_to_clients = conf.closed or conf.read_only
         self.last_promotion = conf.last_promotion or self.last_promotion
         self.kept_settings = self.kept_settings if conf.settings is None else conf.settings
@@ -598,8 +611,9 @@ class Server:
             self.apart = self.unopened = False
             if self.writable:
                 self.opened(self, "opened")
-        if self.names_text != self.written_names:
-            self.names_text, self.names = self.written_names, sync_names_model.parse(self.written_names)
+        names_text = self.written_names if self.altered_names is None else self.altered_names
+        if self.names_text != names_text:
+            self.names_text, self.names = names_text, sync_names_model.parse(names_text)
             self.renamed(self)
         self.apply_names()
 

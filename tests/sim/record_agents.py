@@ -285,8 +285,29 @@ class LogDiscarded:
     overridden: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class OpenedByHand:
+    """A person has started a primary or promoted a standby. It accepts writes from `opens_at`, and found these `names`."""
+
+    at: float
+    member: str
+    opens_at: float
+    names: str
+
+
+@dataclass(frozen=True, slots=True)
+class DataReverted:
+    """A member's disk is that of a snapshot again, which lacks these `records`."""
+
+    at: float
+    member: str
+    records: frozenset[int]
+
+
 AgentEvent = (
     AgentBegan
+    | OpenedByHand
+    | DataReverted
     | DataGivenUp
     | LogDiscarded
     | UnexpectedError

@@ -59,6 +59,7 @@ class World:
     voters: tuple[str, ...] = ()
     """The hosts on which the DCS runs; empty if it has hosts of its own."""
     witness_lost: bool = False
+    dcs_only_reads: bool = False
     questioner: Any = None
     """It asks pgctl about the cluster, if the plan says so (`status_model`)."""
     effects_left: int = 0
