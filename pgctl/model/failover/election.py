@@ -470,7 +470,6 @@ def _switchover_harm_blockers(election: Election, member: PeerStatus) -> Iterato
 def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
     """Returns the bytes by which the member may be behind the leader's last known position, or None for any number."""
     cluster = election.cluster
-    sync = cluster.sync
     is_requested = election.request is not None
     if is_requested and _has_other_leader(election, member):
         # The leader sends the remaining WAL as it stops. Writes wait meanwhile, so the lag is limited all the same.
@@ -480,10 +479,19 @@ def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
         # own to lose.
         may_lose_wal = _accepts_losses(election) or cluster.settings.standby_cluster is not None
         return None if may_lose_wal else 0
-    # If a member has every synchronous commit, it lacks only unacknowledged WAL, unless some commits do not wait.
-    has_synchronous_commits = (sync.quorum == 0 and sync.is_standby(member.name)) or _has_wal_of_source(election, member)
-    has_every_commit = sync.leads(member.name) or (has_synchronous_commits and not cluster.local_commits)
-    return None if cluster.synchronous and has_every_commit else cluster.settings.maximum_lag_on_failover
+    # Patroni applies the limit to itself in every mode.
+    is_limited = member.patroni or not _wins_only_with_every_commit(election, member)
+    return cluster.settings.maximum_lag_on_failover if is_limited else None
+
+
+def _wins_only_with_every_commit(election: Election, member: PeerStatus) -> bool:
+    """Returns whether the member has every acknowledged commit if it wins, so that its lag is WAL that nobody relies on.
+
+    `/sync` ensures that by its names and by the votes that it asks for, unless some commits wait for no standby.
+    """
+    cluster = election.cluster
+    commits_reach_standbys = bool(cluster.sync.standbys) and not cluster.local_commits
+    return cluster.synchronous and (commits_reach_standbys or cluster.sync.leads(member.name))
 
 
 def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:

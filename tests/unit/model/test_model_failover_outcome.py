@@ -64,6 +64,30 @@ def test_a_quorum_needs_its_voters():
     assert (alone.candidates, alone.blockers["b"].reason) == ((), Reason.NOT_SYNCHRONOUS)
 
 
+BULK_LOAD = {"b": {"lsn": END - 40 * MB}, "c": {"lsn": END - 30 * MB}}
+
+
+def test_votes_make_up_for_any_lag():
+    found = outcome(QUORUM, **BULK_LOAD)
+    assert (found.candidates[0], found.lossless) == ("c", True)
+    assert outcome(QUORUM, b=BULK_LOAD["b"], c=GONE).candidates == ()
+
+
+def test_votes_make_up_for_the_lag_of_a_member_that_is_not_listed():
+    cluster = QUORUM._replace(sync=SyncState("a", ("b",)))
+    assert outcome(cluster, b={**BULK_LOAD["b"], "tags": Tags(nofailover=True)}, c=BULK_LOAD["c"]).candidates == ("c",)
+
+
+@pytest.mark.parametrize("change", [{"status": Status(END, local_commits="the role app")}, {"sync": SyncState("a")}])
+def test_votes_prove_nothing_of_commits_that_wait_for_no_standby(change):
+    found = outcome(QUORUM._replace(**change), **BULK_LOAD)
+    assert (found.candidates, found.blockers["c"].reason) == ((), Reason.LAG)
+
+
+def test_patroni_keeps_to_the_limit_although_it_has_every_commit():
+    assert outcome(SYNCHRONOUS, b={"lsn": END - 30 * MB, "patroni": True}).blockers["b"].reason is Reason.LAG
+
+
 def test_the_loss_is_counted_from_the_position_that_the_leader_has_now():
     found = outcome(ASYNCHRONOUS, a={"lsn": END + 10 * MB}, c={"lsn": END - 8})
     assert (found.candidates, found.behind, found.lossless) == (("b", "c"), 10 * MB, False)
