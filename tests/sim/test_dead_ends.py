@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import pytest
 
+from pgctl.model.documents import tags as tag_documents
 from pgctl.model.members.member import Tags
 from tests.sim import history, shortcuts, substitutes
 from tests.sim.command_line import Run
@@ -150,6 +151,16 @@ def test_the_only_standby_has_the_tag_nofailover(start, patroni, mode, commands)
     op.restart_agent(op.b)  # a reload is not simulated
     op.follow(advice, *commands)
     assert op.primaries(after=5) == ["b"]
+
+
+@pytest.mark.parametrize("mode", [Mode.SYNCHRONOUS, Mode.STRICT, Mode.QUORUM])
+def test_the_last_leader_returns_with_the_tag_nofailover_and_the_synchronous_standby_does_not(start, mode):
+    op = start(mode=mode, count=1, members=("a", "b", "c"), tags=(("c", "nosync", True),))
+    op.a.tags = tag_documents.read({"nofailover": True})
+    op.lose(op.a, op.b)
+    assert not op.primaries()
+    op.boot(op.a)
+    assert op.primaries(after=5) == ["c"]
 
 
 def test_the_only_standby_is_drained(start):

@@ -497,17 +497,23 @@ def _wins_only_with_every_commit(election: Election, member: PeerStatus) -> bool
 def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
     """Returns whether the member has every synchronous commit, because it has all WAL of a source that has them.
 
-    Each standby in `/sync` has those commits if the quorum is 0 (`ha.sync.planner`). The source's position must be `final`:
+    Each member in `/sync` has those commits if the quorum is 0 (`ha.sync.planner`). The source's position must be `final`:
     the end of its WAL, read after the leader was gone. Positions on different timelines cannot be compared.
     """
     cluster = election.cluster
     if not cluster.synchronous or cluster.sync.quorum or cluster.leader is not None or member.timeline is None:
         return False
-    listed_sources = (source for source in election.sources if source.final and cluster.sync.is_standby(source.name))
-    intact_sources = (source for source in listed_sources if not data_assessment.lost_wal_bytes(cluster, source))
+    listed_sources = (source for source in election.sources if source.final and cluster.sync.lists(source.name))
+    intact_sources = (source for source in listed_sources if not _has_lost_wal(cluster, source))
     return any(
         source.timeline == member.timeline and source.lsn and source.lsn <= member.position for source in intact_sources
     )
+
+
+def _has_lost_wal(cluster: Cluster, member: PeerStatus) -> bool:
+    """Returns whether a member in `/sync` lacks WAL that it had confirmed, or had published as the leader."""
+    lacks_own_wal = cluster.sync.leads(member.name) and member.lacks(cluster.status.optime) > 0
+    return lacks_own_wal or data_assessment.lost_wal_bytes(cluster, member) > 0
 
 
 def _streaming_blockers(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:

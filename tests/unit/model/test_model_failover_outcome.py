@@ -43,6 +43,15 @@ def test_another_standby_is_promoted_with_the_wal_of_one_that_may_not_be():
     assert outcome(without_fetching, b={"tags": Tags(nofailover=True)}).candidates == ()
 
 
+@pytest.mark.parametrize(("lsn", "candidates"), [(END, ("c",)), (END - 8, ())], ids=["intact", "stale"])
+def test_the_last_leader_is_a_source_unless_it_has_lost_wal(lsn, candidates):
+    statuses = {
+        "a": PeerStatus("a", True, lsn=lsn, timeline=1, tags=Tags(nofailover=True)),
+        "c": PeerStatus("c", True, lsn=END - 30 * MB, timeline=1),
+    }
+    assert failover_outcome.if_leader_fails(SYNCHRONOUS._replace(leader=None), statuses).candidates == candidates
+
+
 @pytest.mark.parametrize(
     "lowered",
     [
