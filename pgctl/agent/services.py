@@ -16,6 +16,7 @@ from pgctl.agent.workers.poolers import PoolerWorker
 from pgctl.agent.workers.prober import Prober
 from pgctl.dcs.store import Store
 from pgctl.model.server.server_state import Postmaster
+from pgctl.postgresql.config.last_manager import Manager
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import Clock
 from pgctl.rest.client import MemberClient
@@ -38,6 +39,8 @@ class Platform:
     """Tells whether that postmaster still accepts clients."""
     kept_settings: Mapping[str, object] | None
     """The copy of the cluster's settings in the data directory, if there is one."""
+    last_manager: Callable[[], Manager]
+    """Tells which program has managed the server last."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from pgctl.agent.shared.failsafe_promise import PromiseFile
 from pgctl.agent.shared.leader_record import LeaderRecordFile
 from pgctl.config.sections import Configuration, StoreSection
 from pgctl.dcs import factory
-from pgctl.postgresql.config import settings_copy
+from pgctl.postgresql.config import last_manager, settings_copy
 from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import SystemClock
@@ -27,18 +27,19 @@ def platform(configuration: Configuration, environment: Mapping[str, str], exten
     clock = SystemClock()
     section = configuration.agent
     data_dir = configuration.postgres.data_dir
+    server = Server(
+        configuration.postgres,
+        section.scope,
+        clock,
+        name=section.name,
+        environment=environment,
+        probes=extensions.probes,
+        clone_methods=extensions.clone_methods,
+    )
     return Platform(
         clock=clock,
         store=factory.open_store(member_section(configuration), clock),
-        server=Server(
-            configuration.postgres,
-            section.scope,
-            clock,
-            name=section.name,
-            environment=environment,
-            probes=extensions.probes,
-            clone_methods=extensions.clone_methods,
-        ),
+        server=server,
         client=MemberClient.of_member(configuration.ctl, clock),
         fence=Fence(section.run_dir, data_dir),
         watchdog=Watchdog(configuration.watchdog, section.run_dir, clock),
@@ -47,6 +48,7 @@ def platform(configuration: Configuration, environment: Mapping[str, str], exten
         rest_server=RestServer,
         serves=postmasters.CachedReadiness(Path(data_dir) / "postmaster.pid", clock),
         kept_settings=settings_copy.read(Path(data_dir)),
+        last_manager=lambda: last_manager.find(server.instance),
     )
 
 

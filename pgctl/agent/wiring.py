@@ -22,6 +22,7 @@ from pgctl.agent import (
     first_reading,
     handlers,
     leadership,
+    predecessor,
     refusal,
     reload,
     shutdown,
@@ -112,6 +113,7 @@ class Agent:
         """Constructs all parts, and starts none. The default `platform` is this host. Raises ConfigError."""
         platform = platform or this_host.platform(configuration, environment, extensions)
         self._extensions = extensions
+        self._last_manager = platform.last_manager
         self._configuration = configuration
         self._last_read = configuration
         """The file as the start or the last reload has read it, also with what a running agent cannot apply."""
@@ -261,11 +263,10 @@ class Agent:
     def serve(self) -> str:
         """Starts the other parts, runs the loop, and stops them. The data directory must be locked and the fence running."""
         Pool(_SPARE_THREADS).reserve()
-        self.services.promise.load(self.services.clock.now())
         self.services.server.recover_interrupted_clone()
+        predecessor.take_over(self.services, self._last_manager())
         for clean_up in self._extensions.cleanups:
             clean_up(self.services.server.instance)
-        self.services.leader_record.load(self.services.name, is_outdated=self.services.fence.follows_earlier_release)
         self._lease_renewer.start()
         first_reading.check_or_inherit(self.services, self.driver)
         self._rest.start()

@@ -21,6 +21,7 @@ from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import leader_record
 from pgctl.model.stored.failsafe import Promise
 from pgctl.model.stored.leader_record import LeaderRecord
+from pgctl.postgresql.config.last_manager import Manager
 from pgctl.primitives.errors import ServerError
 from tests.sim import network, task_model
 from tests.sim.dcs_model import MemberStore
@@ -117,6 +118,7 @@ class Agent:
             self._rest_server,
             server.serves,
             node.server.kept_settings,
+            lambda: Manager.THIS_RELEASE,
         )
         modelled = {ReplayRepositories: lambda steps, job: node.world.repository.catch_up(node.server, steps, job)}
         jobs = {kind: self.observer.watching(run) for kind, run in {**TABLE, **wiring.FEATURES.jobs, **modelled}.items()}

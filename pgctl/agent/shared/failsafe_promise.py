@@ -93,13 +93,19 @@ class SharedPromise:
         """
         self._is_attempting = False
 
-    def load(self, now: Instant) -> None:
-        """Takes over the previous agent's promise when this one starts. Raises ServerError."""
+    def load(self, now: Instant, *, is_outdated: bool = False) -> None:
+        """Takes over the previous agent's promise when this one starts. Raises ServerError.
+
+        If the file `is_outdated`, another program may have made promises since, which are as unknown as after a reboot.
+        """
         with explained(
             "could not prepare the file of promises in the run directory",
             hint="The run directory must be writable and have disk space for one block.",
         ):
             recorded = self._record.load()
+            if is_outdated and recorded is not None:
+                recorded = Promise(max(now, recorded.until))
+                self._record.save(recorded)
             # The file names only the last leader that has asked, so the promise may bind this member to others too.
             self._promise = replace(recorded, to_others_until=recorded.until) if recorded else Promise(now)
             if recorded is None:  # the next agent must wait only for what is then left of the TTL

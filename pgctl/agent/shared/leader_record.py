@@ -5,6 +5,7 @@ a record before the file does, and loses it afterwards.
 """
 
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -54,19 +55,28 @@ class SharedLeaderRecord:
         self._barred: tuple[str, Instant] = ("", Instant(0))
         """No record with this state is written before this time."""
 
-    def load(self, owner: str, *, is_outdated: bool = False) -> None:
-        """Takes over the previous agent's record. One that cannot be used is removed, as the next agent might use it."""
+    def load(self, owner: str, is_outdated: Callable[[LeaderRecord], bool]) -> bool:
+        """Takes over the previous agent's record. One that cannot be used is removed, as the next agent might use it.
+
+        Returns False if that removal has failed. No lock is then requested before another one has succeeded.
+        """
         try:
             record = self._file.load()
         except ServerError as error:
             log.debug("%s", error)
-            record = None
-            is_outdated = True
-        if is_outdated:
-            with suppress(ServerError):  # no lock is requested before a removal has succeeded
-                self._remove()
-        elif record is not None and record.owner == owner:
-            self._record = record
+            return self._discard()
+        if record is None or record.owner != owner:
+            return True
+        if is_outdated(record):
+            log.info("another program or an earlier release has managed this member: its leader record is discarded")
+            return self._discard()
+        self._record = record
+        return True
+
+    def _discard(self) -> bool:
+        with suppress(ServerError):
+            self._remove()
+        return self.is_removed
 
     def read(self) -> LeaderRecord | None:
         return self._record

@@ -46,6 +46,8 @@ class LeaderRecord(NamedTuple):
     other_states: Mapping[str, str] = MappingProxyType({})
     """These members had another `state` while the owner led by their promises, as they had missed its last change."""
     replication: ReplicationSettings = ReplicationSettings()
+    signs_configuration: bool = True
+    """The release that wrote this record also signs postgresql.conf (`agent.predecessor`)."""
 
     @property
     def is_leaders(self) -> bool:
@@ -86,4 +88,6 @@ def write(record: LeaderRecord) -> dict[str, object]:
 def read(document: Mapping[str, object]) -> LeaderRecord | None:
     """Returns the record, or None if it is damaged. A record that was read only in part could lack a member."""
     fields = json_values.mapping(document.get("record"))
-    return json_codec.read_stored(LeaderRecord, fields) if fields and document.get("checksum") == _hash(fields) else None
+    if not fields or document.get("checksum") != _hash(fields):
+        return None
+    return json_codec.read_stored(LeaderRecord, {"signs_configuration": False, **fields})

@@ -3,9 +3,6 @@
 import pytest
 
 from pgctl.agent import leadership
-from pgctl.agent.fencing import record as fence_record
-from pgctl.agent.fencing.fence import Fence
-from pgctl.agent.shared.disk_record import boot_id
 from pgctl.agent.shared.leader_record import FILE, LeaderRecordFile, SharedLeaderRecord
 from pgctl.ha.types.effects import EffectOutcome, ExtendLease, HoldLease, MoveFence, Resign, WriteFailsafe, WriteSync
 from pgctl.model.stored.failsafe import Ping
@@ -22,7 +19,7 @@ OTHERS = OWN._replace(leader="bü")
 
 def loaded(file, owner="a"):
     shared = SharedLeaderRecord(file)
-    shared.load(owner)
+    shared.load(owner, lambda record: False)
     return shared
 
 
@@ -41,7 +38,7 @@ def test_the_next_agent_reads_the_whole_record(tmp_path, names):
     assert loaded(LeaderRecordFile(tmp_path), "a clone").read() is None
 
 
-@pytest.mark.parametrize(("old", "new"), [('"timeline": 3', '"timeline": 4'), ("}}", ""), ("format 1", "format 2")])
+@pytest.mark.parametrize(("old", "new"), [('"timeline": 3', '"timeline": 4'), ('"}', ""), ("format 1", "format 2")])
 def test_a_damaged_or_later_file_vouches_for_nothing_and_can_be_removed(tmp_path, old, new):
     LeaderRecordFile(tmp_path).save(OWN)
     (tmp_path / FILE).write_text((tmp_path / FILE).read_text().replace(old, new))
@@ -103,21 +100,6 @@ def test_a_reading_that_lags_does_not_bring_the_record_back():
     assert shared.read() is None
     shared.keep(OTHERS, agent.clock.now() + agent.driver.settings.ttl, TTL)
     assert shared.read() == OTHERS
-
-
-def test_a_record_is_discarded_after_an_agent_of_an_earlier_release(tmp_path):
-    def adopted():
-        fence = Fence(str(tmp_path), str(tmp_path))
-        fence.adopt()
-        return fence.follows_earlier_release
-
-    assert [adopted(), adopted()] == [False, False]
-    with open(tmp_path / fence_record.RECORD_FILE, "r+b") as file:
-        file.write(fence_record.FenceRecord(agent_pid=1).pack(boot_id()))
-    file = FakeLeaderRecordFile(OWN)
-    shared = SharedLeaderRecord(file)
-    shared.load("a", is_outdated=adopted())
-    assert (shared.read(), file.kept) == (None, None)
 
 
 def test_an_inherited_lease_restarts_the_watchdog_only_with_the_promises(tmp_path):

@@ -50,7 +50,7 @@ def test_all_files_of_a_standby(instance: Instance) -> None:
     assert config_files.write(replace(instance, options=own), ServerConfig(upstream=UPSTREAM))
     data = instance.data_dir
     main = (data / "postgresql.conf").read_text()
-    assert main.startswith(config_text.HEADER + "include 'postgresql.base.conf'\n")
+    assert main.startswith(config_text.HEADER + config_text.SIGNATURE + "include 'postgresql.base.conf'\n")
     assert f"hba_file = '{data}/pg_hba.conf'" in main and "work_mem = '2MB'" in main
     assert (data / "postgresql.base.conf").read_text() == "shared_buffers = '1MB'\n"
     assert (data / "pg_hba.conf").read_text() == config_text.HEADER + "local all all trust\n"
