@@ -237,6 +237,10 @@ class Http:
     def close(self) -> None:
         """Closes idle connections; those in use end with their request."""
         self._closed = True
+        self.drop_idle_connections()
+
+    def drop_idle_connections(self) -> None:
+        """Makes the next request open a new connection."""
         self._pools.clear()
 
     def abort(self) -> None:

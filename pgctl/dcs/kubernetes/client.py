@@ -1,7 +1,8 @@
 """Requests to the Kubernetes REST API, with retries, throttling, changing credentials and several servers.
 
 Status 429 means that the request was not processed. Any other error below 500 is a refusal that changed nothing.
-From 500 on the write may have been applied. Retry-After is honored.
+From 500 on the write may have been applied. Retry-After is honored for the server that sent it, which may be the only
+one whose cache is not ready.
 
 The *access* is the API's address together with the credentials (see `credentials`). In a pod, that address is the Service
 `kubernetes`, which balances over several API servers. With `bypass_api_service` those servers are asked directly, so that a
@@ -101,14 +102,16 @@ class KubernetesClient:
         Raises StoreUnreachable, such as KubernetesRefusal, and OutcomeUnknown unless the call is `repeatable`.
         """
         self._refresh_login_and_servers(self._remaining(end))
+        ready_at: dict[str, float] = {}  # URL → when the wait ends that this server has asked for
 
         def send(url: str, timeout: Seconds) -> Document:
             try:
+                if (wait_s := ready_at.get(url, 0.0) - self._clock.now()) > 0:
+                    raise Throttled("status 429", Seconds(wait_s))
                 return self._send(method, path, body, url, timeout)
             except Throttled as error:
-                if self._clock.now() + error.after >= end:
-                    raise StoreUnreachable(error.message, detail=error.detail) from error
-                self._clock.sleep(error.after)
+                ready_at[url] = self._clock.now() + error.after
+                self._await_first_ready_server(ready_at, end, error)
                 raise
 
         return self._call_with_login_retry(lambda: self._endpoints.until_answered(send, end, repeatable=repeatable), end)
@@ -144,6 +147,15 @@ class KubernetesClient:
         except StoreUnreachable:
             self._access_read_at = Instant(0)  # the CA may have changed: read it again before the next call
             raise
+
+    def _await_first_ready_server(self, ready_at: Mapping[str, float], end: Instant, error: Throttled) -> None:
+        """Waits until some server may be asked. Raises StoreUnreachable if none may be before `end`."""
+        first_ready_at = min(ready_at.get(url, 0.0) for url in self._endpoints.urls)
+        if first_ready_at >= end:
+            self._http.drop_idle_connections()  # the Service may lead a new connection to another server
+            raise StoreUnreachable(error.message, detail=error.detail) from error
+        if (wait_s := first_ready_at - self._clock.now()) > 0:
+            self._clock.sleep(Seconds(wait_s))
 
     def _remaining(self, end: Instant) -> Seconds:
         return Seconds(max(0.0, end - self._clock.now()))

@@ -19,8 +19,10 @@ from pgctl.dcs.kubernetes.options import LabelNames
 from pgctl.model.documents import cluster_documents
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
-from pgctl.primitives.errors import ConfigError
+from pgctl.primitives.errors import ConfigError, StoreUnreachable
+from pgctl.primitives.net import Http, Response
 from pgctl.primitives.units import Instant, Seconds, Wall
+from tests.unit.dcs.manual_clock import ManualClock
 
 MAPS = Layout("prod", False, {"application": "pg"}, "cluster-name")
 ENDPOINTS = Layout("prod", True, {"application": "pg"}, "cluster-name")
@@ -439,3 +441,40 @@ def test_stamps_differ_when_the_clock_stands_still() -> None:
     one, other = WriteStamps("a", StillClock()), WriteStamps("a", StillClock())
     assert one.time() == "2023-11-14T22:13:20.500000+00:00" < one.time()
     assert len({one.token(), one.token(), other.token(), other.token()}) == 4
+
+
+@pytest.mark.parametrize(
+    ("waits", "asked", "seconds"),
+    [
+        ({"a": [30], "b": []}, "ab", 0),
+        ({"a": [5], "b": []}, "ab", 0),
+        ({"a": [30], "b": [4]}, "abb", 4),
+        ({"a": [2, 2]}, "aaa", 4),
+        ({"a": [30], "b": [30]}, None, 0),
+    ],
+)
+def test_only_the_server_that_asks_to_wait_is_spared(monkeypatch, waits, asked, seconds):
+    """`waits` has each server's values of Retry-After, after which it answers."""
+    hosts = []
+
+    def request(_http, _method, url, **_):
+        hosts.append(url.split("/")[2])
+        if left := waits[hosts[-1]]:
+            return Response(429, {"retry-after": str(left.pop())}, b"{}")
+        return Response(200, {}, b'{"metadata": {"resourceVersion": "7"}}')
+
+    monkeypatch.setattr(Http, "request", request)
+    monkeypatch.setattr(Http, "drop_idle_connections", lambda _http: hosts.append("a new connection"))
+    monkeypatch.setattr(credentials, "read_access", lambda *_, **__: credentials.KubernetesAccess("http://a", "", None))
+    clock = ManualClock()
+    began = clock.now()
+    client = kubernetes_client.KubernetesClient({}, clock)
+    client._endpoints.set_configured([f"http://{host}" for host in waits])
+    if asked is None:
+        with pytest.raises(StoreUnreachable, match="asks to wait"):
+            client.call("GET", "/pods", began + 10)
+        assert hosts == ["a", "b", "a new connection"]
+    else:
+        client.call("GET", "/pods", began + 10)
+        assert "".join(hosts) == asked
+    assert seconds <= clock.now() - began < seconds + 1
