@@ -33,7 +33,7 @@ _NODE_DENIED_TEXTS = ("permission denied", "missing node registration")
 _UNKNOWN_TOKEN_TEXTS = ("acl not found", "unknown token")
 _REFUSED_TEXTS = (*_NODE_DENIED_TEXTS, *_UNKNOWN_TOKEN_TEXTS, "rpc rate limit exceeded")
 """Errors with which Consul refuses a request, and changes nothing."""
-_NOT_DONE_TEXTS = ("no cluster leader", "failed to get conn", "no known consul servers")
+_NOT_DONE_TEXTS = ("no cluster leader", "failed to get conn", "no known consul servers", "rate limit exceeded for operation")
 """Errors that come before Consul proposes a write to its Raft log. After any other status 500 the write may be applied."""
 
 

@@ -77,8 +77,11 @@ _SHORTEST_QUERY_S = 0.6
 class ConsulStore(LeasedStore[Sessions]):
     """One cluster in Consul."""
 
-    largest_value = 512 * 1024
-    """Source: developer.hashicorp.com/consul/docs/reference/agent/configuration-file/general, kv_max_value_size."""
+    largest_value = 380 * 1024
+    """A whole transaction may have 512 kB. Base64 makes a value a third longer, and 5 kB remain for keys and checks.
+
+    Source: developer.hashicorp.com/consul/docs/reference/agent/configuration-file/general, txn_max_req_len.
+    """
 
     def __init__(self, section: StoreSection, clock: Clock) -> None:
         """Raises ConfigError for wrong options. Sends no request."""

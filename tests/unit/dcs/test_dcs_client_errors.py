@@ -212,6 +212,8 @@ def test_what_an_error_of_etcd_makes_of_a_write(status: int, said: dict[str, obj
         (500, "rpc error: EOF", UNKNOWN),
         (502, "", UNKNOWN),
         (503, "", UNKNOWN),
+        (503, "rate limit exceeded for operation that can only be performed by the leader, try again later", DOWN),
+        (429, "rate limit exceeded, try again later or against a different server", DOWN),
         (500, "No cluster leader", DOWN),
         (500, "rpc error: Permission denied", REFUSED),
     ],

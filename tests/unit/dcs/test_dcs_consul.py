@@ -15,6 +15,7 @@ from pgctl.dcs.consul import messages
 from pgctl.dcs.consul import options as consul_options
 from pgctl.dcs.consul import service as consul_service
 from pgctl.dcs.consul.messages import TtlBounds
+from pgctl.dcs.consul.store import ConsulStore
 from pgctl.model.members.member import Member, MemberName
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.net import Http, Response
@@ -182,3 +183,9 @@ def test_a_snapshot_says_whether_consul_has_filtered_it(monkeypatch, is_filtered
     with closing(factory.open_store(StoreSection("consul", {}), ManualClock())) as store:
         snapshot = store.snapshot(budget=Seconds(1))
     assert (snapshot.items["shop/leader"].value, snapshot.is_filtered) == ("a", is_filtered)
+
+
+def test_the_largest_value_fits_into_a_transaction():
+    key = "n" * 1000 + "/config"
+    operations = [messages.revision_check(key, 2**62), messages.put(key, "x" * ConsulStore.largest_value, 2**62)]
+    assert len(json.dumps(operations)) <= 512 * 1024
