@@ -20,11 +20,16 @@ class _Bug(NamedTuple):
     fixed_in: tuple[str, ...]
     """The first release with the fix, for each major version that has had the bug."""
     applies: Callable[[Settings], bool] = lambda settings: True
+    unfixed_in: tuple[int, ...] = ()
+    """The major versions whose support had ended before the fix."""
 
-    def missing_fix(self, version: int) -> int | None:
-        """Returns the release that would fix it for a server of this version, or None if that server is not affected."""
-        fixes = map(version_number, self.fixed_in)
-        return next((fix for fix in fixes if fix // 10000 == version // 10000 and version < fix), None)
+    def describe(self, version: int) -> str | None:
+        """Returns the effect and the release that fixes it, or None if a server of this version is not affected."""
+        major = version // 10000
+        if major in self.unfixed_in:
+            return f"{self.effect} (no release of {major} has the fix)"
+        fix = next((fix for fix in map(version_number, self.fixed_in) if fix // 10000 == major and version < fix), None)
+        return f"{self.effect} (fixed in {show_version(fix)})" if fix else None
 
 
 def _is_synchronous(settings: Settings) -> bool:
@@ -58,7 +63,8 @@ _BUGS = (
     _Bug("a standby can loop forever on a WAL record that crosses pages", ("13.19", "14.16", "15.11", "16.7", "17.3")),
     _Bug("advancing a logical slot can give up catalog rows that its consumer needs",
          ("13.21", "14.18", "15.13", "16.9", "17.5"), _has_logical_slots),
-    _Bug("a checkpoint can invalidate a new logical slot", ("14.21", "15.16", "16.12", "17.8", "18.2"), _has_logical_slots),
+    _Bug("a checkpoint can invalidate a new logical slot",
+         ("14.21", "15.16", "16.12", "17.8", "18.2"), _has_logical_slots, unfixed_in=(13,)),
     _Bug("synchronized_standby_slots can crash a background process", ("17.3",), _has_failover_slots),
     _Bug("sync_replication_slots shuts a standby down unless wal_level is logical", ("17.6",), _forces_slot_sync),
     _Bug("after a full disk, a replication slot may no longer be saved",
@@ -72,11 +78,14 @@ def known_bugs(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         return
     bugs = [bug for bug in _BUGS if bug.applies(cluster.settings)]
     for version in sorted({answer.version for answer in reading.answers if answer.version}):
-        fix_by_effect = {bug.effect: fix for bug in bugs if (fix := bug.missing_fix(version))}
-        if fix_by_effect:
+        descriptions = {bug: text for bug in bugs if (text := bug.describe(version))}
+        if descriptions:
             names = [answer.name for answer in reading.answers if answer.version == version]
+            remedy = f"install the newest minor release on every host, and then run `{reading.command_to_update_servers()}`"
+            if all(version // 10000 in bug.unfixed_in for bug in descriptions):
+                remedy = "upgrade to a major version of PostgreSQL that is still supported"
             yield Finding(
                 f"PostgreSQL {show_version(version)} on {show_list(names)} has known bugs in replication",
-                "; ".join(f"{effect} (fixed in {show_version(fix)})" for effect, fix in fix_by_effect.items()),
-                f"install the newest minor release on every host, and then run `{reading.command_to_update_servers()}`",
+                "; ".join(descriptions.values()),
+                remedy,
             )

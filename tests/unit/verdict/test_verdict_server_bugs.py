@@ -41,9 +41,17 @@ def test_a_bug_depends_on_the_release_and_the_settings(version, settings, words,
     assert any(words in finding.evidence for finding in findings([version] * 3, **settings)) is is_named
 
 
-@pytest.mark.parametrize("version", [130023, 140021, 150016, 160012, 170008, 180002, 190000])
+@pytest.mark.parametrize("version", [140021, 150016, 160012, 170008, 180002, 190000])
 def test_a_release_with_every_fix_has_no_finding(version):
     assert not findings([version] * 3, slots=FEED, synchronous_mode=SyncMode.ON)
+
+
+def test_a_bug_that_was_fixed_after_the_last_release_of_13_needs_a_major_upgrade():
+    (finding,) = findings([130023] * 3, slots=FEED)
+    assert finding.evidence == "a checkpoint can invalidate a new logical slot (no release of 13 has the fix)"
+    assert "major version" in finding.remedy
+    assert "newest minor release" in findings([130022] * 3, slots=FEED)[0].remedy
+    assert not findings([130023] * 3)
 
 
 def test_only_members_that_are_known_to_run_the_release_are_named():
