@@ -43,8 +43,6 @@ DEFAULT_TIMEOUT = Seconds(10.0)
 _SHORTEST_ATTEMPT_S = 0.05
 _SHORTEST_READING_S = 1.0
 
-EMPTY_DCS = "The DCS answers and holds no cluster at all: no agent has started yet, or it is another DCS."
-
 
 class GlobalOptions(NamedTuple):
     """These are the options that stand before the command's name."""
@@ -286,7 +284,7 @@ class CommandContext:
         with self.open_namespace() as store:
             clusters = cluster_store.read_clusters(store, budget=self.budget(), warn=self.warn)
         if not clusters:
-            raise NoSuchCluster("there is no cluster in the DCS", hint=EMPTY_DCS)
+            raise NoSuchCluster("no cluster was found", hint=namespace.explain_empty(self.configuration().store))
         return clusters
 
     def cluster_names(self, budget: Seconds) -> tuple[str, ...]:
@@ -301,22 +299,22 @@ class CommandContext:
     def _no_such_cluster_error(self, scope: str) -> NoSuchCluster:
         """Returns the error for a name under which nothing is stored. Its hint says what the user may have meant."""
         configured_scope = self.configuration().scope
+        message = f'there is no cluster "{scope}" in the DCS'
         try:
             known_scopes = self.cluster_names(self.budget())
             is_member = (
                 configured_scope in known_scopes
                 and self.store(configured_scope).read(budget=self.budget()).member(scope) is not None
             )
-        except PgctlError:
-            known_scopes = ()
-            is_member = False
+        except PgctlError:  # so nothing is known of the other clusters
+            return NoSuchCluster(message, hint="Check its name, and `namespace` in the configuration.")
         if is_member:
             hint = f"{scope} is a member of {configured_scope}; the first word after the command is a cluster."
         elif known_scopes:
             hint = did_you_mean(scope, known_scopes) or f"Known clusters: {', '.join(known_scopes)}."
         else:
-            hint = EMPTY_DCS
-        return NoSuchCluster(f'there is no cluster "{scope}" in the DCS', hint=hint)
+            hint = namespace.explain_empty(self.configuration().store)
+        return NoSuchCluster(message, hint=hint)
 
     def wait_for_change(self, cluster: Cluster, longest: float, *, key: str | None = None) -> bool:
         """Waits at most `longest` seconds for a change since `cluster` was read. Returns whether there was one.

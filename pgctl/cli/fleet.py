@@ -10,7 +10,7 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from pgctl.cli import cluster_patterns
-from pgctl.cli.context import EMPTY_DCS, CommandContext, NoSuchCluster
+from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.dcs import cluster_store, namespace
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.dcs.store import Snapshot, Store
@@ -143,7 +143,7 @@ def _split_by_cluster(snapshot: Snapshot) -> dict[str, Snapshot | None]:
 def _select_scopes(context: CommandContext, scopes: Sequence[str], patterns: Sequence[str]) -> list[str]:
     """Returns the names of the clusters that match and are not excluded. On a terminal it prints the excluded ones."""
     if not scopes:
-        raise NoSuchCluster("there is no cluster in the DCS", hint=EMPTY_DCS)
+        raise NoSuchCluster("no cluster was found", hint=namespace.explain_empty(context.configuration().store))
     cluster_patterns.require_matches(patterns, scopes)
     matching = cluster_patterns.matching_any(patterns, scopes) if patterns else set(scopes)
     excluded = matching & _excluded_scopes(context, scopes)

@@ -7,6 +7,7 @@ So a path is a cluster only if one of its keys has a value that only a cluster w
 import re
 from collections.abc import Callable, Iterator, Mapping
 
+from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys
 from pgctl.dcs.store import Item
 from pgctl.model.documents import cluster_documents, member_document
@@ -77,3 +78,13 @@ def _splits_of_path(path: str) -> Iterator[tuple[str, str]]:
 def is_citus_group(scope: str) -> bool:
     """Returns whether the name has the form that Patroni gives to the path of a Citus group, such as `shop/1`."""
     return re.fullmatch(r".+/\d+", scope) is not None
+
+
+def explain_empty(section: StoreSection | None) -> str:
+    """Returns the hint for a namespace in which no cluster was found. Nothing is known of the rest of the DCS."""
+    causes = "no agent has started yet, or the agents use another"
+    if section is None:  # the agents have relayed the keys
+        return "The agents in the access file report no cluster."
+    if section.kind == "kubernetes":
+        return f"No cluster has this `kubernetes.namespace` and these `kubernetes.labels`: {causes} namespace or labels."
+    return f"The namespace {keys.base_path(section.namespace, '')}/ holds no cluster: {causes} `namespace` or DCS."

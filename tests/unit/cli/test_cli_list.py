@@ -5,6 +5,7 @@ import time
 
 import pytest
 
+from pgctl.primitives.errors import StoreUnreachable
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster, interrupt
 
 KEYS_OF_OLD = {"Cluster", "Member", "Host", "Role", "State", "TL"}
@@ -118,7 +119,22 @@ def test_a_member_in_place_of_the_cluster_is_recognized(prod):
 def test_empty_store_says_so(cluster: FakeCluster) -> None:
     result = cluster.run("list")
     assert result.exit_code == 1
-    assert "holds no cluster at all" in result.stderr
+    assert "The namespace /service/ holds no cluster" in result.stderr
+
+
+def test_a_wrong_namespace_is_named(prod):
+    prod.config.write_text(prod.config.read_text() + "\nnamespace: /db/\n")
+    result = prod.run("list")
+    assert result.exit_code == 1 and "The namespace /db/ holds no cluster" in result.stderr
+
+
+def test_a_namespace_that_could_not_be_read_is_not_called_empty(prod, monkeypatch):
+    def fail(*_):
+        raise StoreUnreachable("no answer")
+
+    monkeypatch.setattr("pgctl.cli.context.CommandContext.cluster_names", fail)
+    result = prod.run("list", "other")
+    assert result.exit_code == 1 and "holds no cluster" not in result.stderr
 
 
 def test_silent_members_are_shown_as_such(cluster: FakeCluster) -> None:

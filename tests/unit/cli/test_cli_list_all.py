@@ -98,7 +98,7 @@ def test_a_name_beside_all_is_wrong_usage(prod: FakeCluster) -> None:
 
 def test_an_empty_store_says_so(cluster: FakeCluster) -> None:
     result = cluster.run("list", "--all")
-    assert (result.exit_code, result.stdout) == (1, "") and "holds no cluster at all" in result.stderr
+    assert (result.exit_code, result.stdout) == (1, "") and "/service/ holds no cluster" in result.stderr
 
 
 def test_a_store_that_is_away_ends_with_4(cluster: FakeCluster) -> None:
