@@ -520,6 +520,16 @@ def test_a_server_that_recovers_from_the_crash_of_a_child_can_be_stopped(
     assert alpha.look().phase is Phase.DOWN
 
 
+def test_a_running_primary_gets_no_standbys_configuration(alpha: Member) -> None:
+    """As when somebody starts or promotes the server after the agent has decided on that configuration."""
+    conf = alpha.standby_conf(alpha)
+    with pytest.raises(ServerError, match="may be a primary"):
+        alpha.server.write_conf(conf, reload=True)
+    alpha.server.check_restart(conf)
+    alpha.server.check_files(conf)
+    assert not alpha.look().standby_signal
+
+
 def test_a_stop_can_be_called_off(alpha: Member) -> None:
     alpha.look()
     until = soon(0.3)

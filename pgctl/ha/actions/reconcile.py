@@ -95,17 +95,9 @@ def write_conf(view: View, conf: ServerConfig, *, again: bool = False) -> Effect
     is_current = view.memory.conf == conf and not again and not _may_need_other_password(view, conf)
     recovers_backup = bool(view.server.to_recover)  # the operator's recovery settings must be left alone
     is_down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)
-    would_misconfigure_primary = conf.standby and _is_primary_in_crash_recovery(view)
+    # With a standby's configuration, a server that comes up as a primary would let its commits wait for no standby.
+    would_misconfigure_primary = conf.standby and not view.server.stays_in_recovery
     return () if is_current or recovers_backup or is_down or would_misconfigure_primary else (WriteConf(conf),)
-
-
-def _is_primary_in_crash_recovery(view: View) -> bool:
-    """Returns whether a primary is in crash recovery.
-
-    It must not get a standby's configuration then, or it would come up as a primary whose commits wait for no standby.
-    """
-    was_primary = view.memory.conf is not None and not view.memory.conf.standby
-    return was_primary and view.server.phase is Phase.STARTING and not view.server.standby_signal
 
 
 def _may_need_other_password(view: View, conf: ServerConfig) -> bool:

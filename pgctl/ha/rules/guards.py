@@ -34,6 +34,13 @@ def accepts_writes(view: View) -> bool:
     return server.primary(view) and not closed_for_upgrade
 
 
+@fact("the server accepts writes or is about to", "the server is not about to accept writes", server.show_phase)
+def accepts_writes_soon(view: View) -> bool:
+    """Also holds during the crash recovery of a former primary that somebody has started while another member leads."""
+    starts_as_primary = view.server.phase is Phase.STARTING and not (view.server.standby_signal or view.server.to_recover)
+    return accepts_writes(view) or (starts_as_primary and situation(view) is Situation.FOLLOW)
+
+
 @fact("this member is known not to be the leader", "this member may be the leader", server.show_leader)
 def deposed(view: View) -> bool:
     """Holds if the data is at a recovery target, or if the DCS shows another leader or another system identifier."""
@@ -141,8 +148,8 @@ def cluster_superseded(view: View) -> bool:
 GUARDS = (
     local_rule(
         "follow.10 restored.10 upgrade.10 alien.05",
-        "the server accepts writes, and this member is not the leader: stop it",
-        [accepts_writes, deposed, ~jobs.busy],
+        "the server accepts writes or is about to, and this member is not the leader: stop it",
+        [accepts_writes_soon, deposed, ~jobs.busy],
         stop_deposed,
     ),
     # This applies even in a pause, and without the DCS.

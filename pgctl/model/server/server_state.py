@@ -351,6 +351,11 @@ class ServerState:
         return self.phase in RUNNING
 
     @property
+    def stays_in_recovery(self) -> bool:
+        """Whether it is known to be a standby, or to start as one. A server whose role is unknown may be a primary."""
+        return self.phase is Phase.STANDBY or (self.phase is Phase.STARTING and self.standby_signal)
+
+    @property
     def queried(self) -> bool:
         """Whether it has just answered a query. Otherwise its slots, senders and parameters are old, or were never read."""
         return self.phase in (Phase.PRIMARY, Phase.STANDBY) and not self.problem

@@ -56,6 +56,11 @@ def phase_from_files(instance: Instance) -> Phase:
     return phase
 
 
+def has_signal_file(instance: Instance) -> bool:
+    """Returns whether a file in the data directory makes the server start in archive recovery."""
+    return any((instance.data_dir / f"{kind}.signal").exists() for kind in ("standby", "recovery"))
+
+
 def _phase_and_postmaster(instance: Instance) -> tuple[Phase, Postmaster | None]:
     try:
         if files.is_empty(instance.data_dir):
@@ -68,8 +73,7 @@ def _phase_and_postmaster(instance: Instance) -> tuple[Phase, Postmaster | None]
     if pid_file is None or (postmaster := postmasters.verify(instance, pid_file)) is None:
         return Phase.DOWN, None
     if pid_file.status == "ready" and not files.unfinished_marker(instance.data_dir).exists():
-        recovering = any((instance.data_dir / f"{kind}.signal").exists() for kind in ("standby", "recovery"))
-        return (Phase.STANDBY if recovering else Phase.PRIMARY), postmaster
+        return (Phase.STANDBY if has_signal_file(instance) else Phase.PRIMARY), postmaster
     return (Phase.STOPPING if pid_file.status == "stopping" else Phase.STARTING), postmaster
 
 

@@ -241,11 +241,14 @@ class Server:
         """Writes the configuration files, and returns whether any changed. With `reload`, the server then reads them.
 
         `on_reload` is called right after the signal, because the check that follows is slow.
-        An empty or unreadable data directory is left alone. Raises ServerError.
+        An empty or unreadable data directory is left alone. Raises ServerError, also for a standby's configuration while a
+        server runs that may be a primary.
         """
         self._configuration.dynamic = conf.postgresql
         if probe.phase_from_files(self._instance) in (Phase.EMPTY, Phase.UNREADABLE):
             return False
+        if self._would_misconfigure_primary(conf):
+            raise ServerError("the server gets no standby's configuration", detail="it runs, and may be a primary")
         changed = self._configuration.write(conf, reload=reload)
         # A streaming standby gets the history files from its upstream. One that is about to start, or that follows only an
         # archive, needs them from the DCS.
@@ -261,6 +264,16 @@ class Server:
             on_reload()
             self._configuration.check_start_after_reload(conf)
         return changed
+
+    def _would_misconfigure_primary(self, conf: ServerConfig) -> bool:
+        """Returns whether `conf` is a standby's, although a server runs that is not known to be one.
+
+        Somebody may have started or promoted it since the last probe. Its commits would then wait for no standby.
+        """
+        if not conf.standby or not self.is_running() or probe.has_signal_file(self._instance):
+            return False
+        control = controldata.read_if_possible(self._instance)
+        return control is None or control.state != "in archive recovery"
 
     def reload(self) -> None:
         """Makes the postmaster read its files again, and calls on_reload. Does nothing without a postmaster."""
@@ -536,7 +549,7 @@ class Server:
 
     def check_restart(self, conf: ServerConfig) -> None:
         """Writes `conf` before a stop. Raises ServerError if the running server could not start again with it."""
-        if self.is_running():
+        if self.is_running() and not self._would_misconfigure_primary(conf):
             self._configuration.dynamic = conf.postgresql
             self._configuration.check_restart(conf)
 
@@ -545,7 +558,7 @@ class Server:
 
         It does nothing while the server is down.
         """
-        if self.is_running():
+        if self.is_running() and not self._would_misconfigure_primary(conf):
             self._configuration.check_files(conf)
 
     def watch_files(self, conf: ServerConfig, *, force: bool = False) -> bool:

@@ -344,7 +344,7 @@ def test_explain_tells_the_rule_and_what_was_passed_over() -> None:
     assert (found["rule"], found["sentence"], found["facts"]) == ("job.90", "all is well", ["streaming"])
     (passed,) = found["passed_over"]
     assert (passed["rule"], passed["failed"]) == ("follow.10", "diverged")
-    assert passed["sentence"] == "the server accepts writes, and this member is not the leader: stop it"
+    assert passed["sentence"] == "the server accepts writes or is about to, and this member is not the leader: stop it"
     assert passed["because"] == "the data is not known to have diverged: there was no reason to compare it"
     assert found["job"] == {
         "name": "clone",
