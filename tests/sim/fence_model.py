@@ -46,13 +46,12 @@ class FenceProcess:
 
     def _guard(self) -> None:
         node, stopper = self._node, guard.ServerStopper("")
-        stopper.remember_executable = lambda: None
         while True:
             self.woken.clear()
             self.mark = now_ns()
             if not node.mutation.no_fence:
                 stopper.act(copy(self.record), self.mark)
-            if node.mark.exists() and not node.alive and guard.may_close_watchdog(self.record, now_ns(), "", ""):
+            if node.mark.exists() and not node.alive and guard.may_close_watchdog(self.record, now_ns(), stopper.processes):
                 with suppress(OSError):
                     node.device.close()
                     node.mark.unlink()
@@ -130,8 +129,23 @@ def postmaster_pid(data_dir: str) -> int:
     return POSTMASTER if _host().server.running else 0
 
 
+def executable_path(pid: int) -> str:
+    return "postgres"
+
+
 def child_pids(data_dir: str, postmaster: int, executable: str) -> list[int]:
-    return []
+    return [POSTMASTER] if _host().server.running and not postmaster else []
+
+
+class DiskTask:
+    """Work that would hang is not begun."""
+
+    def run(self, work: Any, timeout_ns: int) -> bool:
+        if _host().server.files_hang:
+            sleep(timeout_ns / SECOND)
+            return False
+        work()
+        return True
 
 
 def send(pid: int, number: int, start: int = 0) -> bool:
@@ -158,4 +172,4 @@ def write_log(text: str) -> None:
     node.world.tell(f"{node.name}: fence: {text}")
 
 
-SIGNALS = (start_ticks, start_ns, postmaster_pid, child_pids, send, wait_for_exit, write_log)
+SIGNALS = (start_ticks, start_ns, postmaster_pid, executable_path, child_pids, DiskTask, send, wait_for_exit, write_log)

@@ -102,7 +102,7 @@ class Fence:
         if postmaster:
             return not fence_record.lease_covers(record, postmaster)
         # Backends may have outlived their postmaster, and could still commit.
-        return not signals.child_pids(self._data_dir, postmaster=0, executable="")
+        return not signals.child_pids(os.path.realpath(self._data_dir), postmaster=0, executable="")
 
     def start(self) -> None:
         """Adopts the running fence, or starts one. Raises ServerError if that fails."""

@@ -7,7 +7,7 @@ writing down the present time for the fence, as its heartbeat.
 
 Other members may become the leader once a lease has ended, so its holder must stop writing before then, by its own clock.
 The agent cannot promise that: it may be stuck in a call, frozen, or dead. So a separate process keeps the promise. It has
-almost nothing to get stuck in: no thread, no network, no growing allocation, no disk write that it waits for. A record in a
+almost nothing to get stuck in: no network, no growing allocation, and no disk that it depends on. A record in a
 file tells it whether it is armed, and until when. The agent writes the record whenever the lease is extended. The fence
 reads it again before it acts, and at least once a second. A disarmed fence sleeps longer, and SIGCONT wakes it when it is
 armed.
@@ -26,8 +26,11 @@ armed.
 * The fence kills the whole process tree, because a backend outlives a killed postmaster while its statement runs, and could
   commit. It first freezes the postmaster (SIGSTOP), so that no process is forked while the children are listed. It finds the
   orphans of a dead postmaster by their program and their working directory, which is the data directory.
-* Pids are reused, so a pid alone identifies nothing. The postmaster is known by its working directory, and the agent by the
-  start time in the record. Signals go through a pidfd that was opened before the identity was checked.
+* A disk may hang while the server still commits. So the fence finds the postmaster beforehand, and then needs only /proc.
+  Other threads read and write all files, and the fence waits a twelfth of the margin for each at most. Without an answer it
+  acts on the last record, and kills a postmaster that it could not find as it kills orphans. It logs after its signals.
+* Pids are reused, so a pid alone identifies nothing. The postmaster and the agent are known by their start times too.
+  Signals go through a pidfd that was opened before the identity was checked.
 * The record is one pwrite of fixed size into an allocated block, so a full disk cannot stop it. A record that is torn or
   from another boot fails its checksum or boot id; the fence then keeps the last good one.
 * A server that starts after the fence had to act, when the agent is gone, does not run under this lease. It is left alone.
@@ -35,6 +38,13 @@ armed.
   and it is either disarmed or has nothing left to kill. It also exits when its lock file was replaced.
 * SIGINT, SIGHUP and SIGTERM are ignored: a closed terminal or a stopped service unit must not end the fence. A fence of an
   older version, which does not expect SIGCONT, ignores that too.
+
+Premises:
+
+1. A live fence is armed whenever the server may be writable. `leadership.may_write` enforces that, and the loop replaces a
+   fence that has died. It does not hold for a server that somebody starts or promotes by hand, until the agent sees it.
+2. The fence gets a processor within a third of the margin. Only the watchdog covers a machine that is frozen.
+3. The fence may signal the server and sees it in /proc, because both run as one user in one pid namespace.
 
 `process` is the fence's main program. To stay small, this module imports only `record`, `signals`, `disk_record` and
 `linux` of pgctl, and little else. That is why it names signals by number and uses no dataclasses.
@@ -63,6 +73,7 @@ from pgctl.agent.fencing.signals import (
     SIGQUIT,
     SIGSTOP,
     SIGTERM,
+    DiskTask,
     child_pids,
     executable_path,
     postmaster_pid,
@@ -79,6 +90,7 @@ ARMED_CHECK_INTERVAL = SECOND
 DISARMED_CHECK_INTERVAL = 10 * SECOND
 
 EXIT_AFTER_KILL_WITHIN = SECOND // 20
+SHORTEST_MARGIN = SECOND
 
 # These are the steps of the table above, in the order in which they become due.
 NOTHING = 0
@@ -107,6 +119,11 @@ def next_check_in(record: FenceRecord, now: int) -> int:
     return min([ARMED_CHECK_INTERVAL, *(step_time - now for step_time in step_times if step_time > now)])
 
 
+def disk_timeout(record: FenceRecord) -> int:
+    """Returns the nanoseconds for which the fence waits for a file."""
+    return max(record.margin, SHORTEST_MARGIN) // 12
+
+
 def is_agent_frozen(record: FenceRecord) -> bool:
     """Returns whether the agent's last heartbeat is older than the moment at which the fence began to act."""
     return record.ticked_at < record.deadline - record.margin
@@ -132,15 +149,52 @@ class PendingShutdown:
         return start_ticks(self.postmaster) == self.start_ticks
 
 
+class ServerProcesses:
+    """Finds the server's processes. It looks into the data directory only while it knows no running postmaster."""
+
+    def __init__(self, data_dir: str) -> None:
+        self.data_dir = data_dir
+        self.real_data_dir = data_dir
+        """The path without symbolic links, once it is known."""
+        self.executable = ""
+        """The path of the postmaster's executable, once it is known. The orphans of a dead postmaster have it too."""
+        self.identity = (0, 0)
+        """The pid and the start time of the last postmaster that was found."""
+        self.lookup = DiskTask()
+
+    def find_postmaster(self, timeout_ns: int) -> int:
+        """Returns the postmaster's pid, or 0 if none is running or the disk does not tell in time."""
+        if not self.known_postmaster():
+            self.lookup.run(self.read_pid_file, timeout_ns)
+        return self.known_postmaster()
+
+    def known_postmaster(self) -> int:
+        """Returns the pid of the last postmaster that was found, or 0 if it has exited."""
+        pid, started = self.identity
+        return pid if started and start_ticks(pid) == started else 0
+
+    def read_pid_file(self) -> None:
+        self.real_data_dir = os.path.realpath(self.data_dir)
+        if pid := postmaster_pid(self.data_dir):
+            self.executable = executable_path(pid) or self.executable
+            self.identity = (pid, start_ticks(pid))
+
+    def children(self, postmaster: int) -> list[int]:
+        """Returns all processes of the server but this postmaster."""
+        return child_pids(self.real_data_dir, postmaster, self.executable)
+
+    def are_gone(self) -> bool:
+        return not self.known_postmaster() and not self.children(postmaster=0)
+
+
 class ServerStopper:
     """Stops the server and a stuck agent. Takes each step once for each deadline."""
 
     def __init__(self, data_dir: str) -> None:
         self.data_dir = data_dir
-        self.executable = ""
-        """The path of the postmaster's executable, once it is known."""
-        self.pid_file_version = (0, 0)
-        """The inode and the modification time that postmaster.pid had when `executable` was read."""
+        self.processes = ServerProcesses(data_dir)
+        self.unwritten_log: list[str] = []
+        self.log_writer = DiskTask()
         self.deadline = 0
         """The deadline to which `last_step` and `is_server_gone` apply."""
         self.last_step = NOTHING
@@ -162,6 +216,19 @@ class ServerStopper:
         return self.shutdown.record if was_lease_extended else record
 
     def act(self, latest_record: FenceRecord, now: int) -> None:
+        """Takes the step that is due, and then logs it."""
+        self.take_step(latest_record, now)
+        if self.unwritten_log:
+            self.log_writer.run(self.flush_log, disk_timeout(latest_record))
+
+    def log(self, text: str) -> None:
+        self.unwritten_log.append(text)
+
+    def flush_log(self) -> None:
+        while self.unwritten_log:
+            write_log(self.unwritten_log.pop(0))
+
+    def take_step(self, latest_record: FenceRecord, now: int) -> None:
         """Takes the step that is due. Nothing here waits longer than a sixth of the margin.
 
         `latest_record` is what the agent wrote last. If the lease was extended after a shutdown had begun, the steps follow
@@ -172,12 +239,11 @@ class ServerStopper:
             self.deadline = record.deadline
             self.last_step = NOTHING
             self.is_server_gone = False
-        self.remember_executable()
+        postmaster = self.processes.find_postmaster(disk_timeout(record))
         step = due_step(record, now)
         if step == NOTHING:
             return
 
-        postmaster = postmaster_pid(self.data_dir)  # 0 if none is running
         if postmaster and not lease_covers(record, postmaster):
             # Somebody else has started this server, so it is left alone. The lease's server is gone, because PostgreSQL
             # does not start while any process of a former server is left.
@@ -196,19 +262,8 @@ class ServerStopper:
             self.kill_frozen_agent(record)
         self.last_step = max(self.last_step, step)
 
-    def remember_executable(self) -> None:
-        """Notes the postmaster's executable once for each start. The orphans of a dead postmaster are recognized by it."""
-        try:
-            status = os.stat(f"{self.data_dir}/postmaster.pid")
-        except OSError:
-            return
-        version = (status.st_ino, status.st_mtime_ns)
-        if version != self.pid_file_version and (executable := executable_path(postmaster_pid(self.data_dir))):
-            self.executable = executable
-            self.pid_file_version = version
-
     def request_fast_shutdown(self, postmaster: int, record: FenceRecord, now: int) -> None:
-        write_log(
+        self.log(
             f"the lease ends in {(record.deadline - now) / SECOND:.1f} s and was not renewed: stopping PostgreSQL "
             f"(fast), process {postmaster}"
         )
@@ -224,7 +279,7 @@ class ServerStopper:
         # The grace is a small part of the time that is left, so that the kill still comes well before the deadline.
         grace = min(record.deadline - now, record.margin) // 6
         if postmaster and grace > 0 and self.last_step < KILL_SERVER:
-            write_log(
+            self.log(
                 f"the lease ends in {(record.deadline - now) / SECOND:.1f} s and PostgreSQL still runs: stopping it "
                 f"(immediate), process {postmaster}"
             )
@@ -237,10 +292,9 @@ class ServerStopper:
             if send(postmaster, SIGKILL):
                 killed += 1
             wait_for_exit(postmaster, EXIT_AFTER_KILL_WITHIN)
-        has_survivors = postmaster_pid(self.data_dir) or child_pids(self.data_dir, postmaster, self.executable)
-        self.is_server_gone = not has_survivors
+        self.is_server_gone = self.processes.are_gone()
         if killed:
-            write_log(
+            self.log(
                 f"killed PostgreSQL: {killed} processes of {self.data_dir}, before another member may become the leader"
             )
 
@@ -248,7 +302,7 @@ class ServerStopper:
         """Kills all processes of the server but the postmaster, and returns how many kills were sent."""
         killed = 0
         for _ in range(10):  # the list is read again until it is empty, but a process that hangs must not hold the fence
-            children = child_pids(self.data_dir, postmaster, self.executable)
+            children = self.processes.children(postmaster)
             if not children:
                 break
             killed += sum(send(pid, SIGKILL) for pid in children)
@@ -258,7 +312,7 @@ class ServerStopper:
     def kill_frozen_agent(self, record: FenceRecord) -> None:
         """Kills the agent if it has stopped ticking, unless another process has its pid by now."""
         if is_agent_frozen(record) and record.agent_pid and start_ticks(record.agent_pid) == record.agent_started:
-            write_log(f"the lease has expired and the agent does not respond: killing it, process {record.agent_pid}")
+            self.log(f"the lease has expired and the agent does not respond: killing it, process {record.agent_pid}")
             send(record.agent_pid, SIGKILL, record.agent_started)
 
 
@@ -305,13 +359,11 @@ class AgentWatch:
         self.pidfd = -1
 
 
-def may_close_watchdog(record: FenceRecord, now: int, data_dir: str, executable: str) -> bool:
+def may_close_watchdog(record: FenceRecord, now: int, processes: ServerProcesses) -> bool:
     """Returns whether a dead agent's watchdog may be closed: the fence is disarmed, or it is acting and no server runs."""
     if not record.armed:
         return True
-    if due_step(record, now) == NOTHING:
-        return False
-    return not postmaster_pid(data_dir) and not child_pids(data_dir, postmaster=0, executable=executable)
+    return due_step(record, now) != NOTHING and processes.are_gone()
 
 
 def close_watchdog(run_dir: str) -> None:
@@ -334,12 +386,37 @@ def may_exit(record: FenceRecord, now: int, stopper: ServerStopper) -> bool:
     return not record.armed or (due_step(record, now) == KILL_AGENT and stopper.is_server_gone)
 
 
-def is_lock_replaced(run_dir: str, lock: int) -> bool:
-    """Returns whether the file on which this fence holds its lock was replaced by another one."""
-    try:
-        return os.stat(f"{run_dir}/{LOCK_FILE}").st_ino != os.fstat(lock).st_ino
-    except OSError:
-        return False
+class RunFiles:
+    """Holds what the files of the run directory said last. That directory may be on the server's disk."""
+
+    def __init__(self, run_dir: str, data_dir: str, lock: int, record_file: int) -> None:
+        self.run_dir = run_dir
+        self.data_dir = data_dir
+        self.lock = lock
+        self.record_file = record_file
+        self.boot = boot_id()
+        self.record = read_record(record_file, self.boot) or FenceRecord()
+        self.is_lock_replaced = False
+        """The file on which this fence holds its lock was replaced by another one."""
+        self.is_watchdog_running = False
+        self.task = DiskTask()
+
+    def refresh(self) -> bool:
+        """Reads the files, and writes the *mark* that shows the agent that the fence is alive. Returns False if it hangs."""
+        return self.task.run(self.read_and_mark, disk_timeout(self.record))
+
+    def read_and_mark(self) -> None:
+        self.record = read_record(self.record_file, self.boot) or self.record
+        self.is_watchdog_running = os.path.exists(f"{self.run_dir}/{WATCHDOG_FILE}")
+        try:
+            self.is_lock_replaced = os.stat(f"{self.run_dir}/{LOCK_FILE}").st_ino != os.fstat(self.lock).st_ino
+        except OSError:
+            self.is_lock_replaced = False
+        if not self.is_lock_replaced:
+            try:  # noqa: SIM105 - `contextlib` would cost memory
+                write_mark(self.record_file, now_ns(), self.data_dir)
+            except OSError:  # the fence must outlive a disk that has become read-only
+                pass
 
 
 def open_signal_pipe(signal_number: int) -> int:
@@ -353,33 +430,32 @@ def open_signal_pipe(signal_number: int) -> int:
 def guard_server(run_dir: str, data_dir: str, lock: int, record_file: int) -> None:
     """Repeats the fence's check until nothing is left to guard.
 
-    Each check reads the record, writes the *mark* that shows the agent that the fence is alive, and takes the step that is
-    due. If the agent is gone, the fence also closes its watchdog and exits, each as soon as that is safe.
+    Each check reads the record, writes the mark, and takes the step that is due. If the agent is gone, the fence also closes
+    its watchdog and exits, each as soon as that is safe.
     """
-    boot = boot_id()
-    record = read_record(record_file, boot) or FenceRecord()
+    files = RunFiles(run_dir, data_dir, lock, record_file)
     stopper = ServerStopper(data_dir)
     agent = AgentWatch(open_signal_pipe(SIGCONT))
-    while not is_lock_replaced(run_dir, lock):
-        record = read_record(record_file, boot) or record
-        now = now_ns()
-        write_mark(record_file, now, data_dir)
-        stopper.act(record, now)
-        latest = record
-        if due_step(record, now) != NOTHING:  # the step took time, in which the record may have changed
-            latest = read_record(record_file, boot) or record
-        if not agent.is_running(latest):
-            final_record = read_record(record_file, boot) or latest
-            if final_record.sequence != latest.sequence:
+    while True:
+        is_current = files.refresh()
+        if files.is_lock_replaced:
+            return
+        latest = files.record
+        checked_at = now_ns()
+        stopper.act(latest, checked_at)
+        if not agent.is_running(latest) and is_current and files.refresh():
+            if files.record.sequence != latest.sequence:
                 continue  # the agent may have armed the fence between our read and its death
-            is_watchdog_running = os.path.exists(f"{run_dir}/{WATCHDOG_FILE}")
-            if is_watchdog_running and may_close_watchdog(latest, now_ns(), data_dir, stopper.executable):
+            if files.is_watchdog_running and may_close_watchdog(latest, now_ns(), stopper.processes):
                 close_watchdog(run_dir)
             if may_exit(latest, now_ns(), stopper):
                 return
         # A shutdown that is under way keeps its older deadline, so the next step may be due by either record.
         effective = stopper.effective_record(latest)
-        agent.wait(min(next_check_in(latest, now_ns()), next_check_in(effective, now_ns())))
+        check_in = min(next_check_in(latest, checked_at), next_check_in(effective, checked_at))
+        if not is_current:  # the record may be a new one in a moment
+            check_in = min(check_in, disk_timeout(latest))
+        agent.wait(max(0, checked_at + check_in - now_ns()))  # a step may have become due during this check
 
 
 def main(arguments: list[str]) -> int:

@@ -3,12 +3,16 @@
 Invariant: a signal reaches the intended process or none. Pids are reused, so it goes through a pidfd, and a known start time
 is compared after the pidfd was opened.
 
+Only `postmaster_pid` and `write_log` can wait for a disk. All else is read from /proc.
+
 The fence process imports this module, so it imports little.
 """
 
+import _thread  # the module `threading` would cost the fence more memory
 import os
 import select
 import time
+from _collections_abc import Callable  # `os` has loaded this already
 
 from pgctl.primitives import linux
 
@@ -29,8 +33,34 @@ _START_TIME = 19
 _DEAD_STATES = (b"Z", b"X")
 
 
+class DiskTask:
+    """Runs work that may hang on a disk in another thread. While it hangs, no further work of this task begins."""
+
+    def __init__(self) -> None:
+        self._busy = _thread.allocate_lock()
+
+    def run(self, work: Callable[[], None], timeout_ns: int) -> bool:
+        """Returns whether the work was done within the timeout. It does not wait for earlier work."""
+        if not self._busy.acquire(blocking=False):
+            return False
+        try:
+            _thread.start_new_thread(self._finish, (work,))
+        except RuntimeError:  # no thread can be started
+            self._finish(work)
+        is_done = self._busy.acquire(timeout=timeout_ns / 10**9)
+        if is_done:
+            self._busy.release()
+        return is_done
+
+    def _finish(self, work: Callable[[], None]) -> None:
+        try:
+            work()
+        finally:
+            self._busy.release()
+
+
 def _read_first_block(path: str) -> bytes:
-    """Returns the first 4 kB of a file. The read is unbuffered, because the fence reads three files at every check."""
+    """Returns the first 4 kB of a file. The read is unbuffered, because the fence reads some at every check."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return os.read(file, 4096)
@@ -66,20 +96,32 @@ def executable_path(pid: int) -> str:
         return ""
 
 
-def _has_working_directory(pid: int, directory: str) -> bool:
-    """Returns whether `directory` is the process's working directory.
+def _has_working_directory(pid: int, real_path: str) -> bool:
+    """Returns whether a path without symbolic links is the process's working directory, even if that was deleted.
 
-    This compares inodes, because the same path may be another directory in another container. If the directory was deleted,
-    it compares the paths, and requires that the process has the same mount namespace as we.
+    The same path may be another directory in another container. A comparison of inodes could hang on the disk, so this
+    compares the places that the mount tables give.
     """
-    process = f"/proc/{pid}"
-    path = os.path.realpath(directory)
     try:
-        if os.readlink(f"{process}/cwd") == f"{path} (deleted)":
-            return os.path.samefile(f"{process}/ns/mnt", "/proc/self/ns/mnt")
-        return os.path.samefile(f"{process}/cwd", path)
+        working_directory = os.readlink(f"/proc/{pid}/cwd").removesuffix(" (deleted)")
+        return _place(pid, working_directory) == _place(os.getpid(), real_path)
     except OSError:
         return False
+
+
+def _place(pid: int, path: str) -> tuple[str, str]:
+    """Returns the device behind a process's path, and the path within that device. See proc_pid_mountinfo(5)."""
+    with open(f"/proc/{pid}/mountinfo", "rb") as file:
+        mounts = [os.fsdecode(line).split(" ") for line in file]
+    escaped_path = "".join(f"\\{ord(char):03o}" if char in " \t\n\\" else char for char in f"{path}/")
+    place = "", escaped_path
+    longest_match = 0
+    for _id, _parent, device, root, mount_point, *_ in mounts:
+        prefix = mount_point.rstrip("/")
+        if escaped_path.startswith(f"{prefix}/") and len(prefix) >= longest_match:  # a later mount hides an earlier one
+            place = device, root.rstrip("/") + escaped_path.removeprefix(prefix)
+            longest_match = len(prefix)
+    return place
 
 
 def postmaster_pid(data_dir: str) -> int:
@@ -87,15 +129,16 @@ def postmaster_pid(data_dir: str) -> int:
     try:
         first_line, _, _ = _read_first_block(f"{data_dir}/postmaster.pid").partition(b"\n")
         pid = abs(int(first_line))  # a server in single-user mode writes its pid as a negative number
+        return pid if pid > 1 and start_ticks(pid) and os.path.samefile(f"/proc/{pid}/cwd", data_dir) else 0
     except (OSError, ValueError):
         return 0
-    return pid if pid > 1 and start_ticks(pid) and _has_working_directory(pid, data_dir) else 0
 
 
 def child_pids(data_dir: str, postmaster: int, executable: str) -> list[int]:
     """Returns all processes of the server but the postmaster: its children, and the orphans of a dead postmaster.
 
-    An orphan is recognized by its `executable` and its working directory. `postmaster` is 0 if none is running.
+    An orphan is recognized by its `executable` and its working directory, so `data_dir` must have no symbolic links.
+    `postmaster` is 0 if none is known. One that runs all the same is then among the orphans.
     """
     pids = []
     for name in os.listdir("/proc"):
@@ -120,10 +163,8 @@ def _parent_pid(pid: int) -> int:
 
 
 def _is_server_executable(path: str, known_executable: str) -> bool:
-    """Returns whether `path` is the server's executable. If that is not known, PostgreSQL's usual file names count."""
-    if known_executable:
-        return path == known_executable
-    return os.path.basename(path) in ("postgres", "postmaster")
+    """Returns whether `path` is the server's known executable, or has one of PostgreSQL's usual file names."""
+    return (path != "" and path == known_executable) or os.path.basename(path) in ("postgres", "postmaster")
 
 
 def send(pid: int, signal_number: int, expected_start_ticks: int = 0) -> bool:

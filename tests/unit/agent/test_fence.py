@@ -1,6 +1,7 @@
 """The fence against stand-ins for a server: real processes that obey, ignore or outlive their signals."""
 
 import os
+import shutil
 import signal
 import struct
 import subprocess
@@ -260,11 +261,12 @@ def test_one_that_does_not_obey_is_dead_with_all_its_children_at_the_deadline(
 ) -> None:
     server, stopper, record = fenced.server("deaf"), guard.ServerStopper(str(fenced.data)), armed_for(3)
     waits = []
+    stopper.processes.find_postmaster(int(PATIENCE * SECOND))
     monkeypatch.setattr(guard, "wait_for_exit", lambda pid, longest: waits.append(longest))
     stopper.act(record, record.deadline - record.margin // 3)
     assert sum(waits) < record.margin // 3, "what it is prepared to wait fits into the rest of the lease"
     assert server.wait(PATIENCE) == -signal.SIGKILL and eventually(lambda: signals.start_ticks(fenced.child) == 0)
-    assert "(immediate)" in capfd.readouterr().err
+    assert eventually(lambda: "(immediate)" in capfd.readouterr().err)
 
 
 def test_orphans_of_a_killed_postmaster_are_found_and_killed(fenced: FencedServer) -> None:
@@ -277,6 +279,62 @@ def test_orphans_of_a_killed_postmaster_are_found_and_killed(fenced: FencedServe
     fence.move(soon(LONG / 4), LONG)
     fenced.look()
     assert eventually(lambda: signals.start_ticks(fenced.child) == 0)
+
+
+def hang(path: Path) -> None:
+    """Whoever opens this file waits for ever."""
+    path.unlink(missing_ok=True)
+    os.mkfifo(path)
+
+
+def test_a_pid_file_that_hangs_does_not_delay_the_fast_shutdown(fenced: FencedServer) -> None:
+    server, fence = fenced.server("obedient"), fenced.fence()
+    fence.arm(soon(2 * LONG), LONG)
+    fenced.look()
+    hang(fenced.data / "postmaster.pid")
+    fenced.lease_ends_in(LONG)
+    assert server.wait(PATIENCE) == 0 and fenced.got == "2 "
+
+
+def test_a_server_is_killed_although_its_pid_file_could_never_be_read(fenced: FencedServer) -> None:
+    program = shutil.copy("/bin/sh", fenced.run / "postgres")
+    server = subprocess.Popen([program, "-c", "read line"], stdin=subprocess.PIPE, cwd=fenced.data)
+    fenced.started.append(server)
+    hang(fenced.data / "postmaster.pid")
+    fenced.fence().arm(soon(-1), Seconds(1.0))
+    assert server.wait(PATIENCE) == -signal.SIGKILL
+
+
+@pytest.mark.parametrize("stuck", ["write_log", "write_mark", "read_record"])
+def test_a_run_directory_that_hangs_does_not_hold_up_the_kill(fenced: FencedServer, stuck: str) -> None:
+    """The call hangs from the moment at which the server has its first signal."""
+    server, fence = fenced.server("deaf"), Fence(str(fenced.run), str(fenced.data))
+    fence.adopt()
+    code = f"""
+import os, sys, time
+from pgctl.agent.fencing import guard
+guard.{stuck} = lambda *given, call=guard.{stuck}: time.sleep(3600) if os.path.exists(sys.argv[3] + "/got") else call(*given)
+guard.is_agent_frozen = lambda record: False
+guard.main(sys.argv[2:])"""
+    if stuck == "write_log":
+        (fenced.data / "got").touch()
+    command = [sys.executable, "-c", code, fence_process.__file__, fenced.run, fenced.data]
+    fenced.started.append(subprocess.Popen(command, stdout=subprocess.PIPE))
+    assert fenced.started[-1].stdout.read() == b"."
+    fence.arm(soon(2), Seconds(2.0))
+    assert server.wait(PATIENCE) == -signal.SIGKILL
+
+
+def test_orphans_are_found_behind_a_symbolic_link_with_a_blank(fenced: FencedServer, tmp_path: Path) -> None:
+    server = fenced.server("deaf")
+    child = fenced.child
+    fenced.data.symlink_to(fenced.data.rename(tmp_path / "real data"))
+    stopper, record = guard.ServerStopper(str(fenced.data)), armed_for(LONG)
+    stopper.act(record, 0)
+    server.kill()
+    server.wait()
+    stopper.act(record, record.deadline - 1)
+    assert eventually(lambda: signals.start_ticks(child) == 0)
 
 
 def test_a_deadline_that_moves_and_a_fence_not_armed_leave_the_server_alone(fenced: FencedServer) -> None:
@@ -384,6 +442,11 @@ def test_a_fence_that_is_armed_during_a_look_outlives_its_agent(fenced: FencedSe
     pid_file = fenced.data / "postmaster.pid"
     real = pid_file.rename(fenced.data / "real.pid")
     os.mkfifo(pid_file)
+    (fenced.run / "fence").write_bytes(bytes(fence_record.FILE_SIZE))
+    code = "import sys; from pgctl.agent.fencing import guard; guard.SHORTEST_MARGIN *= 3600; guard.main(sys.argv[2:])"
+    command = [sys.executable, "-c", code, fence_process.__file__, fenced.run, fenced.data]
+    fenced.started.append(subprocess.Popen(command, stdout=subprocess.PIPE))
+    assert fenced.started[-1].stdout.read() == b"."
     agent = Agent(fenced)
     with open(pid_file, "wb"):  # holds the fence in its first look
         agent.tell("arm")
