@@ -96,6 +96,7 @@ RESTRICTED = (
     Restricted(
         ("threading.Thread", "threading.Timer", "concurrent", "_thread", "multiprocessing"),
         (
+            "agent/fencing/signals.py",
             "agent/workers/lease_renewal.py",
             "agent/api/server.py",
             "cli/demo/supervisor.py",
@@ -115,6 +116,7 @@ RESTRICTED = (
             "cli/demo/supervisor.py",
             "dcs/*",
             "primitives/http_connection.py",
+            "postgresql/process/postmasters.py",
             "postgresql/sql/connection.py",
             "primitives/threads.py",
             "primitives/tls_files.py",

@@ -500,7 +500,7 @@ def test_a_server_that_recovers_from_the_crash_of_a_child_can_be_stopped(
 ) -> None:
     """PostgreSQL 15 would wait to the deadline: here its recovery, not a short one, is held until the stop has begun."""
     if not is_seen_at_first:
-        monkeypatch.setattr("pgctl.postgresql.process.postmasters._recovers_from_crash", lambda *_: False)
+        monkeypatch.setattr("pgctl.postgresql.process.postmasters._has_startup_process", lambda *_: False)
     alpha.sql("CREATE TABLE public.t AS SELECT generate_series(1, 500000) AS n")
     postmaster = alpha.look().postmaster
     assert postmaster is not None
@@ -528,6 +528,27 @@ def test_a_running_primary_gets_no_standbys_configuration(alpha: Member) -> None
     alpha.server.check_restart(conf)
     alpha.server.check_files(conf)
     assert not alpha.look().standby_signal
+
+
+@pytest.mark.parametrize("mode", [StopMode.FAST, StopMode.IMMEDIATE])
+def test_a_primary_ends_although_its_files_hang(alpha: Member, mode) -> None:
+    """Whoever opens a named pipe waits for its other end. The stop does, and so does the postmaster after its signal."""
+    postmaster = alpha.look().postmaster
+    control_file = Path(alpha.section.data_dir, "global/pg_control")
+    pid_file = Path(alpha.section.data_dir, "postmaster.pid")
+    for path in (control_file, pid_file):
+        path.rename(path.with_suffix(".kept"))
+        os.mkfifo(path)
+    stop = threading.Thread(target=alpha.server.stop, args=(mode,), kwargs={"deadline": soon(0.5)})
+    stop.start()
+    try:
+        wait_for(lambda: not postmasters.is_alive(postmaster), what="the end of the server")
+    finally:
+        for path in (control_file, pid_file):
+            other_end = os.open(path, os.O_RDWR)
+            path.with_suffix(".kept").rename(path)
+            os.close(other_end)
+        stop.join()
 
 
 def test_a_stop_can_be_called_off(alpha: Member) -> None:

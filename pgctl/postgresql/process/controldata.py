@@ -1,6 +1,6 @@
 """Reads pg_control with pg_controldata. The program runs again only when the file has changed.
 
-Only `is_in_production` decodes the file itself.
+Only the state and the identifier are also decoded from the file itself.
 
 Source: PostgreSQL 15, pg_controldata.
 """
@@ -21,7 +21,8 @@ _CONTENT_BYTES = 512
 """Bytes of the file that have content: PostgreSQL keeps it within one sector of a disk. Source: pg_control.h."""
 _STATE_FIELD = slice(16, 20)
 _IN_PRODUCTION = (6).to_bytes(4, sys.byteorder)
-"""The place of the field `state`, and DB_IN_PRODUCTION, are the same in every supported version. Source: pg_control.h."""
+_SHUT_DOWN = ((1).to_bytes(4, sys.byteorder), (2).to_bytes(4, sys.byteorder))
+"""The place of the field `state`, and these values of it, are the same in every supported version. Source: pg_control.h."""
 _PRINTED_AS = {"max_prepared_transactions": "max_prepared_xacts", "max_locks_per_transaction": "max_locks_per_xact"}
 """Parameters for which pg_controldata has other names than the server."""
 
@@ -95,6 +96,11 @@ def read(instance: Instance) -> ControlData | None:
 def is_in_production(instance: Instance) -> bool:
     """Returns whether pg_control says "in production". It runs no program, because clients wait for this in a promotion."""
     return content(instance)[_STATE_FIELD] == _IN_PRODUCTION
+
+
+def is_shut_down(instance: Instance) -> bool:
+    """Returns whether pg_control says "shut down", in recovery or not. It runs no program, so a stop can poll it."""
+    return content(instance)[_STATE_FIELD] in _SHUT_DOWN
 
 
 def read_if_possible(instance: Instance) -> ControlData | None:

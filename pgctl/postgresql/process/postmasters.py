@@ -8,8 +8,9 @@ import logging
 import os
 import select
 import signal
-from collections.abc import Callable
-from contextlib import suppress
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -30,6 +31,8 @@ SIGNALS = {StopMode.SMART: signal.SIGTERM, StopMode.FAST: signal.SIGINT, StopMod
 _IMMEDIATE_STOP_TIMEOUT_S = 5.0
 """Seconds that an immediate stop is given before SIGKILL. Source: postmaster's own SIGKILL_CHILDREN_AFTER_SECS."""
 _KILL_TIMEOUT_S = 5.0
+_STUCK_AFTER_S = 1.0
+"""A stop that has not acted on its deadline after so many seconds hangs on the disk."""
 _LOOK_FOR_RECOVERY_EVERY = Seconds(2.0)
 _POLL_INTERVAL_MS = 5
 """Milliseconds between two checks of pg_control and `cancelled` during a stop."""
@@ -243,6 +246,7 @@ def stop(
     meanwhile: Callable[[], None] = run.ignore,
     on_closed: Callable[[], None] = run.ignore,
     has_stalled: Callable[[], bool] = run.never,
+    has_lost_data: Callable[[], bool] = run.never,
 ) -> None:
     """Stops the given postmaster, or that of the data directory, and calls `meanwhile` until it is gone. Raises ServerError.
 
@@ -250,7 +254,11 @@ def stop(
     because the sessions of a postmaster that hangs still commit. `on_safe` is called once the shutdown checkpoint is
     written.
 
-    At the deadline, or once `has_stalled` holds, an immediate stop follows, and then SIGKILL.
+    At the deadline, or once `has_stalled` holds, an immediate stop follows, and then SIGKILL. The immediate stop follows at
+    once if the server has nothing to finish, because it recovers from a crash or `has_lost_data`.
+
+    The disk may hang while sessions still commit. So a given postmaster gets its signal before any file is read, and is
+    killed after the deadline even if this call hangs.
     """
     postmaster = postmaster or find(instance)
     if postmaster is None or (pidfd := open_pidfd(postmaster)) is None:
@@ -260,30 +268,39 @@ def stop(
     look_again_at = instance.after(_LOOK_FOR_RECOVERY_EVERY)
 
     def while_waiting() -> None:
-        nonlocal has_called_on_closed, look_again_at, mode
+        nonlocal has_called_on_closed, look_again_at
         if not has_called_on_closed and not accepts_connections(instance.pid_file, postmaster):
             has_called_on_closed = True
             on_closed()
         meanwhile()
-        # One look before the signal can miss a crash recovery. The signal ends its startup process, but pg_control shows it.
+        # The first look can miss a crash recovery. The signal ends its startup process, but pg_control shows it.
         if mode is not StopMode.IMMEDIATE and instance.clock.now() >= look_again_at:
-            control = controldata.read_if_possible(instance)
             look_again_at = instance.after(_LOOK_FOR_RECOVERY_EVERY)
-            if control is not None and control.state == "in crash recovery":
-                log.info("the stop has interrupted a crash recovery, and would not end: an immediate stop follows")
-                mode = StopMode.IMMEDIATE
-                os_processes.signal_pidfd(pidfd, SIGNALS[mode])
+            if _control_state(instance) == "in crash recovery":
+                stop_immediately("the stop has interrupted a crash recovery, and would not end")
+
+    def stop_immediately(reason: str) -> None:
+        nonlocal mode
+        if mode is not StopMode.IMMEDIATE:
+            mode = StopMode.IMMEDIATE
+            os_processes.signal_pidfd(pidfd, SIGNALS[mode])
+            log.info("%s: an immediate stop follows", reason)
 
     def is_overdue() -> bool:
         return has_stalled() or (deadline is not None and instance.clock.now() >= deadline)
 
-    if mode is not StopMode.IMMEDIATE and _recovers_from_crash(instance, postmaster):
-        log.info("the server recovers from a crash, and has nothing to finish: an immediate stop")
-        mode = StopMode.IMMEDIATE
-    content_before = controldata.content(instance)  # after the signal it may show the shutdown checkpoint already
     try:
-        os_processes.signal_pidfd(pidfd, SIGNALS[mode])
-        if not _wait_for_exit(instance, pidfd, content_before, is_overdue, on_safe, while_waiting):
+        with _killed_if_stuck(instance, postmaster, deadline):
+            was_replaying = mode is not StopMode.IMMEDIATE and _has_startup_process(postmaster)
+            os_processes.signal_pidfd(pidfd, SIGNALS[mode])
+            # A fast stop may never end during the recovery from a child's crash: since version 15 the postmaster waits for a
+            # checkpointer that it has not told to stop.
+            if was_replaying and _control_state(instance) in ("in production", "in crash recovery"):
+                stop_immediately("the server recovers from a crash, and has nothing to finish")
+            if has_lost_data():
+                stop_immediately("the server has lost its data directory")
+            has_exited = _wait_for_exit(instance, pidfd, is_overdue, on_safe, while_waiting)
+        if not has_exited:
             _force_stop(instance, postmaster, pidfd)
     finally:
         os.close(pidfd)
@@ -291,10 +308,29 @@ def stop(
             on_closed()
 
 
+@contextmanager
+def _killed_if_stuck(instance: Instance, postmaster: Postmaster, deadline: Instant | None) -> Iterator[None]:
+    """Has another thread kill the server if the block has not ended shortly after the deadline."""
+    has_ended = threading.Event()
+
+    def kill_after(seconds: float) -> None:
+        if not has_ended.wait(seconds + _STUCK_AFTER_S):
+            kill_at_once(postmaster)
+            log.error("the stop hangs past its deadline, probably on the disk: the server was killed")
+
+    if deadline is not None:
+        with suppress(RuntimeError):  # no thread can be started
+            Call(partial(kill_after, max(0.0, deadline - instance.clock.now())), "end of stop")
+    try:
+        yield
+    finally:
+        has_ended.set()
+
+
 def _force_stop(instance: Instance, postmaster: Postmaster, pidfd: int) -> None:
     """Ends an overdue stop by an immediate stop, and by SIGKILL if that takes too long as well. Raises ServerError."""
-    log.warning("the server did not stop before the deadline: an immediate stop follows")
     os_processes.signal_pidfd(pidfd, signal.SIGQUIT)
+    log.warning("the server did not stop before the deadline: an immediate stop follows")
     if os_processes.exited(pidfd, _IMMEDIATE_STOP_TIMEOUT_S * 1000):
         return
     log.error("the server did not end %s after the immediate stop: killing it", show_duration(_IMMEDIATE_STOP_TIMEOUT_S))
@@ -321,29 +357,26 @@ def drain(instance: Instance) -> None:
         os.close(pidfd)
 
 
-def _recovers_from_crash(instance: Instance, postmaster: Postmaster | None) -> bool:
-    """Returns whether a primary replays its WAL after a crash.
+def _has_startup_process(postmaster: Postmaster) -> bool:
+    """Returns whether the server replays WAL, as a standby or after a crash."""
+    return any(title.endswith(": startup") or ": startup recovering " in title for title in titles(postmaster).values())
 
-    After the crash of a child, a fast stop may then never end: since version 15 the postmaster waits for a checkpointer that
-    it has not told to stop.
-    """
-    if not any(title.endswith(": startup") or ": startup recovering " in title for title in titles(postmaster).values()):
-        return False
-    control = controldata.read_if_possible(instance)  # only now, as it may run a program while the poolers' clients wait
-    return control is not None and control.state in ("in production", "in crash recovery")
+
+def _control_state(instance: Instance) -> str | None:
+    control = controldata.read_if_possible(instance)
+    return None if control is None else control.state
 
 
 def _wait_for_exit(
     instance: Instance,
     pidfd: int,
-    last_content: bytes,
     is_overdue: Callable[[], bool],
     on_safe: Callable[[ControlData], None] | None,
     meanwhile: Callable[[], None],
 ) -> bool:
     """Waits for the exit, and returns False if it is overdue.
 
-    Calls `on_safe` at most once, after pg_control has changed from `last_content`. Raises ServerError if cancelled.
+    Calls `on_safe` at most once, when pg_control shows a clean shutdown. Raises ServerError if cancelled.
     """
     while not os_processes.exited(pidfd, _POLL_INTERVAL_MS):
         if instance.cancelled():
@@ -351,8 +384,7 @@ def _wait_for_exit(
         if is_overdue():
             return False
         meanwhile()
-        if on_safe is not None and (content := controldata.content(instance)) != last_content:
-            last_content = content
+        if on_safe is not None and controldata.is_shut_down(instance):
             control = controldata.read_if_possible(instance)
             if control is not None and control.cleanly_stopped:
                 on_safe(control)

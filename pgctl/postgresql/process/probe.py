@@ -149,6 +149,17 @@ class Probe:
             checkpointer_idle=row["checkpointer"] in queries.IDLE_CHECKPOINTER,
         )
 
+    def known_postmaster(self) -> Postmaster | None:
+        """Returns the last postmaster that was found, if it still runs. It reads no file, and any thread may call it."""
+        postmaster = self._last_postmaster
+        return postmaster if postmaster is not None and postmasters.is_alive(postmaster) else None
+
+    def may_be_primary(self, postmaster: Postmaster) -> bool:
+        """Returns whether a reading has found this postmaster, and not as a standby. It reads no file."""
+        last = self._last_state
+        standby = last.postmaster if last is not None and last.phase is Phase.STANDBY else None
+        return postmaster == self._last_postmaster and (standby is None or standby.pid != postmaster.pid)
+
     def postmaster_without_data(self, instance: Instance) -> Postmaster | None:
         """Returns the postmaster if it still runs after its data directory was removed, moved, replaced or damaged.
 

@@ -504,17 +504,20 @@ class Server:
         checkpoint is written, even if the archiver and walsenders still run. `meanwhile` is called again and again.
         Before a standby stops, clients that are just logging in get a second to leave (`postmasters.drain`). With `drain`,
         those of a primary get that too.
+
+        A primary that `probe` has found gets its signal before the data directory is touched, because the disk may hang.
         """
-        if mode is not StopMode.IMMEDIATE and self.is_running():
+        readings = self._state_reader.probe
+
+        def find_postmaster() -> Postmaster | None:
+            return readings.known_postmaster() or postmasters.find(self._instance)
+
+        if mode is not StopMode.IMMEDIATE and find_postmaster() is not None:
             self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
         before_signal()
-        if postmaster := self._state_reader.probe.postmaster_without_data(self._instance):
-            postmasters.stop(self._instance, StopMode.IMMEDIATE, deadline, postmaster=postmaster, on_closed=on_closed)
-            return None
-        if not self.is_running():
+        if (postmaster := find_postmaster()) is None:
             return controldata.read(self._instance)
-        self.require(Operation.STOP)
-        if drain or probe.phase_from_files(self._instance) is Phase.STANDBY:
+        if drain or (not readings.may_be_primary(postmaster) and probe.phase_from_files(self._instance) is Phase.STANDBY):
             on_closed()
             postmasters.drain(self._instance)
             on_closed = run.ignore  # it must be called only once
@@ -524,8 +527,12 @@ class Server:
                 self._instance, CHECKPOINTER, deadline, "waiting for the server to stop"
             ).has_passed
             deadline = None  # `has_stalled` takes its place
+
+        def has_lost_data() -> bool:
+            return readings.postmaster_without_data(self._instance) is not None
+
         postmasters.stop(
-            self._instance, mode, deadline, on_safe, meanwhile=meanwhile, on_closed=on_closed, has_stalled=has_stalled
+            self._instance, mode, deadline, on_safe, postmaster, meanwhile, on_closed, has_stalled, has_lost_data
         )
         self._state_reader.problem = ""
         return controldata.read(self._instance)
