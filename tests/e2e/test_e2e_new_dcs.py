@@ -1,4 +1,4 @@
-"""The steps of docs/how-to/dcs-outage.md get writes back where the last leader cannot resume without the DCS."""
+"""The steps of docs/how-to/move-the-dcs.md get writes back where the last leader cannot resume without the DCS."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -25,7 +25,6 @@ pytestmark = [
 
 MODES = {"failsafe_mode": True, "synchronous_mode": True}
 
-
 def await_records(cluster):
     """Waits until pg2 is the synchronous standby, and each agent of pgctl has recorded the present state of the DCS."""
     if "pg2" in cluster.names:
@@ -37,11 +36,9 @@ def await_records(cluster):
 
     cluster.wait("the members are recorded", lambda: all(map(is_recorded, cluster.of_kind(PGCTL))))
 
-
 def start_with(cluster, name, dcs):
     edit(cluster.plan, name, lambda document: document.update(etcd3=dict(dcs.options)))
     cluster.start_agent(name)
-
 
 def await_status(cluster, name, *phrases):
     def says_so():
@@ -49,7 +46,6 @@ def await_status(cluster, name, *phrases):
         return all(phrase in text for phrase in phrases)
 
     cluster.wait(f"status says {phrases}", says_so, START)
-
 
 @pytest.mark.parametrize(
     ("kinds", "lost", "reason"),
