@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 from pathlib import Path
@@ -12,6 +13,7 @@ import yaml
 from pgctl.config.table import merge_documents
 from tests.docs import pages
 from tests.e2e.backups import data_dir
+from tests.e2e.cluster import PGCTL
 from tests.e2e.editing import edit
 from tests.e2e.writer import Writer
 
@@ -119,3 +121,49 @@ def test_after_a_rebuild_the_cluster_continues_with_the_chosen_data(build, tmp_p
     cluster.start_agent("pg2")
     cluster.wait_healthy()
     assert cluster.query("pg2", "SELECT to_regclass('old')") == [(None,)]
+
+
+def test_a_cluster_without_data_starts_over(build):
+    """docs/how-to/troubleshooting.md#there-is-no-primary"""
+    cluster = build(nodes=2, settings=AS_BY_SETUP).start()
+    cluster.query("pg1", "CREATE TABLE old ()")
+    for name in ("pg2", "pg1"):
+        stop_agent(cluster, name)
+        cluster.end_lease(name)
+        shutil.rmtree(data_dir(cluster, name))
+    run(cluster, "remove", cluster.plan.scope, "--yes")
+    for name in cluster.names:
+        cluster.start_agent(name)
+    cluster.wait_healthy()
+    assert cluster.query("pg2", "SELECT to_regclass('old')") == [(None,)]
+
+
+@pytest.mark.pg(">= 15")
+def test_the_warning_of_another_collation_stays_until_the_indexes_are_rebuilt(build):
+    """docs/how-to/upgrades.md#the-operating-system"""
+    cluster = build(nodes=1).start()
+    cluster.query("pg1", "CREATE DATABASE shop TEMPLATE template0 ENCODING UTF8 LOCALE_PROVIDER icu ICU_LOCALE 'en'")
+    cluster.query("pg1", "UPDATE pg_database SET datcollversion = '1' WHERE datname = 'shop'")
+    (command,) = re.findall(r"db3# (pgctl psql .*?\nEND\n)", (pages.DOCS / "how-to/upgrades.md").read_text(), re.DOTALL)
+    pgctl = shlex.join([*PGCTL, "-c", cluster.plan.agent_file(cluster.plan.node("pg1"))])
+
+    def type_command():
+        words = ["sh", "-c", command.replace("pgctl ", f"{pgctl} ")]
+        return subprocess.run(words, capture_output=True, text=True, timeout=120, check=False)
+
+    def in_shop(statement):
+        done = cluster.pgctl("query", "-d", "shop", "-c", statement, on="pg1")
+        assert done.returncode == 0, done
+
+    def is_warned_of():
+        return cluster.query("pg1", "SELECT datcollversion FROM pg_database WHERE datname = 'shop'") == [("1",)]
+
+    in_shop("CREATE TABLE t (id int, name text); INSERT INTO t VALUES (1, 'a'), (2, 'a'); CREATE INDEX i ON t (name)")
+    in_shop("UPDATE pg_index SET indisunique = true WHERE indexrelid = 'i'::regclass")  # as if it had let a duplicate in
+    failed = type_command()
+    assert failed.returncode != 0 and "Key (name)=(a) is duplicated" in failed.stderr
+    assert is_warned_of()
+    in_shop("DELETE FROM t WHERE id = 2")
+    repeated = type_command()
+    assert repeated.returncode == 0, repeated
+    assert not is_warned_of()
