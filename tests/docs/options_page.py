@@ -2,6 +2,7 @@
 
 import inspect
 import re
+from collections import Counter
 from collections.abc import Iterator
 
 import click
@@ -14,28 +15,60 @@ _HEAD = """# Commands and their options
 This page has what `pgctl COMMAND --help` and `man pgctl` say. [The command line](commands.md) adds examples, exit codes and
 output formats. These options stand before the command:
 """
+_SHARED_FROM = 3
+"""An option that so many commands describe in the same words is described only once."""
+
+Record = tuple[str, str]
+"""An option as `--help` shows it: its names with its argument, and its meaning."""
 
 
 def page() -> str:
     root = click.Context(cli, info_name="pgctl", **cli.context_settings)
-    return "\n".join([GENERATED, "", _HEAD, *_options(root), *_commands(cli, root)])
+    commands = list(_commands(cli, root))
+    shared = _shared(commands)
+    sections = (line for context in commands for line in _section(context, shared))
+    return "\n".join([GENERATED, "", _HEAD, *_rows(_records(root)), *sections, "## Shared options", "", *_rows(shared)])
 
 
-def _commands(group: click.Group, parent: click.Context) -> Iterator[str]:
+def _commands(group: click.Group, parent: click.Context) -> Iterator[click.Context]:
     for name in group.list_commands(parent):
         command = group.get_command(parent, name)
         assert command is not None
         context = click.Context(command, parent=parent, info_name=name)
-        usage = " ".join([context.command_path, *command.collect_usage_pieces(context)])
-        yield from (f"## `{context.command_path.removeprefix('pgctl ')}`", "", f"    {usage}", "")
-        yield from (_text(inspect.cleandoc(command.help or "")), "", *_options(context))
+        yield context
         if isinstance(command, click.Group):
             yield from _commands(command, context)
 
 
-def _options(context: click.Context) -> list[str]:
+def _shared(commands: list[click.Context]) -> list[Record]:
+    """Returns the options that are described only once, by name. Of several meanings, the most common one is taken."""
+    counts = Counter(record for context in commands for record in _records(context))
+    by_name = {_name(record): record for record, count in reversed(counts.most_common()) if count >= _SHARED_FROM}
+    return [by_name[name] for name in sorted(by_name)]
+
+
+def _section(context: click.Context, shared: list[Record]) -> Iterator[str]:
+    usage = " ".join([context.command_path, *context.command.collect_usage_pieces(context)])
+    yield from (f"## `{context.command_path.removeprefix('pgctl ')}`", "", f"    {usage}", "")
+    yield from (_text(inspect.cleandoc(context.command.help or "")), "")
+    records = _records(context)
+    yield from _rows([record for record in records if record not in shared])
+    if names := [f"`{_name(record)}`" for record in records if record in shared]:
+        yield from (f"[Shared options](#shared-options): {', '.join(names)}", "")
+
+
+def _records(context: click.Context) -> list[Record]:
     options = (each for each in context.command.params if isinstance(each, click.Option))
-    records = filter(None, (each.get_help_record(context) for each in options))
+    return list(filter(None, (each.get_help_record(context) for each in options)))
+
+
+def _name(record: Record) -> str:
+    """Returns the option's long name, or else its only one."""
+    long_name = re.search(r"--[\w-]+", record[0])
+    return long_name[0] if long_name else record[0]
+
+
+def _rows(records: list[Record]) -> list[str]:
     rows = [f"- `{name}`: {_text(' '.join(meaning.split()))}" for name, meaning in records]
     return [*rows, ""] if rows else []
 
