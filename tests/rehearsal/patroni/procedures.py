@@ -1,4 +1,10 @@
-"""What happens around the commands of the guides for Patroni's users, and the order."""
+"""What happens around the commands of the guides for Patroni's users, and the order.
+
+They are played on two clusters that somebody else might have built: one with Debian's `patroni@`, and one with Patroni from
+pip, an etcd of its own with TLS, HAProxy and pgBackRest. A reboot, a playbook, a lost host, a `reinit`, an update, the
+return to Patroni and a purge are added. After each, no row may be missing, no other service or package may have changed, and
+`status` and `history` must agree with the servers.
+"""
 
 import json
 import re
@@ -16,17 +22,14 @@ _PAGES = (ROOT / "docs/guide/from-patroni.md", ROOT / "docs/how-to/upgrades.md")
 SECTIONS = {section.name: section for page in _PAGES for section in pages.read(page)}
 _STARTED = "SELECT pg_postmaster_start_time()"
 
-
 def _typed(stage, host, *texts):
     """Types commands that no page has in a marked block, and returns their output."""
     commands = [Command(host, text, "", 0, "") for text in texts]
     stage.play(commands)
     return [command.printed for command in commands]
 
-
 def _processes(stage):
     return on_all(lambda host: (stage.main_process(host), hosts.sql(host, _STARTED)))
-
 
 def fleet(stage):
     """The page's clusters stand for the team's one, in which a parameter waits for a restart."""
@@ -45,7 +48,6 @@ def fleet(stage):
     from_cron = hosts.run(LAPTOP, re.search(r"(?m)^    0 3 \* \* sun +(.*)", page)[1])
     require(not from_cron, f"the line for cron has printed: {from_cron}")
 
-
 def prepare(stage):
     before = _processes(stage)
     section = SECTIONS["prepare"]
@@ -54,7 +56,6 @@ def prepare(stage):
     said = section.commands[-1].printed
     require("this will be different" in said, "doctor lists no differences")
     require(("has no password" in said) == (stage.layout is layouts.DEBIAN), "doctor is wrong about pg_rewind's password")
-
 
 def _move(stage, host):
     """The server must inherit the same limits and variables from the unit as before."""
@@ -65,10 +66,8 @@ def _move(stage, host):
     require(stage.runs_agent(host), f"{host} still runs Patroni")
     require(hosts.attempt(host, inherited) == before, f"the server of {host} has lost some of this: {before}")
 
-
 def move_standby(stage):
     _move(stage, next(host for host in stage.standbys() if not stage.runs_agent(host)))
-
 
 def reboot(stage):
     (host,) = filter(stage.runs_agent, HOSTS)
@@ -77,14 +76,12 @@ def reboot(stage):
     stage.await_healthy()
     require(stage.runs_agent(host), f"{host} has booted with Patroni")
 
-
 def move_leader(stage):
     leader = stage.primary()
     stage.play_on(leader, SECTIONS["move-leader"])
     stage.await_healthy()
     require(stage.primary() != leader, "the leader is the same")
     _move(stage, leader)
-
 
 def playbook(stage):
     """It edits the file and reloads, and then restarts one member after the other, the leader last."""
@@ -99,7 +96,6 @@ def playbook(stage):
         stage.await_healthy()
     require(all(on_all(stage.runs_agent)), "the playbook has started Patroni")
 
-
 def kill_agent(stage):
     """The next agent takes the running primary over."""
     primary = stage.primary()
@@ -109,7 +105,6 @@ def kill_agent(stage):
     wait_for("another agent", lambda: stage.main_process(primary) not in (killed, "0"))
     stage.await_healthy()
     require((stage.primary(), hosts.sql(primary, _STARTED)) == (primary, started), "the primary was restarted")
-
 
 def lose_host(stage):
     """The primary's data diverge first. With Debian's file only a new clone heals that."""
@@ -135,7 +130,6 @@ def lose_host(stage):
     is_cloned = hosts.attempt(lost, "ls -d /var/lib/postgresql/15/main.diverged-*")[0] == 0
     require(is_cloned == (stage.layout is layouts.DEBIAN), f"{lost} was {'cloned' if is_cloned else 'rewound'}")
 
-
 def reinit(stage):
     """The team's own replica method makes the new data."""
     host = stage.standbys()[0]
@@ -143,7 +137,6 @@ def reinit(stage):
     _typed(stage, host, f"pgctl reinit --force --wait {host}")
     stage.await_healthy()
     require(hosts.sql(host, _STARTED) != started, f"{host} has kept its server")
-
 
 def update(stage):
     """`upgrade` restarts the agents in the team's unit."""
@@ -156,7 +149,6 @@ def update(stage):
     stage.play(rest)
     require(not set(before) & set(_processes(stage)), "an agent still runs the former release")
 
-
 def roll_back(stage):
     status, output = hosts.attempt("db1", "apt-get -y remove pgctl")
     require(status and "Roll back first" in output, f"the package did not refuse its removal: {output}")
@@ -165,20 +157,17 @@ def roll_back(stage):
         stage.await_healthy()
     require(not any(on_all(stage.runs_agent)), "an agent still runs")
 
-
 def move_paused(stage):
     started = on_all(lambda host: hosts.sql(host, _STARTED))
     stage.play(SECTIONS["move-paused"].commands)
     require(all(on_all(stage.runs_agent)), "Patroni still runs")
     require(on_all(lambda host: hosts.sql(host, _STARTED)) == started, "a server was restarted")
 
-
 def purge(stage):
     before = _processes(stage)
     stage.play(SECTIONS["purge"].commands)
     on_all(lambda host: hosts.run(host, "DEBIAN_FRONTEND=noninteractive apt-get -y autoremove --purge && ! ls /opt/pgctl"))
     require(_processes(stage) == before, "Patroni or its server was restarted")
-
 
 ORDER = {
     "fleet": fleet,
