@@ -35,6 +35,7 @@ SOURCES = ("pgctl", "completion", "docs/pgctl.1", "monitoring", "systemd", "setu
 _DECLARATION = re.compile(r'(?m)(?<=^__version__ = ").+(?="$)')
 _UNRELEASED = ".dev0"
 
+
 class Origin(NamedTuple):
     """What a build is made from."""
 
@@ -42,6 +43,7 @@ class Origin(NamedTuple):
     label: str
     references: str = ""
     """As git's format %D lists them."""
+
 
 def version() -> str:
     """Returns the version of a build of this tree."""
@@ -54,12 +56,15 @@ def version() -> str:
         return declared
     return f"{declared}+{_digits(commit.seconds)}.{commit.label}"
 
+
 def _digits(seconds: int) -> str:
     return time.strftime("%Y%m%d%H%M%S", time.gmtime(seconds))
+
 
 def _git(*words: str) -> str:
     command = ["git", "--no-optional-locks", *words]
     return subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True, timeout=300).stdout.strip()
+
 
 def _checked_out_commit() -> Origin | None:
     """Returns None if this is no checkout, or if git is missing or refuses it, as it does that of another user."""
@@ -79,23 +84,28 @@ def _checked_out_commit() -> Origin | None:
         return Origin(seconds[commit], f"g{commit[:8]}.dirty{_digest()}")
     return Origin(seconds[commit], f"g{commit[:8]}", references)
 
+
 def _archived_commit() -> Origin | None:
     """Returns the commit that `git archive` has noted, as in a forge's download."""
     note = ROOT / ".git_archival.txt"
     fields = re.match(r"(\d+) (\w{8})\w* ?(.*)", note.read_text(encoding="utf-8")) if note.exists() else None
     return Origin(int(fields[1]), f"g{fields[2]}", fields[3]) if fields else None
 
+
 def _plain_copy() -> Origin:
     return Origin(int(max(file.stat().st_mtime for file in _files())), f"copy{_digest()}")
+
 
 def _digest() -> str:
     """Tells apart sources that no commit names."""
     return hashlib.sha256(b"\0".join(file.read_bytes() for file in _files())).hexdigest()[:6]
 
+
 def _files() -> list[Path]:
     paths = [ROOT / source for source in SOURCES]
     paths += [Path(folder, name) for path in paths for folder, _, names in os.walk(path, followlinks=True) for name in names]
     return sorted(path for path in paths if path.is_file() and path.parent.name != "__pycache__")
+
 
 def copy_sources(directory: Path) -> str:
     """Makes a copy that plain setuptools builds with the version of this tree, and returns that version."""
@@ -111,9 +121,11 @@ def copy_sources(directory: Path) -> str:
     package.write_text(_DECLARATION.sub(own, package.read_text(encoding="utf-8")), encoding="utf-8")
     return own
 
+
 def _setuptools() -> Any:
     """It is imported late, because this file also runs as a program where there is none."""
     return importlib.import_module("setuptools.build_meta")
+
 
 def _in_copy(hook: str) -> Callable[..., str]:
     """The copy also keeps build/ out of the checkout, from where deleted modules would get into later wheels."""
@@ -130,12 +142,15 @@ def _in_copy(hook: str) -> Callable[..., str]:
 
     return build
 
+
 build_sdist = _in_copy("build_sdist")
 build_wheel = _in_copy("build_wheel")
+
 
 def build_editable(directory: str, config_settings: object = None, metadata_directory: object = None) -> str:
     """An editable installation follows the checkout, so it has the version that is declared there."""
     return _setuptools().build_editable(directory, config_settings)
+
 
 if __name__ == "__main__":
     print(copy_sources(Path(sys.argv[1])) if sys.argv[1:] else version())

@@ -17,10 +17,10 @@ HEAD = """# The agent's configuration file
 `/etc/pgctl/pgctl.yaml`. The agent also reads a file of Patroni, but it
 [refuses Raft, Exhibitor and Citus](compatibility.md#what-is-not-supported).
 
-**For a whole annotated file**, run `pgctl-agent --generate-sample-config`, or read `pgctl/config/sample.yaml` in the repository.
-[Install by hand](../how-to/own-dcs.md#install-by-hand) starts from it. `--validate-config` checks a file. After you have changed
-the file, run `pgctl reload`, which names each value that has no effect. Values that all members share belong in the
-[cluster-wide settings](settings.md) instead.
+**For a whole annotated file**, run `pgctl-agent --generate-sample-config`, or read `pgctl/config/sample.yaml` in the
+repository. [Install by hand](../how-to/own-dcs.md#install-by-hand) starts from it. `--validate-config` checks a file. After
+you have changed the file, run `pgctl reload`, which names each value that has no effect. Values that all members share
+belong in the [cluster-wide settings](settings.md) instead.
 
 An environment variable overrides its key in the file. Each variable also works with the prefix `PATRONI_` instead of
 `PGCTL_`. Each key whose value is a `secret`, and each password or token of a DCS, can instead be

@@ -25,6 +25,7 @@ TABLE_BEFORE_QUESTION = re.compile(r"^(\$ pgctl (?:switchover|restart).*\n)(?:[+
 COMMAND = re.compile(r'^(\$ (.*?)(?: +# until "(.*)")?\n)(?:(?!\$ |```).*\n)*', re.MULTILINE)
 _PATIENCE = 60.0
 
+
 class Shell:
     """Keeps its variables from one command to the next."""
 
@@ -64,6 +65,7 @@ class Shell:
             assert until and time.monotonic() < deadline, f"$ {command}\n{screen}(exit status {status})"
             time.sleep(0.5)
 
+
 @contextmanager
 def demo(place: Path) -> Iterator[Shell]:
     shell = Shell(place)
@@ -73,10 +75,12 @@ def demo(place: Path) -> Iterator[Shell]:
     finally:
         shell.output("pgctl demo stop")
 
+
 def played(shell: Shell) -> str:
     """The page with this run's output below each command."""
     page = COMMAND.sub(lambda found: found[1] + shell.output(found[2], found[3]), PAGE.read_text())
     return TABLE_BEFORE_QUESTION.sub(r"\1...\n", page)
+
 
 if __name__ == "__main__":
     isolation.isolate()

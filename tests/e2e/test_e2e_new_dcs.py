@@ -25,6 +25,7 @@ pytestmark = [
 
 MODES = {"failsafe_mode": True, "synchronous_mode": True}
 
+
 def await_records(cluster):
     """Waits until pg2 is the synchronous standby, and each agent of pgctl has recorded the present state of the DCS."""
     if "pg2" in cluster.names:
@@ -36,9 +37,11 @@ def await_records(cluster):
 
     cluster.wait("the members are recorded", lambda: all(map(is_recorded, cluster.of_kind(PGCTL))))
 
+
 def start_with(cluster, name, dcs):
     edit(cluster.plan, name, lambda document: document.update(etcd3=dict(dcs.options)))
     cluster.start_agent(name)
+
 
 def await_status(cluster, name, *phrases):
     def says_so():
@@ -46,6 +49,7 @@ def await_status(cluster, name, *phrases):
         return all(phrase in text for phrase in phrases)
 
     cluster.wait(f"status says {phrases}", says_so, START)
+
 
 @pytest.mark.parametrize(
     ("kinds", "lost", "reason"),

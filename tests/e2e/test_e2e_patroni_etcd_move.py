@@ -26,6 +26,7 @@ pytestmark = [
 GUIDE = Path(__file__).parents[2] / "docs/how-to/move-the-dcs.md"
 SETTINGS = {"ttl": 120, "loop_wait": 1, "retry_timeout": 30, "synchronous_mode": True}
 
+
 class MovingCluster(MixedCluster):
     def use_v3(self) -> None:
         """Renames the section in each member's file, and reads the v3 API from now on."""
@@ -36,14 +37,17 @@ class MovingCluster(MixedCluster):
         self._store = None
         self._state = None
 
+
 def _succeeded(result) -> None:
     assert result.returncode == 0, result.stdout + result.stderr
+
 
 def _copy_keys(scope: str, url: str) -> None:
     """Runs the guide's own lines."""
     (script,) = re.findall(r"for key in .*?done", GUIDE.read_text(), re.DOTALL)
     environment = {**os.environ, "ETCDCTL_ENDPOINTS": url}
     subprocess.run(["bash", "-c", script.replace("/prod/", f"/{scope}/")], env=environment, check=True, timeout=120)
+
 
 def test_no_session_ends_and_settings_and_history_come_along(tmp_path) -> None:
     with (

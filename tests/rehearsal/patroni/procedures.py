@@ -22,14 +22,17 @@ _PAGES = (ROOT / "docs/guide/from-patroni.md", ROOT / "docs/how-to/upgrades.md")
 SECTIONS = {section.name: section for page in _PAGES for section in pages.read(page)}
 _STARTED = "SELECT pg_postmaster_start_time()"
 
+
 def _typed(stage, host, *texts):
     """Types commands that no page has in a marked block, and returns their output."""
     commands = [Command(host, text, "", 0, "") for text in texts]
     stage.play(commands)
     return [command.printed for command in commands]
 
+
 def _processes(stage):
     return on_all(lambda host: (stage.main_process(host), hosts.sql(host, _STARTED)))
+
 
 def fleet(stage):
     """The page's clusters stand for the team's one, in which a parameter waits for a restart."""
@@ -48,6 +51,7 @@ def fleet(stage):
     from_cron = hosts.run(LAPTOP, re.search(r"(?m)^    0 3 \* \* sun +(.*)", page)[1])
     require(not from_cron, f"the line for cron has printed: {from_cron}")
 
+
 def prepare(stage):
     before = _processes(stage)
     section = SECTIONS["prepare"]
@@ -56,6 +60,7 @@ def prepare(stage):
     said = section.commands[-1].printed
     require("this will be different" in said, "doctor lists no differences")
     require(("has no password" in said) == (stage.layout is layouts.DEBIAN), "doctor is wrong about pg_rewind's password")
+
 
 def _move(stage, host):
     """The server must inherit the same limits and variables from the unit as before."""
@@ -66,8 +71,10 @@ def _move(stage, host):
     require(stage.runs_agent(host), f"{host} still runs Patroni")
     require(hosts.attempt(host, inherited) == before, f"the server of {host} has lost some of this: {before}")
 
+
 def move_standby(stage):
     _move(stage, next(host for host in stage.standbys() if not stage.runs_agent(host)))
+
 
 def reboot(stage):
     (host,) = filter(stage.runs_agent, HOSTS)
@@ -76,12 +83,14 @@ def reboot(stage):
     stage.await_healthy()
     require(stage.runs_agent(host), f"{host} has booted with Patroni")
 
+
 def move_leader(stage):
     leader = stage.primary()
     stage.play_on(leader, SECTIONS["move-leader"])
     stage.await_healthy()
     require(stage.primary() != leader, "the leader is the same")
     _move(stage, leader)
+
 
 def playbook(stage):
     """It edits the file and reloads, and then restarts one member after the other, the leader last."""
@@ -96,6 +105,7 @@ def playbook(stage):
         stage.await_healthy()
     require(all(on_all(stage.runs_agent)), "the playbook has started Patroni")
 
+
 def kill_agent(stage):
     """The next agent takes the running primary over."""
     primary = stage.primary()
@@ -105,6 +115,7 @@ def kill_agent(stage):
     wait_for("another agent", lambda: stage.main_process(primary) not in (killed, "0"))
     stage.await_healthy()
     require((stage.primary(), hosts.sql(primary, _STARTED)) == (primary, started), "the primary was restarted")
+
 
 def lose_host(stage):
     """The primary's data diverge first. With Debian's file only a new clone heals that."""
@@ -130,6 +141,7 @@ def lose_host(stage):
     is_cloned = hosts.attempt(lost, "ls -d /var/lib/postgresql/15/main.diverged-*")[0] == 0
     require(is_cloned == (stage.layout is layouts.DEBIAN), f"{lost} was {'cloned' if is_cloned else 'rewound'}")
 
+
 def reinit(stage):
     """The team's own replica method makes the new data."""
     host = stage.standbys()[0]
@@ -137,6 +149,7 @@ def reinit(stage):
     _typed(stage, host, f"pgctl reinit --force --wait {host}")
     stage.await_healthy()
     require(hosts.sql(host, _STARTED) != started, f"{host} has kept its server")
+
 
 def update(stage):
     """`upgrade` restarts the agents in the team's unit."""
@@ -149,6 +162,7 @@ def update(stage):
     stage.play(rest)
     require(not set(before) & set(_processes(stage)), "an agent still runs the former release")
 
+
 def roll_back(stage):
     status, output = hosts.attempt("db1", "apt-get -y remove pgctl")
     require(status and "Roll back first" in output, f"the package did not refuse its removal: {output}")
@@ -157,17 +171,20 @@ def roll_back(stage):
         stage.await_healthy()
     require(not any(on_all(stage.runs_agent)), "an agent still runs")
 
+
 def move_paused(stage):
     started = on_all(lambda host: hosts.sql(host, _STARTED))
     stage.play(SECTIONS["move-paused"].commands)
     require(all(on_all(stage.runs_agent)), "Patroni still runs")
     require(on_all(lambda host: hosts.sql(host, _STARTED)) == started, "a server was restarted")
 
+
 def purge(stage):
     before = _processes(stage)
     stage.play(SECTIONS["purge"].commands)
     on_all(lambda host: hosts.run(host, "DEBIAN_FRONTEND=noninteractive apt-get -y autoremove --purge && ! ls /opt/pgctl"))
     require(_processes(stage) == before, "Patroni or its server was restarted")
+
 
 ORDER = {
     "fleet": fleet,
