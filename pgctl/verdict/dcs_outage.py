@@ -16,7 +16,7 @@ from pgctl.verdict.reading import Reading
 
 _AWAITS_RESUMPTION = "cut.52"
 """The wait of this rule says why the last leader does not resume."""
-_GUIDE = "docs/how-to/dcs-outage.md"
+_GUIDE = "docs/how-to/move-the-dcs.md"
 
 
 def failsafe_mode(reading: Reading) -> Iterator[Finding]:
