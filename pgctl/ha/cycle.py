@@ -10,7 +10,7 @@ from typing import Any
 
 from pgctl.ha import decide, early_loss, irreversible, readings, update_memory
 from pgctl.ha.facts.server import lease_nearly_out
-from pgctl.ha.failover import failsafe, failsafe_service, leader_records
+from pgctl.ha.failover import failsafe, failsafe_service, leader_records, vote
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.failover.resumption import RefusedRound
 from pgctl.ha.replication import foreign_timeline, outdated_dcs
@@ -120,6 +120,9 @@ def _ask_further_questions(view: View) -> _Reading:
         view = replace(view, promise=(yield ReadPromise()))
     if (question := readings.peers(view)) is not None:
         view = replace(view, peers=(yield question), peers_read_at=(yield ReadClock()))
+    if (question := vote.second_question(view)) is not None:
+        later_answers = {peer.name: peer for peer in (yield question)}
+        view = replace(view, peers=tuple(later_answers.get(peer.name, peer) for peer in view.peers or ()))
     if failsafe.is_needed(view) and failsafe_service.electable_member(view) is None:
         # A read of the DCS that hung has used up seconds of the lease since the cycle began.
         deadline = yield ReadLeaseDeadline()

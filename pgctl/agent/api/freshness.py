@@ -1,7 +1,7 @@
-"""Keeps the WAL positions and the metrics in the REST API's answers recent, at a cost that no client can raise.
+"""Keeps the WAL positions and the metrics in the REST API's answers recent, without flooding the server.
 
-Each cycle publishes the server's WAL positions. Some answers need newer ones, so the server is queried between cycles too.
-Requests that arrive together share one such query, and one text of the metrics.
+Each cycle publishes the server's WAL positions. Some answers need newer ones, so the server is queried between cycles too,
+by one session at a time. Except for votes, requests that arrive together share one such query, and one text of the metrics.
 """
 
 from contextlib import suppress
@@ -24,7 +24,7 @@ MAX_POSITIONS_AGE = 0.1
 because rates are computed from metrics.
 """
 _MAX_POSITIONS_AGE_BEFORE_PROMOTION = 0.02
-"""For a switchover or a vote they must be newer still, because only a member with all commits may take over."""
+"""For a switchover they must be newer still, because only a member with all commits may take over."""
 _QUERY_TIMEOUT = Seconds(1.0)
 
 
@@ -34,9 +34,9 @@ def max_positions_age(request: HttpRequest, last_view: View) -> float | None:
         return MAX_POSITIONS_AGE
     if request.endpoint != schema.STATUS:
         return None
-    if failover_requests.is_handover_near(last_view) or vote.needs_current_position(last_view):
-        return _MAX_POSITIONS_AGE_BEFORE_PROMOTION
-    return None
+    if vote.needs_current_position(last_view):
+        return 0.0  # a vote must be later than whatever the candidate has heard before it asked
+    return _MAX_POSITIONS_AGE_BEFORE_PROMOTION if failover_requests.is_handover_near(last_view) else None
 
 
 class PositionsReader:

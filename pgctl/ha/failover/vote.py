@@ -83,6 +83,20 @@ def members_to_ask(view: View) -> AskPeers | None:
     return AskPeers(others, optional=leader_names)
 
 
+def second_question(view: View) -> AskPeers | None:
+    """Returns the question to the standbys that vote while attached, once the former primary has said that it has stopped.
+
+    All members were asked at once, so such a standby may have confirmed a commit between its answer and the former
+    primary's. Its next answer is later than both.
+    """
+    peers = view.peers or ()
+    if not was_read(view) or view.cluster.leader is not None or not failover_outcome.is_primary_retired(view.cluster, peers):
+        return None
+    attached = {peer.name for peer in peers if peer.detached is False and view.cluster.sync.is_standby(peer.name)}
+    voters = tuple((name, api_url) for name, api_url in candidates.electorate(view) if name in attached)
+    return AskPeers(voters) if voters else None
+
+
 def _is_voter_free_to_detach(view: View, cluster: Cluster) -> bool:
     """Returns whether this is a running synchronous standby, and is free to stop streaming.
 

@@ -20,13 +20,10 @@ and the winner is behind none of them, so it has those commits. The leader that 
 is not listed may win once it has the WAL of a listed source.
 
 A vote counts only if the voter's WAL position is *final*. A former primary may be frozen rather than dead, and commit again
-later. So a position is final once the standby has stopped receiving from the former primary. It is also final if the former
-primary reports that it is no primary any more, and the position was read for this answer or when the leader lock was gone.
-The winner stops receiving by its promotion. So in every set of standbys that could confirm a commit of the former primary,
-at least one no longer does.
-
-Known weakness: the members are asked at the same time. So a primary that has outlived its lock could commit after an
-attached voter's answer, and crash before its own.
+later. So a position is final once the standby has stopped receiving from the former primary. It is also final if it was read
+after the former primary has reported that it is no primary any more (`ha.failover.vote.second_question`). The winner stops
+receiving by its promotion. So in every set of standbys that could confirm a commit of the former primary, at least one no
+longer does.
 """
 
 from collections.abc import Collection, Mapping

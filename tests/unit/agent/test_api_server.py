@@ -25,7 +25,7 @@ from pgctl.config.sections import Credentials, CtlSection, RestSection
 from pgctl.ha.types.view import View
 from pgctl.model.members.member import MemberName
 from pgctl.model.server.server_state import Phase, Positions
-from pgctl.model.settings.settings_table import Settings
+from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored import failsafe
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.failsafe import Ping
@@ -887,6 +887,15 @@ def test_a_leader_that_hands_over_is_told_the_position_of_the_moment(timed: Site
     order = FailoverRequest("b", MemberName("a"))
     timed.published_state.set_view(replace(view, cluster=snapshots.cluster("b", failover_request=order)))
     assert received(timed) == newest
+
+
+def test_each_vote_of_an_attached_standby_is_read_after_its_question(timed: Site) -> None:
+    ends = iter((Lsn(snapshots.END + 100), Lsn(snapshots.END + 200)))
+    timed.services.server.positions = lambda _: Positions(Phase.STANDBY, start_time(), *[next(ends)] * 3, timeline=1)
+    view = View(timed.services.clock.now(), CLOCK.wall(), snapshots.host(), snapshots.standby())
+    settings = view.settings._replace(synchronous_mode=SyncMode.QUORUM)
+    timed.published_state.set_view(replace(view, memory=view.memory._replace(settings=settings)))
+    assert [received(timed), received(timed)] == [snapshots.END + 100, snapshots.END + 200]
 
 
 @pytest.mark.parametrize("server", ["answers", "fails", "was restarted"])

@@ -1,6 +1,7 @@
 """The lease is judged, and an event is dated, by the time when the readings are done."""
 
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
 
@@ -78,3 +79,33 @@ def test_a_kill_is_recorded_at_the_end_of_the_wait_for_the_other_members() -> No
 @pytest.mark.parametrize(("names", "named"), [('2 ("A","b")', True), ("b", False), ("*", False), ("", False), (None, True)])
 def test_a_standby_counts_as_named_by_a_leader_that_does_not_answer(names, named) -> None:
     assert irreversible.may_be_in_sync_names(names, "a") is named
+
+
+STOPPED_PRIMARY_AND_ATTACHED_VOTER = """
+host b
+member a
+member b
+member c
+sync quorum published a,b,c votes 1
+server standby lsn 0/5000000 streaming
+memory former a leaderless 3
+peer a down
+peer c lsn 0/5000000
+answer c final
+attached c
+"""
+
+
+@pytest.mark.parametrize(("confirmed_meanwhile", "rule"), [(0, "race.85"), (0x60, "race.80")])
+def test_an_attached_voter_is_asked_again_after_the_former_primary_has_answered(confirmed_meanwhile, rule) -> None:
+    view = seen(READ, STOPPED_PRIMARY_AND_ATTACHED_VOTER)
+    voter = view.peers[1]
+    peers_answers = [view.peers, (replace(voter, lsn=voter.lsn + confirmed_meanwhile),)]
+    answers = {ReadCluster: view.cluster, ReadServer: view.server, ReadClock: view.now}
+    steps = cycle(View(view.now, view.wall, view.host, memory=view.memory), CORE)
+    with pytest.raises(StopIteration) as end:
+        request = next(steps)
+        while True:
+            is_question = isinstance(request, AskPeers)
+            request = steps.send(peers_answers.pop(0) if is_question else answers.get(type(request), APPLIED))
+    assert (end.value.value.decision.rule, peers_answers) == (rule, [])
