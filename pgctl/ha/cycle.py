@@ -13,7 +13,7 @@ from pgctl.ha.facts.server import lease_nearly_out
 from pgctl.ha.failover import failsafe, failsafe_service, leader_records, vote
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.failover.resumption import RefusedRound
-from pgctl.ha.replication import foreign_timeline, outdated_dcs
+from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import LockRefusals
 from pgctl.ha.rules.tables import Rulebook
@@ -75,6 +75,7 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
 
     view = yield from _ask_further_questions(view)
     view = outdated_dcs.with_lost_promotion(view)  # the other members' answers may show what the DCS has lost
+    view = confirmed_wal.with_answers(view)
     view = yield from _refresh_lease(view)
 
     decision = decide.decide(view, rulebook)

@@ -19,7 +19,7 @@ from pgctl.ha.failover import (
     preferred,
     serving,
 )
-from pgctl.ha.replication import foreign_timeline, outdated_dcs, progress, replay_progress, upstreams
+from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs, progress, replay_progress, upstreams
 from pgctl.ha.reporting import downtime, exhaustion, leader_loss, own_events
 from pgctl.ha.slots import logical_slots, lost_slots, wanted_slots
 from pgctl.ha.sync import candidates, evidence, host_loss, namesakes, next_step, release, slow
@@ -36,6 +36,7 @@ OBSERVERS: tuple[Observer, ...] = (
     retries.observe,
     retries.observe_refusals,
     progress.observe,
+    confirmed_wal.observe,
     upstreams.observe,
     replay_progress.observe,
     outdated_dcs.observe,

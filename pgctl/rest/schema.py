@@ -161,6 +161,7 @@ def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerS
         final=is_end_of_all_wal,
         detached=report.detached,
         next_record_end=report.next_record_end,
+        data_unverified=report.data_unverified,
         last_promotion=report.last_promotion or History(),
         unbound=report.unbound,
         may_lead_in=report.may_lead_in_s,

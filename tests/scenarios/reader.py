@@ -133,7 +133,7 @@ from pgctl.model.wal.history import History, HistoryLine, TimelineClaim
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.primitives.units import Instant, Wall
-from tests.scenarios import holdup_words, host_loss_words, serving_words, timeline_words
+from tests.scenarios import holdup_words, host_loss_words, lost_wal_words, serving_words, timeline_words
 
 NOW, WALL, IDENTIFIER = Instant(1000.0), Wall(1_700_000_000.0), "7000000000000000001"
 UPGRADED = "7000000000000000002"
@@ -781,6 +781,7 @@ READERS = {
     "memory": memory,
     **timeline_words.READERS,
     **holdup_words.READERS,
+    **lost_wal_words.READERS,
     **serving_words.READERS,
     **host_loss_words.READERS,
 }

@@ -70,6 +70,6 @@ def test_each_wait_has_a_time_or_a_command_or_another_finding():
 
 
 def test_the_time_that_is_left_counts_from_the_answer():
-    view, decision = next(pair for pair in play.every() if pair[1].rule == "race.75")
+    view, decision = next(pair for pair in play.every() if pair[1].rule == "race.75" and not pair[0].settings.synchronous)
     now, later = (waits.of_member(reading_of(view, decision, seconds), view.me).ends_in_s for seconds in (0, 2))
     assert now - later == 2

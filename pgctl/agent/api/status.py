@@ -28,6 +28,7 @@ from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored import sync
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failsafe import HandoverReport, write_offer
+from pgctl.model.wal.confirmed import ConfirmedWal
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives import quoting
 from pgctl.primitives.units import Instant
@@ -124,6 +125,7 @@ def status(
     view = snapshot.view
     server = snapshot.view.server
     own_status = candidates.own_status(view)  # this member as a candidate in an election
+    confirmed_wal = view.recall(ConfirmedWal)
     awaits_dcs = snapshot.cluster_read_at is None and bool(view.dcs_problem)
     report = summary(snapshot, now)._replace(
         tags=dict(view.host.tags.published) | ({"nofailover": True} if own_status.withdrawn else {}),
@@ -167,6 +169,8 @@ def status(
         restored_to=_restored_to(view),
         may_lead_in_s=round(snapshot.promise.unknown_for(view.settings, now), 3) if snapshot.promise is not None else 0.0,
         current_lsn=has_current_lsn if detailed else vote.is_cast_while_attached(view, has_current_lsn=has_current_lsn),
+        data_unverified=(server.phase is Phase.STANDBY and own_status.data_unverified) or None,
+        confirmed_wal=confirmed_wal if confirmed_wal.positions and not view.leads else None,
     )
     report = _with_leader_record(report, snapshot)
     if answers_queries(server):

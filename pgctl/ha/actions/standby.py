@@ -47,9 +47,10 @@ def wait_ineligible(view: ReadView) -> Plan:
 def wait_for_rivals(view: ReadView) -> Plan:
     """Stays a standby, and reports which members go first, or which votes are missing."""
     rivals = ", ".join(candidates.rivals(view))
-    sync = view.cluster.sync
     standing = candidates.standing(view)
-    reason = f"{rivals} should take over instead" if rivals else f"{max(0, standing.votes)} of {sync.quorum} votes"
+    reason = f"{rivals} should take over instead" if rivals else f"{len(standing.voters)} of {standing.votes_needed} votes"
+    if standing.needs_wal_of and not rivals:
+        reason = f"commits may be missing here, and {', '.join(standing.needs_wal_of)} has more WAL"
     missing_voters = ", ".join(standing.missing_voters)
     if missing_voters and not rivals:
         reason = f"the DCS has lost its keys, and {missing_voters} may have synchronous commits that are missing here"

@@ -11,9 +11,9 @@ There are three special cases:
 
 * With synchronous replication a member that `/sync` names does not wait, because it has every acknowledged commit
   (`sync.planner`). But its data may have become *stale* since, as when a snapshot of its host was restored. Then it waits
-  for each member that shows any sign of more WAL, and does not hold the leader lock meanwhile.
-* A former leader whose host has just started cannot know whether its data is complete. So it waits for the synchronous
-  standbys, unless a peer answers that has all WAL up to the position in `/status`. The former leader also waits for a
+  for each member that shows any sign of more WAL, and does not hold the leader lock meanwhile. No timeout ends that wait.
+* A former leader whose host has just started cannot know whether its data is complete. So it gives the synchronous
+  standbys a TTL to answer, unless a peer answers that has all WAL up to the position in `/status`. It also waits for a
   standby that may not be promoted, until it has fetched the lost WAL from that standby. If a peer reports only an outdated
   position, the former leader releases the leader lock, because every member probes its server again when there is no leader.
 * If the former leader's host is up but its agent is not, this member waits for it only if this agent has seen no leader yet.
@@ -25,6 +25,7 @@ position is `outdated` if it is only a lower bound. A *WAL donor* is a peer that
 candidate can stream missing WAL.
 """
 
+import math
 from dataclasses import replace
 from datetime import UTC, datetime
 
@@ -93,7 +94,7 @@ def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
     if peer.outdated and view.leads and own_data.may_have_lost_wal(view):
         return True
     # The data here is known to be stale: it lacks WAL that it wrote as the primary.
-    if own_data.has_lost_own_wal(view):
+    if _was_found_stale(view):
         return _has_newer_data(view, peer)
     # With synchronous replication, only a former primary whose data is in doubt waits, and only for a standby that
     # has reported no position.
@@ -101,6 +102,12 @@ def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
         return _may_be_stale_and_all_peers_lag(view) and _is_sync_standby_without_position(view, peer)
     # With asynchronous replication, a candidate waits for the recovering peers that the election finds ahead of it.
     return not view.leads and peer in candidates.standing(view).awaited
+
+
+def _was_found_stale(view: ReadView) -> bool:
+    """Returns whether this former primary lacks WAL that it wrote, or did until it fetched some. More may be missing."""
+    has_fetched_wal = view.recall(Vacancy).fetching_since is not None
+    return own_data.has_lost_own_wal(view) or (has_fetched_wal and own_data.may_have_lost_wal(view))
 
 
 def _may_be_stale_and_all_peers_lag(view: ReadView) -> bool:
@@ -122,14 +129,17 @@ def _is_sync_standby_without_position(view: ReadView, peer: PeerStatus) -> bool:
 
 
 def _time_left(view: ReadView, peer: PeerStatus) -> float:
-    """Returns the seconds for which this member still waits for the peer.
+    """Returns the seconds for which this member still waits for the peer. That is infinite if commits are known to be lost.
 
-    A peer that does not report a recovery gets only one TTL, unless it may have synchronous commits that are lost here, or
-    the data here is stale.
+    A peer that does not report a recovery gets only one TTL, unless the data here is stale, or the mode is strict.
     """
+    is_stale = _was_found_stale(view)
+    if is_stale and view.cluster.synchronous:
+        return math.inf
     limit = view.settings.primary_start_timeout
     reports_recovery = peer.wal_end is not None
-    if not reports_recovery and not (view.cluster.synchronous or own_data.has_lost_own_wal(view)):
+    is_strict = view.cluster.synchronous and view.settings.synchronous_mode_strict
+    if not (reports_recovery or is_stale or is_strict):
         limit = min(limit, view.settings.ttl)
     return limit - view.since(view.recall(Vacancy).awaiting_since)
 
@@ -152,7 +162,9 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
     is_starting = peer.wal_end is not None or peer.unserved
     slot_lsn = view.cluster.status.slots.get(slot_name(peer.name), 0)
     slot_is_ahead = is_starting and local_status.lacks(slot_lsn) > 0
-    return slot_is_ahead or _is_sync_standby_without_position(view, peer)
+    # Enough standbys that have no more WAL than is here prove that no commit is missing, as they do for any candidate.
+    has_every_commit = view.cluster.synchronous and len(candidates.standing(view).voters) > view.cluster.sync.quorum
+    return not has_every_commit and (slot_is_ahead or _is_sync_standby_without_position(view, peer))
 
 
 def longest_wait(view: ReadView) -> float:
@@ -163,13 +175,13 @@ def longest_wait(view: ReadView) -> float:
 def describe(view: ReadView) -> str:
     """Returns a message that says which members this one waits for, why, and until when."""
     peers = members(view)
-    until = datetime.fromtimestamp(view.wall + longest_wait(view), UTC)
     peer_positions = (_describe_position(peer) for peer in peers)
     local_end = own_data.wal_end(view)
     local_position = lsns.show(local_end.lsn) if local_end is not None else "an unknown position"
-    return (
-        f"{', '.join(peer_positions)}; here it ends at {local_position}; the wait ends at {until:%H:%M:%S} UTC at the latest"
-    )
+    positions = f"{', '.join(peer_positions)}; here it ends at {local_position}"
+    if math.isinf(seconds := longest_wait(view)):
+        return f"{positions}; the data here is stale, so no timeout applies"
+    return f"{positions}; the wait ends at {datetime.fromtimestamp(view.wall + seconds, UTC):%H:%M:%S} UTC at the latest"
 
 
 def _describe_position(peer: PeerStatus) -> str:

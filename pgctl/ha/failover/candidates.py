@@ -7,8 +7,8 @@ A *blocker* is a reason why a member may not take over. A *rival* is a member th
 *vacancy* is the time for which there has been no leader.
 
 With synchronous replication the winner has every acknowledged commit, so a rival with still more WAL gets only a moment to
-go first. The exception is the leader that `/sync` names, because its data directory may have been replaced. It gives a voter
-with more WAL two TTLs, since an agent that has just started may have to wait one TTL before it acquires the lock.
+go first. The leader that `/sync` names gives it two TTLs, since an agent that has just started may have to wait one TTL
+before it acquires the lock. No such limit overrules a sign that a member has lost WAL, because that costs it the votes.
 """
 
 from dataclasses import replace
@@ -21,12 +21,13 @@ from pgctl.ha.replication.progress import Progress
 from pgctl.ha.slots import logical_slots
 from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.failover import election, failover_outcome
+from pgctl.model.failover import data_assessment, election, failover_outcome
 from pgctl.model.failover.election import Assume, Blocker, Election, Reason
 from pgctl.model.failover.failover_outcome import Standing
 from pgctl.model.members.member import Member
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.wal.confirmed import ConfirmedWal
 from pgctl.primitives.units import show_duration
 
 RIVAL_GRACE = 3.0
@@ -63,7 +64,7 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
     """Returns whether the election needs that member's answer.
 
     With synchronous replication it needs only the members in `/sync`, unless there is still a leader, a request names the
-    member, or the data here is in doubt.
+    member, or the data here is in doubt. Any member may know that unverified data are stale.
     """
     request = view.cluster.failover_request
     is_requested = request is not None and request.candidate == member.name
@@ -82,10 +83,11 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
         if not member.tags.nofailover:
             return True
         return _may_donate_wal(view, member) or member.name in emptied_dcs.remembered_voters(view)
-    own_data_in_doubt = bool(view.server.to_recover) or own_data.has_lost_own_wal(view) or own_data.may_have_lost_wal(view)
+    own_data_in_doubt = bool(view.server.to_recover) or own_data.has_lost_own_wal(view)
     needs_unlisted_members = view.cluster.leader is not None or is_requested or own_data_in_doubt
     may_be_candidate = not member.tags.nofailover and needs_unlisted_members
-    return view.cluster.sync.lists(member.name) or may_be_candidate
+    may_know_more = own_data.is_unverified(view) and not view.cluster.upgrade.is_upgrade_subscriber(member.name)
+    return view.cluster.sync.lists(member.name) or may_be_candidate or may_know_more
 
 
 def _may_donate_wal(view: ReadView, member: Member) -> bool:
@@ -129,8 +131,10 @@ def _automatic_election(view: ReadView) -> Election:
     switchover_is_due = request is not None and request.switchover and failover_requests.seconds_until_due(view) == 0
     leader_just_left = view.cluster.leader is None and vacancy.duration(view) < 2 * failover_requests.GRACE
     another_has_left = former_leader != view.me and view.cluster.leader is None
+    # A leader's own positions may be later than the members' answers, so they count only once it has no lock.
+    known_positions = view.recall(ConfirmedWal).on(data_assessment.timeline_of(view.cluster))
     return Election(
-        view.cluster,
+        data_assessment.with_confirmations(view.cluster, {} if view.leads else known_positions),
         leader=own_data.status(view) if view.leads else None,
         follows_switchover=switchover_is_due and leader_just_left and remote_primary.standby_cluster(view) is None,
         failsafe_void=failsafe.is_topology_void(view),
@@ -153,7 +157,7 @@ def standing(view: ReadView) -> Standing:
     if vacancy.duration(view) > view.settings.ttl + RIVAL_GRACE:
         # Earlier releases of pgctl do not rank by sites either. Sites count for one TTL more, because the promises of
         # failsafe mode may hold up all members for that long.
-        cluster_status = view.cluster.status._replace(current_site=None)
+        cluster_status = automatic_election.cluster.status._replace(current_site=None)
         automatic_election = automatic_election._replace(cluster=view.cluster._replace(status=cluster_status))
     return failover_outcome.standing(automatic_election, status, view.peers or ())
 
@@ -238,10 +242,6 @@ def race_backoff_left(view: ReadView) -> float:
 
 def rivals(view: ReadView) -> tuple[str, ...]:
     """Returns the members that go before this one. With synchronous replication they have only a limited time for that."""
-    # The leader that `/sync` names waits longer, because its data may have been replaced by an older copy. It waits longest
-    # if it knows that it has lost WAL.
     grace = 2 * view.settings.ttl if view.cluster.sync.leads(view.me) else RIVAL_GRACE
-    if own_data.has_lost_own_wal(view):
-        grace = max(grace, view.settings.primary_start_timeout)
     grace_is_over = view.cluster.synchronous and vacancy.duration(view) > grace
     return () if grace_is_over else standing(view).rivals

@@ -76,6 +76,8 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Revision
 from pgctl.model.stored.failsafe import HandoverReport, Ping, Promise
 from pgctl.model.stored.leader_record import LeaderRecord
+from pgctl.model.wal import confirmed
+from pgctl.model.wal.confirmed import ConfirmedWal
 from pgctl.primitives.units import Instant
 
 ASK_BELOW_TTL_SHARE = 2 / 3
@@ -202,7 +204,7 @@ def members_to_ask(view: View, successor: str = "") -> AskMembers:
         host.name,
         host.conn_url,
         host.api_url,
-        slots=wanted_slots.positions(view),
+        slots=confirmed.highest(wanted_slots.positions(view), view.recall(ConfirmedWal).positions),
         ttl=view.settings.ttl,
         has_all_promises=view.lease.failsafe and not view.lease.inherited,
         successor=successor,

@@ -19,6 +19,7 @@ from pgctl.model.members.member import Role
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import UNKNOWN_END, Phase, WalEnd
 from pgctl.model.wal import lsns
+from pgctl.model.wal.confirmed import ConfirmedWal
 from pgctl.model.wal.lsns import Lsn
 
 
@@ -87,6 +88,7 @@ def status(view: View) -> PeerStatus:
         final=leaderless and has_replayed_all,  # `lsn` is the end of all WAL here, read after the leader was gone
         detached=server.detached and has_asked_for_wal,
         next_record_end=server.next_record_end,
+        data_unverified=is_unverified(view),
         live=False,  # the positions are from this cycle's probe, and were not queried for this answer
         identifier=server.system_identifier or "",
         restored_to=server.restored_to,
@@ -102,16 +104,18 @@ def has_lost_own_wal(view: View) -> bool:
 
 
 def may_have_lost_wal(view: ReadView) -> bool:
-    """Returns whether this member was the last primary, and this agent has not yet seen its server work.
+    """Returns whether this member was the last primary, and its data are unverified."""
+    return is_unverified(view) and _was_promoted_last(view) and remote_primary.standby_cluster(view) is None
 
-    A server works if it runs as a primary, or streams from a leader.
+
+def is_unverified(view: View) -> bool:
+    """Returns whether this agent has not yet seen its server work: run as a primary, or stream from a leader.
 
     Until then the host may have been restored from a snapshot, or its disk may have lost the last writes. The position in
     the DCS does not show that for certain, as it is up to a loop_wait old. Only the other members know more.
     """
     progress = view.recall(Progress)
-    was_seen_working = progress.seen_primary or progress.streamed_at is not None
-    return not was_seen_working and _was_promoted_last(view) and remote_primary.standby_cluster(view) is None
+    return not progress.seen_primary and progress.streamed_at is None
 
 
 def needs_new_timeline(view: ReadView) -> bool:
@@ -195,7 +199,7 @@ def _known_end_of_primary_wal(view: ReadView, local_end: WalEnd) -> WalEnd:
     lsn_in_dcs = Lsn(0) if unrecorded_timeline else view.cluster.status.optime
     timeline = unrecorded_timeline or local_end.timeline
     standby_lsns = [peer.position for peer in standbys if peer.timeline == timeline]
-    lsn = max([lsn_in_dcs, *standby_lsns])
+    lsn = Lsn(max([lsn_in_dcs, *standby_lsns, *view.recall(ConfirmedWal).on(timeline).values()]))
     ends_inside_next_record = local_end.lsn < lsn < (view.server.next_record_end or 0)
     if ends_inside_next_record:  # no complete record is missing here
         lsn = local_end.lsn

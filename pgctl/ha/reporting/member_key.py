@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from pgctl.ha import irreversible
 from pgctl.ha.failover import serving
 from pgctl.ha.irreversible import Withheld
-from pgctl.ha.replication import divergence, kept_settings, outdated_dcs, remote_primary, replay_progress
+from pgctl.ha.replication import confirmed_wal, divergence, kept_settings, outdated_dcs, remote_primary, replay_progress
 from pgctl.ha.reporting import exhaustion
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
@@ -279,6 +279,7 @@ def status(view: ReadView) -> Status:
     return Status(
         optime=view.server.lsn or stored.optime,
         slots=wanted_slots.positions(view),
+        confirmed=confirmed_wal.for_status(view),
         retain_slots=retained.names,
         retain_members=tuple(name for name, _ in retained.other_members),
         lost_slots=lost_slots.names(view),

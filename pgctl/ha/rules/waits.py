@@ -5,6 +5,8 @@ functions in its row. The result has the time by which the wait ends, or a way o
 has one. `verdict.waits` shows it. A function returns None if the rule does not wait in that view.
 """
 
+import math
+
 from pgctl.ha import early_loss, irreversible, vacancy
 from pgctl.ha.facts import backup, cluster, creation, server
 from pgctl.ha.failover import awaited, candidates, failover_requests, failsafe, resumption, serving, switchover, takeover
@@ -227,6 +229,9 @@ def for_unaware_members(view: View) -> RuleWait:
 
 def for_recovering_members(view: ReadView) -> RuleWait:
     names = show_list([peer.name for peer in awaited.members(view)])
+    if math.isinf(awaited.longest_wait(view)):
+        reason = f"has stale data, and waits for {names}, which may have the missing commits"
+        return RuleWait(reason, way_out=f"start {names}, which loses nothing. Or, {_promote_without(view, names)}")
     return timed(f"waits for {names}, which may have more WAL", awaited.longest_wait(view), _promote_without(view, names))
 
 
@@ -237,7 +242,8 @@ def for_fetched_wal(view: ReadView) -> RuleWait:
     if standing.blocker is not None or not standing.elected:  # it cannot win without that WAL, so no timeout applies
         return wait
     time_left = view.settings.failover_catchup_timeout - view.since(view.recall(Vacancy).fetching_since)
-    return timed(wait.reason, max(time_left, awaited.longest_wait(view)), wait.way_out)
+    seconds = max(time_left, awaited.longest_wait(view))
+    return wait if math.isinf(seconds) else timed(wait.reason, seconds, wait.way_out)
 
 
 def for_eligibility(view: ReadView) -> RuleWait:
@@ -261,5 +267,9 @@ def for_votes(view: ReadView) -> RuleWait:
         names = show_list(missing_voters)
         reason = f"needs the vote of {names}, because the DCS has lost its keys"
         return RuleWait(reason, way_out=f"start {names}, which loses nothing. Or, {_promote_without(view, names)}")
+    if ahead := candidates.standing(view).needs_wal_of:
+        names = show_list(ahead)
+        way_out = f"let the server of {names} come up, which loses nothing. Or, {_promote_without(view, names)}"
+        return RuleWait(f"may lack commits, and waits for the WAL of {names}", way_out=way_out)
     way_out = f"make sure that {view.me} reaches the other agents. Or, {_promote_without(view, 'their votes')}"
     return RuleWait("lacks votes", way_out=way_out)

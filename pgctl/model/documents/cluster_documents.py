@@ -48,17 +48,21 @@ def read_status(text: str) -> Status:
     if isinstance(value, int):
         return Status(optime=json_values.position(value) or Lsn(0))
     document = json_values.fields(value)
-    slots = json_values.fields(json_values.nested(document.get("slots")))
     retain_slots = json_values.nested(document.get("retain_slots"))
     return Status(
         optime=json_values.position(document.get("optime")) or Lsn(0),
-        slots={name: json_values.position(lsn) or 0 for name, lsn in slots.items()},
+        slots=_read_positions(document.get("slots")),
         retain_slots=tuple(name for name in _list_or_empty(retain_slots) if isinstance(name, str)),
         lost_slots=json_values.texts(document.get("lost_slots")),
         local_commits=json_values.text(document.get("local_commits")) or "",
         current_site=json_values.name(document.get("current_site")),
         retain_members=json_values.texts(document.get("retain_members")),
+        confirmed=_read_positions(document.get("confirmed")),
     )
+
+
+def _read_positions(value: object) -> dict[str, int]:
+    return {name: json_values.position(lsn) or 0 for name, lsn in json_values.fields(json_values.nested(value)).items()}
 
 
 def read_optime(text: str) -> Status:
@@ -70,6 +74,8 @@ def write_status(status: Status) -> str:
     document: dict[str, object] = {"optime": status.optime}
     if status.slots:
         document["slots"] = dict(status.slots)
+    if status.confirmed:
+        document["confirmed"] = dict(status.confirmed)
     if status.retain_slots:
         document["retain_slots"] = sorted(status.retain_slots)
     if status.retain_members:

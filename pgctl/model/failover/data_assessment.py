@@ -3,13 +3,14 @@
 A member knows more of its own data than it publishes: `ha.replication.own_data` adds that.
 """
 
+from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
 from pgctl.model.members.member import slot_name
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.wal import lsns
+from pgctl.model.wal import confirmed, lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import show_bytes
 
@@ -97,9 +98,52 @@ def received_lsn(member: PeerStatus, leader: PeerStatus | None) -> Lsn:
 def lost_wal_bytes(cluster: Cluster, member: PeerStatus) -> int:
     """Returns the bytes that a synchronous standby had confirmed to the last leader, and no longer has.
 
-    The last position of the standby's replication slot, which the leader wrote into the DCS, shows what it had confirmed.
     The result is 0 until that leader is gone, because until then the DCS may be more recent than the member's answer.
     """
     if cluster.leader is not None or not cluster.synchronous or not cluster.sync.is_standby(member.name):
         return 0
-    return member.lacks(cluster.status.slots.get(slot_name(member.name), 0))
+    return member.lacks(confirmed_lsn(cluster, member.name))
+
+
+def confirmed_lsn(cluster: Cluster, name: str) -> int:
+    """Returns the highest WAL position that the member is known to have had under the last leader."""
+    slot = slot_name(name)
+    return max(cluster.status.slots.get(slot, 0), cluster.status.confirmed.get(slot, 0))
+
+
+def is_stale_leader(cluster: Cluster, member: PeerStatus, others: Iterable[PeerStatus]) -> bool:
+    """Returns whether the member is the leader that `/sync` names, and lacks WAL that the primary is known to have had."""
+    if not cluster.sync.leads(member.name):
+        return False
+    known_lsn = max([cluster.status.optime, *cluster.status.confirmed.values()])
+    return bool(member.lacks(known_lsn) or members_ahead(cluster, member, others))
+
+
+def members_ahead(cluster: Cluster, member: PeerStatus, others: Iterable[PeerStatus]) -> tuple[PeerStatus, ...]:
+    """Returns those of `others` that report WAL on the member's timeline which it lacks, whether they run or recover."""
+    return tuple(other for other in others if has_wal_on(cluster, other, member.timeline) and member.lacks(other.position))
+
+
+def has_wal_on(cluster: Cluster, member: PeerStatus, timeline: int | None) -> bool:
+    """Returns whether the member is no primary, and has reported how much of the cluster's WAL it has on that timeline."""
+    has_reported = member.reachable or member.wal_end is not None
+    is_on_timeline = timeline is not None and member.timeline == timeline
+    return has_reported and is_on_timeline and not member.primary and not is_foreign(cluster, member.identifier)
+
+
+def timeline_of(cluster: Cluster) -> int:
+    """Returns the cluster's timeline. It has no history until its first promotion."""
+    return cluster.history.timeline or 1
+
+
+def reported_confirmations(cluster: Cluster, members: Iterable[PeerStatus]) -> dict[str, int]:
+    """Returns the highest WAL positions that the members know each other to have had, by slot name."""
+    own_members = (member for member in members if not is_foreign(cluster, member.identifier))
+    reports = (member.report.confirmed_wal for member in own_members)
+    return confirmed.highest(*(report.on(timeline_of(cluster)) for report in reports if report is not None))
+
+
+def with_confirmations(cluster: Cluster, positions: Mapping[str, int]) -> Cluster:
+    """Returns the cluster as if its last leader had also written these confirmed positions into `/status`."""
+    status = cluster.status._replace(confirmed=confirmed.highest(cluster.status.confirmed, positions))
+    return cluster._replace(status=status)

@@ -24,6 +24,14 @@ later. So a position is final once the standby has stopped receiving from the fo
 after the former primary has reported that it is no primary any more (`ha.failover.vote.second_question`). The winner stops
 receiving by its promotion. So in every set of standbys that could confirm a commit of the former primary, at least one no
 longer does.
+
+All that assumes that a listed member still has the WAL that it had. Two signs say otherwise, and no timeout overrules them:
+
+* A standby has less WAL than it has confirmed, or the leader less than its primary is known to have had. It is *stale*,
+  and gives no vote. A stale standby is not eligible either.
+* A member's data are *unverified*: its agent has not seen the server work since it started, so they may be from a snapshot.
+  It then vouches, as a candidate, voter or source, only for a candidate that lacks no WAL of any member that answers.
+  The candidate fetches that WAL.
 """
 
 from collections.abc import Collection, Mapping
@@ -40,6 +48,7 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
+from pgctl.primitives.units import show_list
 
 
 class Standing(NamedTuple):
@@ -48,8 +57,10 @@ class Standing(NamedTuple):
     member: PeerStatus
     blocker: Blocker | None
     """This says why the member is not eligible with the WAL that it has."""
-    votes: int
-    """This counts the other members in `/sync` that vote for this one, less one if `/sync` does not list this one."""
+    voters: tuple[str, ...]
+    """These other members in `/sync` vote for this one."""
+    votes_needed: int
+    """This is the quorum, and one more if the member is not listed or its own data are in doubt."""
     missing_voters: tuple[str, ...]
     """If the DCS has lost `/sync`, all members that it had listed must vote. These have not voted for the member."""
     elected: bool
@@ -60,6 +71,8 @@ class Standing(NamedTuple):
     """The source from which the member should fetch WAL first."""
     awaited: tuple[PeerStatus, ...]
     """These members are not up yet, and may have more WAL."""
+    needs_wal_of: tuple[str, ...]
+    """These members have more WAL, and the member cannot win without it, because it relies on unverified data."""
 
 
 class Outcome(NamedTuple):
@@ -96,12 +109,12 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
     """
     cluster = election.cluster
     standbys = [_status_at_election(election, member) for member in members if member.name != cluster.leader_name]
-    leaderless = _after_leader_lock_expired(election)
+    leaderless = _after_leader_lock_expired(election, members)
     before_fetching = [standing(leaderless, member, standbys) for member in elections.ranked(leaderless, standbys)]
     after_fetching = [_after_fetching(leaderless, before, standbys) for before in before_fetching]
     winner = next((contender for contender in after_fetching if contender.blocker is None and contender.elected), None)
     if winner is None:
-        return Outcome({loser.member.name: _blocker_of_loser(leaderless, loser) for loser in after_fetching})
+        return Outcome({loser.member.name: _blocker_of_loser(loser) for loser in after_fetching})
 
     name = winner.member.name
     blockers = {contender.member.name: contender.blocker for contender in after_fetching}
@@ -119,10 +132,12 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
     )
 
 
-def _after_leader_lock_expired(election: Election) -> Election:
+def _after_leader_lock_expired(election: Election, members: Collection[PeerStatus]) -> Election:
     """Returns the election without a leader. The members then know only the position that it last wrote into the DCS."""
     leader_without_position = replace(election.leader, lsn=None) if election.leader else None
-    return election._replace(cluster=election.cluster._replace(leader=None), leader=leader_without_position)
+    reported = data_assessment.reported_confirmations(election.cluster, members)
+    cluster = data_assessment.with_confirmations(election.cluster, reported)
+    return election._replace(cluster=cluster._replace(leader=None), leader=leader_without_position)
 
 
 def _last_leader_position(election: Election) -> int:
@@ -147,14 +162,23 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     cluster = election.cluster
     sync = cluster.sync
     others = [_as_voter(election, other, members) for other in members if other.name != member.name]
-    election = election._replace(sources=_sources(election, others))
+    ahead = data_assessment.members_ahead(cluster, member, others) if cluster.synchronous else ()
+    in_doubt = {each.name for each in (member, *others) if ahead and each.data_unverified and sync.lists(each.name)}
+    sources = _sources(election, others)
+    election = election._replace(sources=tuple(source for source in sources if source.name not in in_doubt))
 
-    voters = {other.name.lower() for other in others if _gives_vote(cluster, other, member)}
-    listed_voter_count = sum(sync.lists(voter) for voter in voters)
-    # An unlisted member is not itself one of the `quorum` + 1, so it needs one more voter.
-    votes = listed_voter_count if sync.lists(member.name) else listed_voter_count - 1
+    trusted = (other for other in others if other.name not in in_doubt)
+    voters = {other.name.lower() for other in trusted if _gives_vote(cluster, other, member)}
+    listed_voters = tuple(filter(sync.lists, sorted(voters)))
+    # A member that cannot vouch for itself is not one of the `quorum` + 1, so it needs one more voter.
+    vouches_for_itself = sync.lists(member.name) and member.name not in in_doubt
+    votes_needed = sync.quorum if vouches_for_itself else sync.quorum + 1
     missing_voters = _missing_voters(election, voters, others)
-    has_quorum = votes >= sync.quorum or sync.leads(member.name)
+    has_quorum = len(listed_voters) >= votes_needed or (sync.leads(member.name) and vouches_for_itself)
+    # A stale standby may have lost commits that only a listed source has, so no other member's WAL makes up for that.
+    needs_wal_of = ahead if in_doubt and not has_quorum and not data_assessment.lost_wal_bytes(cluster, member) else ()
+    needed_sources = [other for other in needs_wal_of if other.reachable]
+    source = _source_for(election, member, needed_sources) or _source_unless_needless(election, member, others, sources)
 
     contenders = [other for other in others if elections.worth_waiting_for(election, other)]
     answering = (other for other in contenders if _is_reachable_and_listed(cluster, other))
@@ -163,13 +187,15 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     return Standing(
         member=member,
         blocker=elections.blocker(election, member),
-        votes=votes,
+        voters=listed_voters,
+        votes_needed=votes_needed,
         missing_voters=missing_voters,
         elected=has_quorum if cluster.synchronous else not missing_voters,
         rivals=tuple(rival.name for rival in rivals),
-        source=_source_to_fetch_from(election, member, others),
+        source=source,
         # In synchronous mode the votes prove that the member has every synchronous commit, so it waits for nobody.
         awaited=() if cluster.synchronous else tuple(awaited),
+        needs_wal_of=tuple(other.name for other in needs_wal_of),
     )
 
 
@@ -187,14 +213,13 @@ def _is_reachable_and_listed(cluster: Cluster, member: PeerStatus) -> bool:
     return member.reachable and (not cluster.synchronous or cluster.sync.lists(member.name))
 
 
-def _blocker_of_loser(election: Election, standing: Standing) -> Blocker:
+def _blocker_of_loser(standing: Standing) -> Blocker:
     """Returns why a member does not win: its own blocker, or else that it lacks votes."""
     if standing.blocker:
         return standing.blocker
-    sync = election.cluster.sync
-    # `Standing.votes` has deducted one vote from an unlisted member. The text shows that as one more vote needed instead.
-    extra_vote = 0 if sync.lists(standing.member.name) else 1
-    text = f"has {standing.votes + extra_vote} of the {sync.quorum + extra_vote} votes that confirm that it has every commit"
+    if standing.needs_wal_of:
+        return Blocker(Reason.STALE, f"may lack commits, and waits for the WAL of {show_list(standing.needs_wal_of)}")
+    text = f"has {len(standing.voters)} of the {standing.votes_needed} votes that confirm that it has every commit"
     return Blocker(Reason.NOT_SYNCHRONOUS, text)
 
 
@@ -219,7 +244,8 @@ def _status_at_election(election: Election, member: PeerStatus) -> PeerStatus:
     )
     confirmed = cluster.status.slots.get(slot_name(member.name), 0) if follows_leader else 0
     lsn = max(data_assessment.received_lsn(member, election.leader), confirmed)
-    return replace(member, lsn=Lsn(lsn), up_to_date=True, final=True, detached=True)
+    is_unverified = member.data_unverified and not follows_leader
+    return replace(member, lsn=Lsn(lsn), up_to_date=True, final=True, detached=True, data_unverified=is_unverified)
 
 
 # --- votes ------------------------------------------------------------------------------------------------------------
@@ -246,7 +272,8 @@ def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool
     """
     has_current_position = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
     is_foreign = data_assessment.is_foreign(cluster, voter.identifier)
-    if not has_current_position or is_foreign or data_assessment.lost_wal_bytes(cluster, voter):
+    is_stale = data_assessment.lost_wal_bytes(cluster, voter) or data_assessment.is_stale_leader(cluster, voter, (member,))
+    if not has_current_position or is_foreign or is_stale:
         return False
     if voter.timeline is None or member.timeline is None:
         return voter.position <= member.position
@@ -274,16 +301,20 @@ def _sources(election: Election, others: Collection[PeerStatus]) -> tuple[PeerSt
     return tuple(standby for standby in standbys if elections.is_wal_donor(election, standby) and not standby.tags.nostream)
 
 
-def _source_to_fetch_from(election: Election, member: PeerStatus, others: Collection[PeerStatus]) -> PeerStatus | None:
-    """Returns the most advanced source, if the member should fetch WAL from it.
-
-    That is pointless if the member is not behind the source, or would be ineligible even with that WAL. It is needless if
-    another member is a primary already, or is eligible and as advanced as the source.
-    """
-    source = max(election.sources, key=_wal_end, default=None)
+def _source_for(election: Election, member: PeerStatus, sources: Collection[PeerStatus]) -> PeerStatus | None:
+    """Returns the most advanced of the sources, if the member is behind it, and would be eligible with its WAL."""
+    source = max(sources, key=_wal_end, default=None)
     if source is None or not member.reachable or _wal_end(source) <= _wal_end(member):
         return None
-    if elections.blocker(election, member, Assume.FETCHES):
+    return None if elections.blocker(election, member, Assume.FETCHES) else source
+
+
+def _source_unless_needless(
+    election: Election, member: PeerStatus, others: Collection[PeerStatus], sources: Collection[PeerStatus]
+) -> PeerStatus | None:
+    """Returns the member's source, unless another member is a primary already, or is eligible and as advanced as that."""
+    source = _source_for(election, member, sources)
+    if source is None:
         return None
     for other in others:
         could_take_over = _wal_end(other) >= _wal_end(source) and elections.blocker(election, other) is None

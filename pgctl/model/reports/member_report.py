@@ -33,6 +33,7 @@ from pgctl.model.server.observations import (
 from pgctl.model.server.server_state import KeptData, WalEnd
 from pgctl.model.server.serving import Wraparound
 from pgctl.model.stored.failsafe import HandoverReport
+from pgctl.model.wal.confirmed import ConfirmedWal
 from pgctl.model.wal.history import History
 from pgctl.model.wal.lsns import Lsn
 
@@ -176,6 +177,10 @@ class MemberReport(NamedTuple):
     """With `failsafe_mode`, the seconds for which it is still ineligible after a boot of its host."""
     current_lsn: bool | None = None
     """The WAL positions were read for this answer. Otherwise they are those of the last probe."""
+    data_unverified: bool | None = None
+    """Its agent has not yet seen the server work as a primary or stream from a leader, so it may have lost WAL."""
+    confirmed_wal: ConfirmedWal | None = None
+    """While it knows of no leader: the highest WAL position that it knows each member to have had."""
 
     # --- what its collectors observe ---
     async_subscriptions: tuple[Subscription, ...] | None = None

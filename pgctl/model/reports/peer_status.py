@@ -78,6 +78,8 @@ class PeerStatus:
     """The member's server has no upstream, so it confirms no synchronous commit."""
     next_record_end: Lsn | None = None
     """Where the incomplete record at the end of the member's WAL would end. The missing WAL before that holds no commit."""
+    data_unverified: bool | None = None
+    """The member's agent has not yet seen its server work, so the data may be from a snapshot, or lack the last writes."""
     last_promotion: History = History()
     """The last entry of the DCS's `/history`, as the member has recorded it in its data directory."""
     unbound: bool | None = None

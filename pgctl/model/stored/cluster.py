@@ -36,6 +36,8 @@ class Status(NamedTuple):
     """The site of the last leader."""
     retain_members: tuple[str, ...] = ()
     """The members that have no slot in `retain_slots`. They stay listed for as long as such a slot would."""
+    confirmed: Mapping[str, int] = MappingProxyType({})
+    """What synchronous standbys had confirmed, by slot name, where that is more than the leader sees them to have."""
 
 
 class Leader(NamedTuple):

@@ -1,0 +1,53 @@
+"""What a scenario says of WAL that a member may have lost, beside the words of `reader`.
+
+confirmed b 0/50                               after `cluster`: `/status` says that b had confirmed that position
+knows b 0/50  [says c]  [timeline 2]           this member remembers that b had that position, or that peer reports it
+unverified c                                   after `peer c`: its agent has not yet seen its server work
+verified                                       this agent has seen its standby stream from a leader
+address c                                      after `peer c`: its answer has the address of its server
+"""
+
+from dataclasses import replace
+
+from pgctl.ha.replication.progress import Progress
+from pgctl.model.wal import lsns
+from pgctl.model.wal.confirmed import ConfirmedWal
+
+
+def _position(words):
+    words.used.add(1)
+    return {words.first(): lsns.parse(words.words[1])}
+
+
+def _change_report(draft, name, **changes):
+    draft.peers = [
+        replace(peer, report=peer.report._replace(**changes)) if peer.name == name else peer for peer in draft.peers
+    ]
+
+
+def confirmed(draft, words):
+    draft.cluster = draft.cluster._replace(status=draft.cluster.status._replace(confirmed=_position(words)))
+
+
+def knows(draft, words):
+    known = ConfirmedWal(words.number("timeline") or 1, _position(words))
+    if teller := words.value("says"):
+        _change_report(draft, teller, confirmed_wal=known)
+    else:
+        draft.memory = draft.memory.put(known)
+
+
+def unverified(draft, words):
+    name = words.first()
+    draft.peers = [replace(peer, data_unverified=True) if peer.name == name else peer for peer in draft.peers]
+
+
+def verified(draft, words):
+    draft.memory = draft.memory.put(draft.memory.of(Progress)._replace(streamed_at=1.0))
+
+
+def address(draft, words):
+    _change_report(draft, words.first(), conn_url=f"postgres://{words.first()}:5432/postgres")
+
+
+READERS = {"confirmed": confirmed, "knows": knows, "unverified": unverified, "verified": verified, "address": address}

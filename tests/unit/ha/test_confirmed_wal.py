@@ -1,0 +1,66 @@
+"""What a standby has confirmed is remembered, published and passed on, also when it comes back with less."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.ha.failover import failsafe
+from pgctl.ha.replication import confirmed_wal
+from pgctl.ha.reporting import member_key
+from pgctl.model.documents import cluster_documents
+from pgctl.model.failover import failover_outcome
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.wal.confirmed import ConfirmedWal
+from tests.scenarios import reader
+
+LEADER = (
+    "host a\nmember b streams\nleader a leased\nlease 27\nsync on strict published a,b\nserver primary timeline 1 lsn 0/900"
+)
+
+
+def observed(text, before=None):
+    view = reader.read(text.split("\n"))
+    if before is not None:
+        view = replace(view, memory=before.memory)
+    return replace(view, memory=view.memory.put(confirmed_wal.observe(view)))
+
+
+def test_status_has_no_such_position_while_the_standby_has_what_it_confirmed():
+    assert member_key.status(observed(f"{LEADER}\nwalsender b lsn 0/800 sync")).confirmed == {}
+
+
+@pytest.mark.parametrize("now", ["\nwalsender b lsn 0/100 sync", "\nslot b at 0/100", ""], ids=["behind", "slot", "gone"])
+def test_status_keeps_what_a_standby_had_confirmed(now):
+    view = observed(LEADER + now, before=observed(f"{LEADER}\nwalsender b lsn 0/800 sync"))
+    stored = cluster_documents.read_status(cluster_documents.write_status(member_key.status(view)))
+    assert stored.confirmed == {"b": 0x800}
+    assert failsafe.members_to_ask(view).ping.slots["b"] == 0x800
+
+
+@pytest.mark.parametrize("stored", ["status-slots b 0/800", "confirmed b 0/800"])
+def test_a_new_agent_continues_with_the_position_in_status(stored):
+    assert member_key.status(observed(f"{LEADER}\n{stored}\nwalsender b lsn 0/100 sync")).confirmed == {"b": 0x800}
+
+
+@pytest.mark.parametrize("stored", ["status-slots b 0/A00", "cluster timeline 2 promoted b\nstatus-slots b 0/800"])
+def test_a_position_of_another_history_is_dropped(stored):
+    assert member_key.status(observed(f"{LEADER}\n{stored}\nwalsender b lsn 0/100 sync")).confirmed == {}
+
+
+def test_a_standby_keeps_the_highest_positions_of_a_leader_in_failsafe_mode_until_a_leader_has_the_lock():
+    standby = "host c\nserver standby timeline 1 lsn 0/900"
+    view = observed(f"{standby}\npromise a 12 slots b:0/100", before=observed(f"{standby}\npromise a 12 slots b:0/800"))
+    assert view.recall(ConfirmedWal) == ConfirmedWal(1, {"b": 0x800})
+    assert observed(f"{standby}\nleader a", before=view).recall(ConfirmedWal) == ConfirmedWal()
+
+
+def test_a_former_primary_remembers_a_standby_that_has_more_wal():
+    view = observed("host a\nsync on published a,b\nserver standby timeline 1 lsn 0/100\npeer b timeline 1 lsn 0/800")
+    assert confirmed_wal.with_answers(view).recall(ConfirmedWal) == ConfirmedWal(1, {"b": 0x800})
+
+
+@pytest.mark.parametrize(("lsn", "candidates"), [(0x100, ()), (0x800, ("b",))])
+def test_no_failover_is_forecast_to_a_standby_that_has_yet_to_get_back_what_it_confirmed(lsn, candidates):
+    cluster = observed(f"{LEADER}\nconfirmed b 0/800\nstatus-slots b 0/100").cluster
+    statuses = {"b": PeerStatus("b", reachable=True, state="running", lsn=lsn, timeline=1)}
+    assert failover_outcome.if_leader_fails(cluster, statuses).candidates == candidates
