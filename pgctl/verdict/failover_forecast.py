@@ -39,7 +39,9 @@ def failover(reading: Reading) -> Failover:
     readiness_results = [result for result in results if result.condition.promise is Promise.READY]
     data_loss_results = [result for result in results if result.condition.promise is Promise.NO_LOSS]
     caveats = " and ".join(result.why for result in readiness_results if result.seen is Seen.FAILS)
-    text = f"{_describe_candidates(reading)} ({_describe_losses(reading, data_loss_results)})"
+    commits_would_wait = any(result.condition is promises.STRICT and result.seen is Seen.FAILS for result in results)
+    readiness = "possible" if commits_would_wait else "ready"
+    text = f"{readiness}, {_describe_candidates(reading)} ({_describe_losses(reading, data_loss_results)})"
     if caveats:
         text += f", but {caveats}"
     if topics := [result.condition.topic for result in promises.unchecked_assumptions(results)]:
@@ -55,9 +57,9 @@ def _list_topics(topics: Sequence[str]) -> str:
 
 
 def _describe_candidates(reading: Reading) -> str:
-    """Says which standbys could be promoted, as in "ready, to db2 or db3"."""
+    """Says which standbys could be promoted, as in "to db2 or db3"."""
     outcome = reading.outcome
-    text = f"ready, to {' or '.join(outcome.candidates)}"
+    text = f"to {' or '.join(outcome.candidates)}"
     if outcome.source:
         text += f" with the last WAL of {outcome.source}"
     if outcome.awaited:

@@ -21,7 +21,7 @@ from pgctl.model.reports.dcs_servers import Health
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.verdict import accepted, blockers, drained, failures, promotion, quorum
+from pgctl.verdict import accepted, blockers, drained, failures, promotion, quorum, waits
 from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.observation import HOLDS, Observation, Seen, fails, not_checked, unknown
 from pgctl.verdict.reading import Reading
@@ -112,6 +112,15 @@ def _observe_candidate(reading: Reading) -> Observation:
             reason = "is drained" if reading.picture.cluster.is_drained(name) else blocker.text
             reasons.append(f"{name} {reason}")
     return fails("; ".join(reasons))
+
+
+def _observe_election(reading: Reading) -> Observation:
+    """Observes whether an election that is under way waits for something that may take a person. Only its winner knows."""
+    if reading.picture.cluster.leader is not None or (candidate := _best_candidate(reading)) is None:
+        return HOLDS
+    if waits.way_out(reading, candidate.name) is None:
+        return HOLDS
+    return fails(f"{candidate.name} {waits.reason(reading, candidate.name)}")
 
 
 def _observe_dcs_alarms(reading: Reading) -> Observation:
@@ -229,6 +238,8 @@ DCS = Condition("dcs", _READY, "the DCS answers", "the DCS", _observe_dcs, "not 
 CANDIDATE = Condition("candidate", _READY, "a standby could be promoted", "the standbys", _observe_candidate, _IMPOSSIBLE)
 QUORUM = Condition("quorum", _READY, "the DCS keeps its quorum without the leader's host", "the DCS's quorum",
                    _observe_quorum, "not possible if the host of {leader} is lost: {why}")  # fmt: skip
+STRICT = Condition("strict", _READY, "synchronous_mode_strict would not make commits wait", "strict mode",
+                   _observe_strict_mode)  # fmt: skip
 SYNCHRONOUS = Condition("synchronous", _NO_LOSS, "a standby is synchronous", "replication", _observe_sync_standby)
 COMMITS_WAIT = Condition("synchronous-commit", _NO_LOSS, "neither the server nor a database or role lowers "
                          "synchronous_commit", "synchronous_commit", _observe_synchronous_commit)  # fmt: skip
@@ -240,8 +251,9 @@ CONDITIONS = (
     CANDIDATE,
     Condition("dcs-writes", _READY, "the DCS has raised no alarm", "the DCS's alarms", _observe_dcs_alarms, _IMPOSSIBLE),
     QUORUM,
+    Condition("election", _READY, "no election is held up", "the election", _observe_election, "held up: {why}"),
     Condition("hazard", _READY, "no hazard of its promotion is known", "hazards", _observe_hazards),
-    Condition("strict", _READY, "synchronous_mode_strict would not make commits wait", "strict mode", _observe_strict_mode),
+    STRICT,
     SYNCHRONOUS,
     COMMITS_WAIT,
     Condition("subscriptions", _NO_LOSS, "no subscription confirms rows before a standby has them", "subscriptions",

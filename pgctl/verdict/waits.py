@@ -20,6 +20,11 @@ def of_member(reading: Reading, name: str) -> RuleWait:
     return answer.report.wait or RuleWait()
 
 
+def reason(reading: Reading, name: str) -> str:
+    """Returns what that member waits for, as words that follow its name."""
+    return quoting.clean(of_member(reading, name).reason)
+
+
 def way_out(reading: Reading, name: str) -> str | None:
     """Returns only how an operator can end that member's wait, or None if the member does not say."""
     return quoting.clean(of_member(reading, name).way_out) or None

@@ -169,15 +169,18 @@ def test_a_lowered_synchronous_commit_is_in_the_forecast_and_in_a_finding():
 def test_the_forecast_says_that_strict_mode_would_stop_commits():
     strict = SYNCHRONOUS | {"settings": Settings(synchronous_mode=SyncMode.ON, synchronous_mode_strict=True)}
     of_two = judge.judge(synchronous(cluster=site.cluster("a", "b", leader="a", **strict))).failover
+    assert of_two.text.startswith("possible, to b")
     assert of_two.text.endswith("but commits would then wait for a standby, because synchronous_mode_strict is on")
     assert "strict" not in judge.judge(synchronous(cluster=healthy(**strict))).failover.text
 
 
+HELD_UP = {"wait": {"reason": "waits for c", "way_out": "start c"}}
 DENIED = {
     "dcs": lambda: replace(read(None, seen=site.cluster("a", "b", leader=None)), store_error=StoreUnreachable("no answer")),
     "automatic": lambda: read(healthy(settings=Settings(pause=True))),
     "candidate": lambda: read(site.cluster("a", leader="a")),
     "dcs-writes": lambda: read(healthy(alarms=(Alarm("etcd is full", "defragment it"),))),
+    "election": lambda: read(site.cluster("a", "b", leader=None), own=dict.fromkeys("ab", HELD_UP)),
     "quorum": lambda: read(healthy(), dcs=consul("a", "+")),
 }
 
