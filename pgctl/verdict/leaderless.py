@@ -158,10 +158,12 @@ def _for_blocked_election(cluster: Cluster, reading: Reading) -> str:
 
 def _lossless_recovery(cluster: Cluster, reading: Reading) -> str | None:
     """Returns how to bring back the last leader or a synchronous standby, or None if none may still have all commits."""
-    if reading.leader_answer is not None and reading.leader_answer.report.may_resume:  # it would not if it read the DCS
-        return f"restore the connection from {reading.last_leader} to the DCS, which loses nothing"
     sync_standbys = cluster.sync.standbys if cluster.synchronous else ()
     names = dict.fromkeys((reading.last_leader or "the former primary", *sync_standbys))
+    answers = (answer for answer in reading.answers if answer.name in names)
+    # A last leader reports `may_resume` only while it lacks the DCS.
+    if partitioned := [answer.name for answer in answers if answer.report.may_resume or reading.cannot_read_dcs(answer)]:
+        return f"restore the connection from {' or '.join(partitioned)} to the DCS, which loses nothing"
     refusing = [name for name in names if reading.agent_start_failure(name) is not None]
     if absent := [name for name in names if _is_absent(reading, name) and name not in refusing]:
         return f"{agent_advice.how_to_start(cluster, ' or '.join(absent), reading.answers)}, which loses nothing"

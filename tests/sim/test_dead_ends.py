@@ -182,6 +182,17 @@ def test_the_former_primary_returns_without_data_to_a_standby_that_was_not_synch
     assert op.primaries() == ["b"]
 
 
+def test_the_synchronous_standby_of_a_lost_leader_cannot_reach_the_dcs(start):
+    op = start(
+        mode=Mode.SYNCHRONOUS, count=1, members=("a", "b", "c"), tags=(("c", "nosync", True),), beside=(Mode.FAILSAFE,)
+    )
+    op.b.cut_from_store = True
+    op.lose(op.a)
+    assert "restore the connection from b to the DCS, which loses nothing" in op.advice()
+    op.b.cut_from_store = False
+    assert op.primaries(after=TTL) == ["b"]
+
+
 def test_a_leader_that_cannot_start_keeps_the_lock_from_an_ineligible_standby(start):
     op = start(mode=Mode.SYNCHRONOUS, count=1, tags=(("b", "nosync", True),))
     op.a.fail_jobs = True
