@@ -17,6 +17,8 @@ SEEDS = 1000
 START = 0
 MODE =
 JOBS = 1
+# make sweep: which protocols, shapes, disturbances or single history (all, when none is named)
+ONLY =
 
 # make fuzz: how many inputs for each parser
 EXAMPLES = 20000
@@ -42,7 +44,7 @@ PARTS =
 # make dist: TARGETS="el9-amd64 ubuntu24.04-arm64"; by default each system of scripts/package/systems.txt, for both processors
 TARGETS =
 
-.PHONY: help demo demo-stop test check release-check docs docs-site simulate chaos overload mutate fuzz bench services deb dist deb-test hosts-test venv clean
+.PHONY: help demo demo-stop test check release-check docs docs-site simulate sweep chaos overload mutate fuzz bench services deb dist deb-test hosts-test venv clean
 
 help:
 	@echo 'make demo       a cluster to try things on, until Ctrl-C (NODES=3, DCS=sqlite|etcd3|consul, FRESH=1, DETACH=1)'
@@ -53,6 +55,7 @@ help:
 	@echo 'make docs       write the generated pages of docs/ again'
 	@echo 'make docs-site  the manual as a searchable site, in build/site'
 	@echo 'make simulate   seeded histories with faults (SEEDS=1000, START=0, MODE="pause ...", JOBS=1)'
+	@echo 'make sweep      each step of a protocol with each disturbance, simulated (ONLY="failover switchover/pause ...", JOBS=1)'
 	@echo 'make chaos      a real cluster on three hosts, and all that may happen to it (MINUTES=30, SEED=1, DCS=etcd3, SYNC=1, BUSY=0.1, FIRST=0)'
 	@echo 'make overload   a real cluster under heavy overload, which must cause no failover and no restart (MINUTES=30, DCS=etcd3)'
 	@echo 'make mutate     each rule broken in turn, and what notices (RULES="lead ...", SEEDS=2 for the simulator too)'
@@ -95,6 +98,9 @@ docs-site:
 
 simulate: venv
 	@.venv/bin/python -m tests.sim.simulate $(START) $(SEEDS) $(MODE) --jobs $(JOBS)
+
+sweep: venv
+	@.venv/bin/python -m tests.sim.sweep $(ONLY) --jobs $(JOBS)
 
 # The slow disk of a busy cluster is a small C library.
 NEED_CC = (. scripts/lib.sh; command -v cc >/dev/null || install_packages gcc libc6-dev)

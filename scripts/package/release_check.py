@@ -65,6 +65,7 @@ def list_parts(root: Path) -> list[Part]:
     return [
         Part("lowest", "the command line and the DCS clients, with the oldest libraries that are allowed"),
         Part("slow", "300 simulated histories, and the other slow tests that start no cluster"),
+        Part("sweep", "each step of failovers, switchovers and failsafe mode with each disturbance, in the simulator"),
         Part("e2e", "the slow tests of real clusters, on every DCS and every kind of backup repository"),
         Part("upgrades", "major upgrades, also of the database of PostgreSQL's regression tests"),
         Part("patroni", "clusters of pgctl together with real Patroni"),

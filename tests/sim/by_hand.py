@@ -1,16 +1,19 @@
 """What a person does to a member behind its agent's back: with pg_ctl, with SQL, or with the snapshots of its host."""
 
 from pgctl.model.server.server_state import Phase
-from tests.sim import modes
+from tests.sim import modes, stored
 from tests.sim.generators import Act
 from tests.sim.node import Node
 from tests.sim.orders import Strike
-from tests.sim.record_agents import DataReverted, OpenedByHand
+from tests.sim.record import GuardsReleased
+from tests.sim.record_agents import AlteredByHand, DataReverted, OpenedByHand
 
 CRASH_RECOVERY = 3.0
 """Seconds that a server needs if it is started by hand after a crash."""
 AGENT_FOLLOWS = 1.0
 """Seconds from that start until the start of the agent, on a host that was off."""
+REACTION = 1.0
+"""Seconds from an agent's look at its server until what it then does has taken effect."""
 
 
 def strikes(act: Act, node: Node) -> dict[str, Strike]:
@@ -38,7 +41,7 @@ def _start(node: Node) -> bool:
     server.start(standby=server.recovers)
     run = server.starts
     if not server.recovers:
-        world.note(OpenedByHand(world.now, node.name, world.now + recovers_for, server.names_text))
+        _note_opening(node, recovers_for)
     world.at(recovers_for, lambda: server.come_up() if server.starts == run else None)
     return True
 
@@ -47,11 +50,35 @@ def _promote(node: Node) -> bool:
     world, server = node.world, node.server
     if not server.standby or server.still:
         return False
-    world.note(OpenedByHand(world.now, node.name, world.now, server.names_text))
-    server.promote()
+    _note_opening(node, 0.0)
+    server.promote(how="promoted by hand")
+    node.timeline_by_hand = server.timeline
     run = server.starts
     world.at(0.5, lambda: server.checkpoint() if server.starts == run and server.writable else None)
     return True
+
+
+def _note_opening(node: Node, delay: float) -> None:
+    """Notes that the server is about to accept writes. No invariant counts it until an agent can have stopped it."""
+    world = node.world
+    if stored.holder(world.shared_store) == node.name and not node.server.recovers:
+        return  # the leader's own agent would have started it too
+    run = node.server.starts
+    world.note(OpenedByHand(world.now, node.name, world.now + delay + _time_to_notice(node), node.server.names_text))
+    world.note(GuardsReleased(world.now, node.name, True))
+
+    def end_excuse() -> None:
+        is_paused = node.agent.settings.pause
+        if not is_paused and (node.server.starts == run or not node.server.writable):
+            world.note(GuardsReleased(world.now, node.name, False))
+
+    world.at(delay + _time_to_notice(node), end_excuse)
+
+
+def _time_to_notice(node: Node) -> float:
+    """No event tells an agent what a person has done. It finds out in its next cycle, which may first wait for the DCS."""
+    settings = node.agent.settings
+    return settings.loop_wait + settings.retry_timeout + REACTION
 
 
 def _alter_system(node: Node) -> bool:
@@ -59,6 +86,7 @@ def _alter_system(node: Node) -> bool:
     server = node.server
     if server.phase not in (Phase.PRIMARY, Phase.STANDBY) or server.still:
         return False
+    node.world.note(AlteredByHand(node.world.now, node.name, node.world.now + _time_to_notice(node)))
     server.altered_names = ""
     server.reload()
     return True
@@ -78,7 +106,9 @@ def _revert(node: Node, off_for: float) -> bool:
     if node.snapshot is None:
         return False
     node.lose_host()
-    world.note(DataReverted(world.now, node.name, frozenset(server.wal) - frozenset(node.snapshot.wal)))
+    node.forgotten = frozenset(server.wal).difference(node.snapshot.wal)
+    nowhere = node.forgotten.difference(*(other.server.wal for other in node.peers.values()))
+    world.note(DataReverted(world.now, node.name, node.forgotten, nowhere, not server.recovers))
     server.replaced, server.cloning = None, False
     server.put_back(node.snapshot)
     server.copy_configuration(node.snapshot)

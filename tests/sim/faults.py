@@ -140,6 +140,8 @@ class Injector:
             modes.ONLY_READS: lambda: self._span(self._world, "dcs_only_reads", lasts, True, False),
             modes.HANG_FILES: lambda: self._span(node.server, "files_hang", lasts, True, False),
             modes.UNWRITABLE: lambda: self._span(node.server, "is_unwritable", lasts, True, False),
+            modes.DELAY_REQUESTS: lambda: self._span(node, "delays_requests", lasts, act.number, 0.0),
+            modes.EMPTY_AT_ONCE: self._empty_store_at_once,
             modes.ABORT_START: lambda: self._abort_starts(node, lasts),
             "kill agent": lambda: self._kill(node, lasts),
             "restart agent": lambda: self._kill(node, min(lasts, 2.0)),
@@ -481,16 +483,21 @@ class Injector:
 
     def _empty_store(self) -> bool:
         """All keys and leases are lost. No lock delay covers that, so all is calm, or nothing runs."""
-        shared_store = self._world.shared_store
         dark = not any(node.host_up for node in self._nodes.values())
         if not dark and not self._end_lease(covered=False):
             return False
+        self._empty_store_at_once()
+        return True
+
+    def _empty_store_at_once(self) -> None:
+        shared_store = self._world.shared_store
+        if (lock := shared_store.rows.get("leader")) is not None:
+            self._nodes[lock.value].lease_ended_early(lock.revision, covered=False)
         for lease in list(shared_store.leases):
             shared_store.end_early(lease, Seconds(0))
         with shared_store.changing:
             for key in sorted(shared_store.rows):
                 shared_store.write(key, None)
-        return True
 
     def _end_lease(self, *, covered: bool) -> bool:
         """The store ends the leader's lease before its time.
@@ -540,6 +547,7 @@ class Injector:
     def heal(self) -> None:
         """Everything works again, and whoever is gone comes back."""
         self._world.tell("everything heals")
+        self._world.record.healed_at = self._world.now
         self._end_lasting()
         self._world.cut_links.clear()
         self._world.cut_ways.clear()

@@ -50,6 +50,7 @@ class Act:
             modes.GO_BACK,
             modes.SCHEDULED_RESTART,
             modes.DRAIN,
+            modes.SET,
             *modes.OF_OPERATOR,
         )
 
@@ -59,7 +60,9 @@ class Act:
         return self.number if self.kind in ("scheduled switchover", modes.SCHEDULED_RESTART) else 0.0
 
     def __str__(self) -> str:
-        extra = {"cut link": f" {self.other}", "cut way": f" {self.other}", "ttl": f" {self.number:g}"}.get(self.kind, "")
+        extra = f" {self.other}" if self.kind in ("cut link", "cut way", modes.SET) else ""
+        if self.kind == "ttl":
+            extra = f" {self.number:g}"
         if self.kind in modes.OF_OPERATOR and self.other:
             extra = f", {self.other} ({self.number:.2f}s)"
         extra += "".join(f", {each}" for each in (self.caller, self.sequel_caller) if each != Caller())
@@ -119,6 +122,9 @@ class Plan:
     """These faults come before all acts, and last until everything heals (`lasting_faults`)."""
     downtime: float | None = None
     """The seconds for which they may keep clients from committing, if the history is to judge that (`failure_modes`)."""
+    is_brief: bool = False
+    """It heals as soon as clients commit after its acts, but no sooner than `after` seconds from their beginning. It ends as
+    soon as all is in order. Acts that last for ever end with the healing."""
 
     @property
     def rows(self) -> list[modes.Row]:

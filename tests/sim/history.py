@@ -38,6 +38,7 @@ BOOTSTRAP = 20.0
 """Seconds for the cluster to be made, at most."""
 BOOTSTRAP_WITH_FAULTS = 100.0
 """With faults in it."""
+BRIEFLY_STEADY = 4.0
 APPLY_DELAY = 3600.0
 HEAD_START = 0.2
 """Seconds by which one agent starts before the others, so that it becomes the first leader. With faults they all race."""
@@ -98,13 +99,16 @@ def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
         world.questioner.plan(drawn.acts, drawn.questions)
     over = min(SPAN + 10.0, max((act.at + act.lasts for act in drawn.acts), default=0.0))
     last_beginning = max((act.at for act in drawn.acts), default=0.0)  # a command must not begin after `finish`
-    world.run(world.now + max(over + drawn.after, last_beginning))
+    if drawn.is_brief:
+        liveness_phases.await_any_commit(world, drawn)
+    else:
+        world.run(world.now + max(over + drawn.after, last_beginning))
     injector.procedures.finish()
     if drawn.downtime is not None:
         liveness_phases.await_recovery(world, drawn)
     injector.heal()
     ttl = admin.read(budget=Seconds(1)).settings.ttl
-    settled = _settle(world, admin, 2 * ttl + 45, steady=ttl + 15)
+    settled = _settle(world, admin, 2 * ttl + 45, steady=BRIEFLY_STEADY if drawn.is_brief else ttl + 15)
     if drawn.questions:
         world.questioner.ask_at_the_end()
     world.record.end = _with_stranded(world, nodes, _end(world, admin, settled))
@@ -139,6 +143,7 @@ def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
     world.record.sites = dict(plan.sites)
     world.record.cross_site = plan.cross_site
     world.record.register_service = plan.register_service
+    world.record.requests = [] if plan.is_brief else None
     world.voters = plan.voters
     nodes = {}
     for name in plan.members:

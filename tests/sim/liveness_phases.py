@@ -1,7 +1,8 @@
-"""The two phases in which a history of the mode `liveness` waits for commits: after its fault, and after its acts."""
+"""The phases in which a history waits for commits. The mode `liveness` has two: after its fault, and after its acts."""
 
 import math
 
+from tests.sim import stored
 from tests.sim.checks import liveness
 from tests.sim.failure_modes import RECOVERS_WITHIN
 from tests.sim.generators import Plan
@@ -25,6 +26,16 @@ def await_recovery(world: World, plan: Plan) -> None:
         world.note(CommitsAwaited(world.now, struck_at + plan.ttl, math.inf))
     else:
         _await_commits(world, plan, RECOVERS_WITHIN + max(server.recovers_for for server in world.servers.values()))
+
+
+def await_any_commit(world: World, plan: Plan) -> None:
+    """Runs through a brief plan, and until a client commits or has waited longer than `liveness.commits_resume` allows."""
+    ends = (act.at + (act.lasts if act.lasts < math.inf else 0.0) for act in plan.acts)
+    world.run(world.now + max(plan.after, max(ends) + 1.0))
+    until = world.now + 2 * stored.ttl(world.shared_store) + 32
+    acknowledged = len(world.record.acknowledged)
+    while len(world.record.acknowledged) == acknowledged and world.now < until:
+        world.run(world.now + 1.0)
 
 
 def _await_commits(world: World, plan: Plan, downtime: float) -> None:

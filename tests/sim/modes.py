@@ -56,6 +56,12 @@ HANG_FILES, UNWRITABLE = ("hang data directory", "unwritable data directory")
 """The agent and the fence hang on each file there, or cannot change one. The server goes on with its open files."""
 ABORT_START = "abort agent's start"
 """The agent is killed. For as long as the act lasts, each new one fails right after it has taken over the fence."""
+DELAY_REQUESTS = "delay requests"
+"""What the member sends meanwhile to the DCS, or posts to another agent, arrives `number` seconds late."""
+EMPTY_AT_ONCE = "empty store at once"
+"""Unlike `EMPTIED`, it does not spare a cluster that has other trouble."""
+SET = "set"
+"""An operator changes the settings that the act's `other` has, in JSON."""
 START_BY_HAND, PROMOTE_BY_HAND, ALTER_SYSTEM = ("start by hand", "promote by hand", "alter system")
 TAKE_SNAPSHOT, REVERT = ("take snapshot", "revert to snapshot")
 """`by_hand` has these five."""

@@ -41,7 +41,7 @@ _FAULTS_OF_HOST = attrgetter("lose_replies", "late_requests", "stale_for", "fail
                              "aborts_start", "world.dcs_only_reads")  # fmt: skip
 _FAULTS_OF_SERVER = attrgetter("still", "disk_hangs", "postmaster_hangs", "refuses_login", "promotion_hangs", "stalled",
                                "busy", "slow_disk", "unreplayed", "incomplete", "restored", "is_refused",
-                               "files_hang", "is_unwritable")  # fmt: skip
+                               "files_hang")  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -92,8 +92,13 @@ class Node:
         self.lose_replies = self.late_requests = self.slow_stop = self.slow_steps = self.slow_store = self.stale_for = 0.0
         self.slow_checkpoints = self.suspects = False
         self.is_rest_blocked = self.aborts_start = False
+        self.delays_requests = 0.0
         self.snapshot: Server | None = None
         """The latest one of its disk (`by_hand`)."""
+        self.timeline_by_hand = 0
+        """The one that a person has begun here."""
+        self.forgotten = frozenset[int]()
+        """The records that it lost when it returned to that."""
         self.lasting_fault = ""
         """The kind of the fault that nothing lifts here until everything heals."""
         self.dies_in_cycle = False
@@ -111,6 +116,7 @@ class Node:
         """Whether something hinders its host, its server or a thread of its agent."""
         is_held = self.agent is not None and self.world.now < self.agent.failing_until
         cannot_start = self.server.changes.is_unusable and not self.server.running
+        cannot_start = cannot_start or (self.server.is_unwritable and not self.server.writable)
         return is_held or cannot_start or any(_FAULTS_OF_HOST(self)) or any(_FAULTS_OF_SERVER(self.server))
 
     # --- the agent --------------------------------------------------------------------------------------------------
@@ -243,8 +249,11 @@ class Node:
         self.world.tell(f"{server.name}: accepts writes ({how}) on timeline {server.timeline}")
         sync = stored.sync(self.world.shared_store)
         parent = server.switches[-1][0] if server.switches else 0
+        answering = frozenset(
+            name for name, other in self.peers.items() if other.listens and other.answers_probes(self.name)
+        )
         self.world.note(WritesBegan(self.world.now, server.name, how, tuple(server.wal), server.timeline, sync,
-                                     server.identifier or "", parent, server.promoted_from))  # fmt: skip
+                                     server.identifier or "", parent, server.promoted_from, answering))  # fmt: skip
         if how == "started" and self.agent is not None and self.agent.settings.pause and not self.fence.record.armed:
             self.world.note(GuardsReleased(self.world.now, server.name, True))  # as it was before an ordered restart
 
@@ -279,7 +288,8 @@ class Node:
     def lateness(self) -> float:
         """Seconds by which the next request from this host is late."""
         random = self.world.random
-        return random.uniform(0.0, self.late_requests) if self.late_requests and random.random() < 0.5 else 0.0
+        is_late = self.late_requests and random.random() < 0.5
+        return random.uniform(0.0, self.late_requests) if is_late else self.delays_requests
 
     # --- the leader key ---------------------------------------------------------------------------------------------
 

@@ -135,6 +135,10 @@ class Observer:
 
     def _requested(self, request: effects.Request[Any]) -> None:
         world, name = self._world, self._node.name
+        if world.record.requests is not None:
+            world.record.requests.append(
+                (world.now, name, request, {one: each.phase for one, each in world.servers.items()})
+            )
         if self._refused is not None:
             self._refused.append(type(request).__name__)
         match request:

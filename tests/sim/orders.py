@@ -4,6 +4,7 @@
 host that is up.
 """
 
+import json
 from collections.abc import Callable
 from datetime import UTC, datetime
 
@@ -72,6 +73,7 @@ class Operator:
             "upgrade live": lambda: self._upgrade(LIVE, keep=act.number > 5),
             "go back": self._go_back,
             "odd setting": lambda: self._set_oddly(act),
+            modes.SET: lambda: self.configure(**json.loads(act.other)),
             "ttl": lambda: self.configure(**modes.timing(act.number)),
         }
 

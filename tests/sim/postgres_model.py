@@ -276,6 +276,14 @@ class Server:
     def history(self) -> TimelineHistory:
         return TimelineHistory(self.timeline, tuple(Switch(line, position(at)) for line, at in self.switches))
 
+    def has_parted_unseen(self, other: "Server") -> bool:
+        """Whether both have begun a timeline of one number, and have different records on it (`postgresql.wal.same_log`)."""
+        has_until = len(other.wal) if other.timeline == self.timeline else dict(other.switches).get(self.timeline, 0)
+        if not self.switches or not has_until:
+            return False
+        shared = min(len(self.wal), has_until)
+        return self.switches != other.switches[: len(self.switches)] or self.wal[:shared] != other.wal[:shared]
+
     def files_and_end(self) -> tuple[dict[int, TimelineHistory], WalEnd]:
         """All its history files that matter, and where its log ends."""
         later = {number: history for number, history in self.history_files.items() if number > self.timeline}
@@ -487,13 +495,13 @@ class Server:
         """What a lost host takes with it: all that was not flushed. Before `crash`."""
         del self.wal[self.flushed :]
 
-    def promote(self, timeline: int = 0) -> None:
+    def promote(self, timeline: int = 0, how: str = "promoted") -> None:
         self.flushed, self.replay_stands_at, self.torn_at, self.cut_at = len(self.wal), None, None, None
         parent = self.target if self.target is not None and self.target.timeline > self.timeline else self.history()
         self.switches = [*((line, records(at)) for line, at, _ in parent.switches), (parent.timeline, len(self.wal))]
         self.promoted_from, self.timeline = self.timeline, max(parent.timeline + 1, timeline)
         self.phase, self.control, self.streams = Phase.PRIMARY, "in production", False
-        self.opened(self, "promoted")
+        self.opened(self, how)
 
     def restore(self, timeline: int, found: Iterable[int]) -> None:
         """A standby that believes its archive: it follows another cluster's timeline, which parts from its own here."""

@@ -49,7 +49,13 @@ class Reachability:
         server, world = node.server, self._world
         of_another_cluster = server.identifier not in (None, self._cluster.known_identifier)
         foreign = of_another_cluster or server.timeline in world.foreign_timelines
-        return not (node.has_fault or foreign)
+        return not (node.has_fault or foreign or self._awaits_operator(node))
+
+    def _awaits_operator(self, node: Node) -> bool:
+        """A standby that was promoted by hand leads or votes only if `/sync` proves that it has every commit."""
+        sync = self._cluster.sync
+        is_proven = sync.is_standby(node.name) and not sync.quorum
+        return node.server.timeline == node.timeline_by_hand > self._cluster.history.timeline and not is_proven
 
     def _note_lost_quorum(self) -> None:
         """A DCS on the members' hosts fails with them. To the other invariants that is a fault like any other."""
@@ -83,7 +89,9 @@ def _can_serve(world: World, cluster: Cluster, present: frozenset[str]) -> bool:
         able &= cluster.failsafe.keys()
     if not settings.synchronous:
         return bool(able)
-    enough_votes = len(present.intersection(sync.standbys)) > sync.quorum
+    # The vote of a member that lacks what it has confirmed proves nothing.
+    stale = {name for name, node in world.nodes.items() if node.forgotten and not node.forgotten <= {*node.server.wal}}
+    enough_votes = len(present.intersection(sync.standbys) - stale) > sync.quorum
     able = {name for name in able if sync.leads(name) or (sync.is_standby(name) and enough_votes)}
     standbys = present.difference(cluster.drains)
     return any(not settings.synchronous_mode_strict or record.may_confirm(name, standbys) for name in able)

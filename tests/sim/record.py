@@ -5,8 +5,11 @@ Instants are the world's true time in seconds; positions are counts of log recor
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from typing import Any
 
+from pgctl.ha.types.effects import Request
 from pgctl.model.event_history.events import EventHistory
+from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.history import History
 from tests.sim.modes import Mode
@@ -32,6 +35,8 @@ class WritesBegan:
     """The timeline that its history names as the parent of its own."""
     promoted_from: int = 0
     """The timeline that its log was on when it was last promoted."""
+    answering: frozenset[str] = frozenset()
+    """The other members whose agents it can ask."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -448,6 +453,9 @@ class Record:
     """Each version of the event history, with the time at which it was written and `/history` then."""
     probes: list[tuple[float, str]] = field(default_factory=list)
     """When which agent probed its server as a primary."""
+    requests: list[tuple[float, str, Request[Any], dict[str, Phase]]] | None = None
+    """When which agent began which request, and the phases of all servers then. Only a brief history keeps them."""
+    healed_at: float = 0.0
     recovery_timelines: set[int] = field(default_factory=set)
     """These began at a recovery target."""
 

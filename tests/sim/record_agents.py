@@ -287,26 +287,38 @@ class LogDiscarded:
 
 @dataclass(frozen=True, slots=True)
 class OpenedByHand:
-    """A person has started a primary or promoted a standby. It accepts writes from `opens_at`, and found these `names`."""
+    """A person has started a primary or promoted a standby, with these `names`. By `noticed_at` an agent can have acted."""
 
     at: float
     member: str
-    opens_at: float
+    noticed_at: float
     names: str
 
 
 @dataclass(frozen=True, slots=True)
+class AlteredByHand:
+    """A person has emptied synchronous_standby_names. By `noticed_at` an agent can have acted."""
+
+    at: float
+    member: str
+    noticed_at: float
+
+
+@dataclass(frozen=True, slots=True)
 class DataReverted:
-    """A member's disk is that of a snapshot again, which lacks these `records`."""
+    """A member's disk is that of a snapshot again, which lacks these `records`. No other member has those in `nowhere`."""
 
     at: float
     member: str
     records: frozenset[int]
+    nowhere: frozenset[int]
+    was_primary: bool
 
 
 AgentEvent = (
     AgentBegan
     | OpenedByHand
+    | AlteredByHand
     | DataReverted
     | DataGivenUp
     | LogDiscarded

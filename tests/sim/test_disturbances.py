@@ -41,7 +41,7 @@ def test_a_former_primary_is_started_before_its_agent():
 
 def test_a_standby_is_promoted_beside_the_primary():
     opened = events(play(Act(1, modes.PROMOTE_BY_HAND, "c")), WritesBegan)
-    assert [(each.member, each.how) for each in opened[:2]] == [("a", "made"), ("c", "promoted")]
+    assert [(each.member, each.how) for each in opened[:2]] == [("a", "made"), ("c", "promoted by hand")]
 
 
 def test_alter_system_overrides_the_names_until_the_agent_removes_it():

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Set
 
-from tests.sim.checks import standby
+from tests.sim.checks import standby, unknowable
 from tests.sim.checks.invariant import HELD, ON_ITS_WAY, PRIMARIES, SYNCHRONOUS, Invariant, Seen, Stint, stints
 from tests.sim.modes import Mode
 from tests.sim.record import (
@@ -167,7 +167,7 @@ def acknowledged_kept(record: Record) -> Seen:
 def acknowledged_never_lost(record: Record) -> Seen:
     """In synchronous mode nothing that was acknowledged is lost, but what a request announced and its sender accepted."""
     yield from _changes(record)
-    for stint, lost in _losses(record, _accepted(record)):
+    for stint, lost in _losses(record, _accepted(record) | unknowable.lost_commits(record)):
         yield f"{lost} records of {stint.member}, which ended at {stint.until:.3f} ({stint.how})"
 
 

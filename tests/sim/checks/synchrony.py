@@ -6,7 +6,7 @@ from itertools import takewhile
 
 from pgctl.model.stored.sync import SyncState
 from tests.sim import sync_names_model
-from tests.sim.checks import quiet
+from tests.sim.checks import quiet, unknowable
 from tests.sim.checks.invariant import HELD, PRIORITY, SYNCHRONOUS, Invariant, Seen, Watch, watched
 from tests.sim.modes import OPEN, STALL, Mode
 from tests.sim.record import ActBegan, Event, FailsafeSet, KeySet, NamesSet, Record, SyncSet, WritesBegan, WritesEnded
@@ -30,7 +30,7 @@ def states(record: Record) -> Iterator[tuple[Event, Watch, State]]:
     for event, now in watched(record):
         if isinstance(event, SyncSet):
             state.sync = event.sync
-        if isinstance(event, NamesSet):
+        if isinstance(event, NamesSet) and not unknowable.is_altered_briefly(record, event):
             state.names[event.member] = sync_names_model.parse(event.text)
         if isinstance(event, SyncSet | NamesSet | WritesBegan | WritesEnded | KeySet):
             yield event, now, state

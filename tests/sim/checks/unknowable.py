@@ -1,0 +1,52 @@
+"""What a person's acts (`by_hand`) excuse: only what data-safety.md names, or what no agent could have known."""
+
+from tests.sim.record import NamesSet, Record, WritesBegan, WritesEnded
+from tests.sim.record_agents import AlteredByHand, DataReverted, OpenedByHand
+
+
+def lost_commits(record: Record) -> set[int]:
+    """Returns the acknowledged commits that synchronous replication may lose."""
+    found = set[int]()
+    for event in record.events:
+        match event:
+            case OpenedByHand(names=""):
+                # The server waits for no standby, and no agent could have stopped it sooner.
+                found |= _acknowledged(record, event.member, event.at, event.noticed_at)
+            case AlteredByHand() if _is_lost_unnoticed(record, event):
+                found |= _acknowledged(record, event.member, event.at, event.noticed_at)
+            case DataReverted():
+                # The manual names both cases. No agent can keep what no member has.
+                found |= event.nowhere
+                if not event.was_primary and _is_leader_silent_at_next_promotion(record, event):
+                    found |= event.records
+            case _:
+                pass
+    return found
+
+
+def is_altered_briefly(record: Record, change: NamesSet) -> bool:
+    """Returns whether ALTER SYSTEM has made this change, and it was undone as soon as an agent could know of it."""
+    altered = (each for each in record.events if isinstance(each, AlteredByHand))
+    cause = next((each for each in altered if (each.at, each.member) == (change.at, change.member)), None)
+    return cause is not None and any(
+        isinstance(each, NamesSet | WritesEnded) and each.member == cause.member and cause.at < each.at <= cause.noticed_at
+        for each in record.events
+    )
+
+
+def _acknowledged(record: Record, member: str, since: float, until: float) -> set[int]:
+    return {number for at, number, by in record.acknowledged if by == member and since <= at <= until}
+
+
+def _is_lost_unnoticed(record: Record, altered: AlteredByHand) -> bool:
+    """Returns whether the member's host was lost before its agent could have told anybody."""
+    ends = (each for each in record.events if isinstance(each, WritesEnded) and each.member == altered.member)
+    return any(each.how == "lost" and altered.at <= each.at <= altered.noticed_at for each in ends)
+
+
+def _is_leader_silent_at_next_promotion(record: Record, reverted: DataReverted) -> bool:
+    """Returns whether the next primary could not ask the one whose commits the reverted standby had confirmed."""
+    openings = [each for each in record.events if isinstance(each, WritesBegan)]
+    leaders = {by for _, number, by in record.acknowledged if number in reverted.records}
+    successor = next((each for each in openings if each.at > reverted.at and each.member not in leaders), None)
+    return successor is not None and successor.answering.isdisjoint(leaders)
