@@ -30,6 +30,8 @@ sync on|quorum  [strict]  [nodes 2]  [lag 100]  [published a,b,c  [votes 1] [old
                                                first; old: this member has written another since
 names 'ANY 1 ("b")'  [written ""]  [new]  [proven b,c]  [busy]  [started 2]       in force; seen for the first time;
                                                seconds since the server was first seen
+        [altered ""]  [were-weak]               set by ALTER SYSTEM; they were seen not to enforce `/sync`
+        [unwritten]                             this agent has written no configuration yet
 walsender b  lsn 0/50|unreported  [sync|quorum|potential]  [from 10.0.0.7]  [stale]
 history 4  3 0/5000000                         the leader's: timeline, then (timeline, switch point) pairs
 lease 20 [failsafe session 5]                  seconds left, and of the DCS's under promises; no line: not held
@@ -95,6 +97,7 @@ from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import LockRefusals, Retries
 from pgctl.ha.slots.logical_slots import CopiedSlots
+from pgctl.ha.sync import next_step
 from pgctl.ha.sync.candidates import AddedCandidate
 from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.next_step import NamesInEffect, OwnSyncWrites
@@ -257,7 +260,7 @@ def read(lines: list[str]) -> View:
         draft.memory = draft.memory.put(draft.memory.of(Vacancy)._replace(known_members=draft.cluster.members))
     host = draft.host.with_recovery_tags(draft.server.restored_to)
     view = View(NOW, WALL, host, draft.server, draft.cluster, "" if draft.cluster else "no answer", peers)
-    return replace(
+    view = replace(
         view,
         memory=draft.memory,
         upstream_history=draft.upstream_history,
@@ -275,6 +278,14 @@ def read(lines: list[str]) -> View:
         silent=draft.silent,
         contact=draft.contact,
     )
+    return view if any(line.startswith("names ") for line in lines) else with_enforcing_names(view)
+
+
+def with_enforcing_names(view: View) -> View:
+    """Without a line `names`, a primary waits for the standbys that `/sync` lists."""
+    if view.server.phase is not Phase.PRIMARY or view.server.sync_names or not next_step.are_names_too_weak(view):
+        return view
+    return replace(view, server=replace(view.server, sync_names=next_step.names_for(view, view.last_read.sync)))
 
 
 def tags(words: Words) -> Tags:
@@ -364,6 +375,8 @@ def names(draft: Draft, words: Words) -> None:
     text = words.first()
     written = words.value("written", text)
     draft.server = replace(draft.server, sync_names=text, checkpointer_idle=not words.flag("busy"))
+    if "altered" in words.words:
+        draft.server = replace(draft.server, altered_sync_names=words.value("altered"))
     standby = draft.server.phase is Phase.STANDBY
     proven = frozenset(name for name in words.value("proven").split(",") if name)
     new = words.flag("new")
@@ -372,8 +385,9 @@ def names(draft: Draft, words: Words) -> None:
     )
     if started := words.number("started"):
         evidence = evidence._replace(run_since=Instant(NOW - started))
-    draft.memory = draft.memory._replace(conf=ServerConfig(standby=standby, sync_names=written, settings={}))
-    draft.memory = draft.memory.put(evidence, NamesInEffect(None if standby else text))
+    if not words.flag("unwritten"):
+        draft.memory = draft.memory._replace(conf=ServerConfig(standby=standby, sync_names=written, settings={}))
+    draft.memory = draft.memory.put(evidence, NamesInEffect(None if standby else text, words.flag("were-weak")))
 
 
 def walsender(draft: Draft, words: Words) -> None:

@@ -161,6 +161,7 @@ class LocalServer:
         self.node.touch_files()
         server = self.model
         state = self._with_last_commit(server.look(self.world.replication.senders(server)))
+        state = replace(state, altered_sync_names=server.altered_names)
         if server.writable:
             self.world.record.probes.append((self.world.now, server.name))
         if self.world.questioner is not None:

@@ -8,7 +8,7 @@ before they do anything else.
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pgctl.ha.actions import reconcile, server_jobs, waiting
+from pgctl.ha.actions import reconcile, server_jobs, sync, waiting
 from pgctl.ha.actions import switchover as switchover_actions
 from pgctl.ha.failover import failover_requests, failsafe, failsafe_handover, failsafe_service, resumption
 from pgctl.ha.failover.failover_requests import Handover
@@ -45,7 +45,7 @@ def stay_primary(view: View) -> Plan:
     names = ", ".join(name for name, _lsn in names_and_lsns)
     return replace(
         reconcile.publish_only(view),
-        effects=(*failsafe.extend_lease(view), *slot_effects),
+        effects=(*failsafe.extend_lease(view), *sync.restore_names(view), *slot_effects),
         wake_in=waiting.SOON,
         reason=f"agreed: {names}" if names else "no other member could take over",
     )

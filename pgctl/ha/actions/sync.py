@@ -28,6 +28,20 @@ def depose(view: ReadView) -> Plan:
     return Plan((DeposeLeader(view.cluster.revision("leader")),), wake_in=0.0, reason=f"leader {view.cluster.leader_name}")
 
 
+def withdraw_standbys(view: ReadView) -> Plan:
+    """Takes all standbys out of `/sync`, so that none is promoted before it has proven to have every commit."""
+    standbys = ", ".join(view.cluster.sync.standbys)
+    reason = f"synchronous_standby_names was changed by hand, so {standbys} may lack acknowledged commits"
+    return Plan((WriteSync(SyncState(view.me), view.cluster.revision("sync")),), wake_in=0.0, reason=reason, alarm=True)
+
+
+def restore_names(view: View) -> reconcile.Effects:
+    """Writes the primary's configuration again if somebody has weakened its names. That needs no DCS."""
+    conf = view.memory.conf
+    is_needed = next_step.are_names_too_weak(view)
+    return reconcile.write_conf(view, conf, again=True) if is_needed and conf is not None and not conf.standby else ()
+
+
 def take_over_with_sync(view: ReadView, acquire: HoldLease, memory: Memory) -> Plan:
     """Acquires the leader lock, writes `/sync`, and promotes the server.
 

@@ -14,10 +14,11 @@ from pgctl.ha.replication import divergence, outdated_dcs, own_data
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical_slots
+from pgctl.ha.sync import next_step
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact
-from pgctl.ha.types.view import ReadView, ReinitRequest, View, was_read
+from pgctl.ha.types.view import ReadView, ReinitRequest, View, as_last_read, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.failover.data_assessment import DataState
@@ -339,6 +340,16 @@ def members_agree(view: View) -> bool:
 @fact("commits wait for this standby", "no commit waits for this standby, or its release is overdue")
 def needed_for_commits(view: View) -> bool:
     return sync_release.release_needed(view)
+
+
+@fact(
+    "commits here have not always waited for the standbys in `/sync`",
+    "commits here are not known to have bypassed the standbys in `/sync`",
+)
+def sync_was_bypassed(view: View) -> bool:
+    last_view = as_last_read(view)
+    were_too_weak = view.recall(next_step.NamesInEffect).were_too_weak
+    return were_too_weak and last_view is not None and next_step.lists_own_standbys(last_view)
 
 
 @fact("replay waits for a query", "replay waits for no query")

@@ -200,6 +200,13 @@ GUARDS = (
         [accepts_writes, server.lease_nearly_out, ~server.members_agree, ~server.leaderless, ~cluster.paused, ~jobs.busy],
         server_jobs.stop_fast,
     ),
+    # This comes before every rule that gives way to a standby, or restores synchronous_standby_names.
+    rule(
+        "lead.22 lame.07 job.21 paused.22 race.14",
+        "commits have not waited for the synchronous standbys: take them out of `/sync`",
+        [server.sync_was_bypassed],
+        sync.withdraw_standbys,
+    ),
     *serving.GUARDS,
     rule(
         "lead.28 job.24",

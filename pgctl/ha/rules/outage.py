@@ -24,7 +24,7 @@ GUARDS = (
     local_rule(
         "cut.25",
         "clients cannot commit here, and a member that reaches the DCS can take over: let the lease end",
-        [failsafe.better_leader_waits, ~jobs.busy],
+        [failsafe.better_leader_waits, ~server.sync_was_bypassed, ~jobs.busy],
         actions.let_lease_end,
         waits.for_lease,
     ),

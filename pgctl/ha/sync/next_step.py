@@ -16,6 +16,10 @@ old. A new agent does that too, because a write of its predecessor may still be 
 
 Without the DCS a primary is started with the names that it last ran with. Each write of `/sync` was decided under names in
 effect, so they enforce whatever `/sync` says by now. The last reading of `/sync` may be from before such a write.
+
+Somebody else may change the names, as by ALTER SYSTEM. If they then no longer enforce `/sync`, its standbys may lack
+commits. The leader remembers that until it has taken them out of `/sync`, whatever becomes of the names or the server. They
+return only when they are proven again.
 """
 
 from typing import NamedTuple
@@ -27,7 +31,7 @@ from pgctl.ha.sync.evidence import SyncEvidence
 from pgctl.ha.sync.planner import CurrentSync, PublishedVoters, RequiredStandbys
 from pgctl.ha.types.effects import Answer, EffectOutcome, NudgeStandbys, WriteSync
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import ReadView, View, was_read
+from pgctl.ha.types.view import ReadView, View, as_last_read, was_read
 from pgctl.model.server.server_state import ABSENT_STANDBY, Phase
 from pgctl.model.stored.cluster import Revision
 from pgctl.model.stored.sync import SyncNames, SyncState, parse_sync_names, show_sync_names
@@ -71,15 +75,47 @@ class NamesInEffect(NamedTuple):
     """The primary here was last seen to run with these names. They are None if it was never seen."""
 
     names: str | None = None
+    were_too_weak: bool = False
+    """Since then it was seen with names that do not enforce `/sync`, so the standbys there may lack acknowledged commits."""
 
 
 def observe(view: View) -> NamesInEffect:
     """Remembers the names in effect. They are changed only in cycles that have read the DCS, but may take effect later."""
+    last = view.recall(NamesInEffect)
+    if are_names_too_weak(view):
+        return last._replace(were_too_weak=True)  # no start may use these names
+    if was_read(view) and not lists_own_standbys(view) and not _may_be_outdated(view):
+        last = last._replace(were_too_weak=False)
     if view.server.phase is not Phase.PRIMARY:
-        return view.recall(NamesInEffect)
+        return last
     if was_read(view):
-        return NamesInEffect(running_names(view))
-    return view.recall(NamesInEffect) if view.server.problem else NamesInEffect(view.server.sync_names)
+        return last._replace(names=running_names(view))
+    return last if view.server.problem else last._replace(names=view.server.sync_names)
+
+
+def lists_own_standbys(view: ReadView) -> bool:
+    """Returns whether `/sync` says that some standby has the commits of this member's primary."""
+    return view.settings.synchronous and view.cluster.sync.leader == view.me and bool(view.cluster.sync.standbys)
+
+
+def are_names_too_weak(view: View) -> bool:
+    """Returns whether the server may acknowledge commits, or may have, that no standby in `/sync` is sure to have.
+
+    If the server cannot be asked, as after a crash, what ALTER SYSTEM has set counts as in effect.
+    """
+    server = view.server
+    names = server.sync_names if server.queried else server.altered_sync_names
+    last_view = as_last_read(view)
+    if last_view is None or not lists_own_standbys(last_view) or server.stays_in_recovery or names in (None, ABSENT_STANDBY):
+        return False
+    if _may_be_outdated(last_view) and names in (view.recall(NamesInEffect).names, _last_written_names(view)):
+        return False  # this leader has chosen them, for a later `/sync`
+    return not planner.overlap(_published(last_view), _required(view, names or ""))
+
+
+def _may_be_outdated(view: ReadView) -> bool:
+    """Returns whether this leader has tried to overwrite the `/sync` that it has read."""
+    return view.cluster.revision("sync") in view.recall(OwnSyncWrites).upon
 
 
 def choose(view: ReadView) -> SyncStep:
@@ -108,8 +144,9 @@ def choose(view: ReadView) -> SyncStep:
     if parse_sync_names(written.sync_names) != parse_sync_names(running):
         reason = f"PostgreSQL has not taken up {written.sync_names or 'no names'!r} yet"
         return SyncStep(written.sync_names, pending=True, reason=reason, rewrite=True)
-    own_writes = view.recall(OwnSyncWrites)
-    if revision in own_writes.upon or not own_writes.was_any_applied:
+    if view.server.altered_sync_names not in (None, written.sync_names):  # the next reload would put them into effect
+        return SyncStep(written.sync_names, pending=True, reason="ALTER SYSTEM has set other names", rewrite=True)
+    if _may_be_outdated(view) or not view.recall(OwnSyncWrites).was_any_applied:
         reason = "the DCS may not show the last write yet"
         return SyncStep(written.sync_names, WriteSync(cluster.sync, revision), pending=True, reason=reason)
     return _step_from_planner(view, written.sync_names, revision)
@@ -184,16 +221,24 @@ def _last_written_names(view: View) -> str | None:
 
 def current_sync(view: ReadView) -> CurrentSync:
     """Returns the present state in the planner's terms."""
-    sync = view.cluster.sync
-    running = parse_sync_names(running_names(view))
     return CurrentSync(
-        published=PublishedVoters(sync_evidence.member_spellings(view, sync.standbys), sync.quorum),
-        required=RequiredStandbys(sync_evidence.member_spellings(view, running.names), running.needed),
+        published=_published(view),
+        required=_required(view, running_names(view)),
         proven=view.recall(SyncEvidence).proven,
         streaming=_streaming_standbys(view),
         provable=sync_evidence.provable(view),
         ambiguous=sync_evidence.lists_ambiguous_name(view),
     )
+
+
+def _published(view: ReadView) -> PublishedVoters:
+    sync = view.cluster.sync
+    return PublishedVoters(sync_evidence.member_spellings(view, sync.standbys), sync.quorum)
+
+
+def _required(view: View, names: str) -> RequiredStandbys:
+    parsed = parse_sync_names(names)
+    return RequiredStandbys(sync_evidence.member_spellings(view, parsed.names), parsed.needed)
 
 
 def _streaming_standbys(view: ReadView) -> planner.Names:

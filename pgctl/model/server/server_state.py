@@ -259,6 +259,8 @@ class ServerState:
     slots: tuple[Slot, ...] = ()
     sync_names: str = ""
     """The value of synchronous_standby_names."""
+    altered_sync_names: str | None = None
+    """Its value in postgresql.auto.conf, which overrides the agent's from the next reload; None if that file has none."""
     synchronous_commit: str = "on"
     local_commits: str = ""
     """What lowers synchronous_commit so that commits wait for no standby, in words: the server, a database or a role."""

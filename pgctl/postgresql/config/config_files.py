@@ -70,6 +70,11 @@ def read_parameters(instance: Instance) -> Mapping[str, object]:
     return own_file.values(paths.main(instance)) | own_file.values(instance.data_dir / "postgresql.auto.conf")
 
 
+def altered_sync_names(instance: Instance) -> str | None:
+    """Returns synchronous_standby_names as postgresql.auto.conf sets it, or None if it does not, or cannot be read."""
+    return own_file.values(instance.data_dir / "postgresql.auto.conf").get("synchronous_standby_names")
+
+
 def text_without_upstream(instance: Instance) -> str:
     """Returns the text of the files that the agent writes for a start, without the upstream and the synchronous standbys.
 
