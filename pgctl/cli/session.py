@@ -16,7 +16,7 @@ from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.config import load, privileges
 from pgctl.config.layout import Layout
-from pgctl.model.server import own_sessions
+from pgctl.model.server import own_sessions, sql_scripts
 from pgctl.model.values import json_values
 from pgctl.primitives import libpq, resolver
 from pgctl.primitives.clock import SystemClock
@@ -151,6 +151,7 @@ class Session:
             )
         self._connection.autocommit = True
         self._connection.notices = self.notices
+        self._commit_watch = libpq.CommitWatch(self._connection)
         libpq.keep_values_exact(self._connection, json_values.too_deep)
         self.login = replace(login, password=self._connection.info.password or None, fallback=None)
         """The login that the server accepted, with the password that libpq found for it."""
@@ -172,7 +173,7 @@ class Session:
             # A cancel also ends a commit's wait for the synchronous standby. The server then warns, and reports success.
             if self._timed_out or self._interruption:
                 raise SqlTimeout(f"{_NO_ANSWER}, and a failover may lose what the statement has committed")
-            if any("canceling wait for synchronous replication" in notice for notice in self.notices):  # by somebody else
+            if self._commit_watch.has_unconfirmed_commit:  # somebody else has cancelled the wait
                 raise SqlError("no standby has confirmed the commit, so a failover may lose it")
             columns = tuple(column.name for column in cursor.description or ())
             rows = tuple(cursor.fetchall()) if cursor.description else ()
@@ -181,6 +182,9 @@ class Session:
 
     def run_change(self, outbox: Outbox, sql: str, timeout: float, *, is_from_user: bool = False) -> QueryResult:
         """Runs SQL that may change something, as a request of the outbox. Raises SqlError, OutcomeUnknown and TimeIsUp."""
+        is_synchronous = self._enable_warnings()
+        if is_from_user and (why := sql_scripts.blocker(sql, self._connection.encoding, is_synchronous=is_synchronous)):
+            raise SqlError(f"the SQL was not sent: {why}")
         count = self._count_transactions() if is_from_user else None
         if self._connection.closed:
             raise SqlError("the server has stopped answering, so the SQL was not sent")
@@ -194,6 +198,16 @@ class Session:
             finally:
                 request.outcome = self._outcome
 
+    def _enable_warnings(self) -> bool:
+        """Returns whether commits may wait for a standby. If so, the server is made to warn of an unconfirmed one."""
+        with suppress(SqlError):
+            ((is_synchronous, hides_warnings),) = self.run(sql_scripts.COMMIT_SETTINGS, _CONNECT_TIMEOUT).rows
+            if is_synchronous and hides_warnings:
+                self._connection.notices = deque(maxlen=0)  # the user still wants to see none
+                self.run("SET client_min_messages = warning", _CONNECT_TIMEOUT)
+            return bool(is_synchronous)
+        return True
+
     def _run_script(self, sql: str, timeout: float, count: int | None) -> QueryResult:
         """Runs SQL that may commit halfway. Its failure is a refusal only if it was the one transaction since `count`."""
         try:
@@ -204,7 +218,7 @@ class Session:
             return result
         finally:
             if self._outcome is Outcome.REFUSED:
-                is_undone = count is not None and self._count_transactions() == count + 2  # counting takes one too
+                is_undone = count is not None and self._count_transactions() in (count + 1, count + 2)  # counting takes one
                 self._outcome = Outcome.REFUSED if is_undone else Outcome.UNKNOWN
 
     def _count_transactions(self) -> int | None:
@@ -244,6 +258,8 @@ class Session:
                 raise SqlTimeout(f"{_NO_ANSWER}, so the statement was cancelled" if is_cancelled else _NO_ANSWER) from None
             raise _to_sql_error(error, self._host, self._resolved_addresses) from None
         except (UnicodeEncodeError, UnicodeDecodeError) as error:  # psycopg2 takes SQL_ASCII for ASCII; the server does not
+            if isinstance(error, UnicodeEncodeError):  # nothing was sent
+                self._outcome = Outcome.REFUSED
             raise SqlError(f"a text is not valid {error.encoding}; name its encoding in PGCLIENTENCODING") from None
         finally:
             psycopg2.extensions.set_wait_callback(None)

@@ -17,6 +17,11 @@ from pgctl.primitives.threads import Call
 _DATES_AND_TIMES = {1082: 1182, 1083: 1183, 1114: 1115, 1184: 1185, 1266: 1270}
 _INTERVAL_AND_RANGES = {1186: 1187, 3904: 3905, 3906: 3907, 3908: 3909, 3910: 3911, 3912: 3913, 3926: 3927}
 _JSON = {114: 199, 3802: 3807}
+_PG_DIAG_SOURCE_FUNCTION = ord("R")
+_CANCELLED_WAIT = "canceling wait for synchronous replication"
+_Receiver = ctypes.CFUNCTYPE(None, ctypes.c_void_p, ctypes.c_void_p)
+_SetReceiver = ctypes.CFUNCTYPE(_Receiver, ctypes.c_void_p, _Receiver, ctypes.c_void_p)
+_ReadField = ctypes.CFUNCTYPE(ctypes.c_char_p, ctypes.c_void_p, ctypes.c_int)
 
 
 @cache
@@ -41,6 +46,34 @@ def begin_cancel(connection: Any) -> None:
         load().PQgetCancel.restype = ctypes.c_void_p
         request = load().PQgetCancel(ctypes.c_void_p(connection.pgconn_ptr))  # a copy, which outlives the connection
         Call(partial(cancel, ctypes.c_void_p(request)), "cancel")
+
+
+class CommitWatch:
+    """Notices the server's warning that a commit's wait for its synchronous standbys was cancelled.
+
+    That warning has no SQLSTATE of its own, and its text is translated. So it is known by the function that raises it, which
+    psycopg2 does not pass on. If this build hides its libpq, only the English text is recognized.
+
+    libpq calls this object, so it must be kept for as long as the connection is open.
+    """
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self._has_seen_warning = False
+        self._receiver = _Receiver(self._receive)
+        with suppress(OSError, AttributeError):
+            self._read_field = _ReadField(("PQresultErrorField", load()))
+            set_receiver = _SetReceiver(("PQsetNoticeReceiver", load()))
+            self._default_receiver = set_receiver(connection.pgconn_ptr, self._receiver, None)
+
+    @property
+    def has_unconfirmed_commit(self) -> bool:
+        return self._has_seen_warning or any(_CANCELLED_WAIT in notice for notice in self._connection.notices)
+
+    def _receive(self, argument: int | None, notice: int) -> None:
+        if self._read_field(notice, _PG_DIAG_SOURCE_FUNCTION) == b"SyncRepWaitForLSN":
+            self._has_seen_warning = True
+        self._default_receiver(argument, notice)  # which hands the text to psycopg2
 
 
 def keep_values_exact(connection: Any, is_too_deep: Callable[[object], bool]) -> None:

@@ -309,6 +309,18 @@ def test_a_commit_that_no_standby_has_confirmed_is_no_success(prod, server, how)
 
 @pytest.mark.pg(">= 13")
 @pytest.mark.usefixtures("bookings")
+def test_an_unconfirmed_commit_is_noticed_without_the_text_of_its_warning(prod, server, monkeypatch):
+    """The text is dropped here, because the session has asked for no warnings. So its language cannot matter either."""
+    monkeypatch.setenv("PGOPTIONS", "-c client_min_messages=error -c synchronous_commit=on")
+    command = [sys.executable, "-m", "pgctl.cli.main", "-c", str(prod.config), *ARGUMENTS, "-c", BOOK]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        run_sql(server, f"SELECT pg_cancel_backend({waiting_backend(server, 'SyncRep')})")
+        shown, _ = process.communicate()
+    assert process.returncode == 3 and "no standby has confirmed" in shown and "WARNING" not in shown
+
+
+@pytest.mark.pg(">= 13")
+@pytest.mark.usefixtures("bookings")
 def test_a_frozen_server_does_not_hold_the_cancel(prod, server):
     ((pid_file,),) = run_sql(server, "SELECT pg_read_file('postmaster.pid')")
     postmaster = int(pid_file.split()[0])
@@ -332,6 +344,11 @@ def test_a_frozen_server_does_not_hold_the_cancel(prod, server):
         (f"{BOOK}; COMMIT; SELEC", 1, 0),
         (f"BEGIN; {BOOK}; SELECT 1/0; COMMIT", 1, 0),
         (f"BEGIN; {BOOK}", 1, 0),
+        (f"{BOOK};\0 {BOOK}", 1, 0),
+        (f"{BOOK}; COPY bookings TO STDOUT", 1, 0),
+        (f"{BOOK}; SET client_encoding = 'LATIN1'; SELECT 'ä'", 1, 0),
+        (f"SET client_min_messages = error; {BOOK}", 1, 0),
+        ("-- nothing", 1, 0),
         (f"BEGIN; {BOOK}; COMMIT; SELECT 1/0", 3, 1),
         (f"BEGIN; {BOOK}; COMMIT AND CHAIN; {BOOK}", 3, 1),
         (f"DO $$BEGIN {BOOK}; COMMIT; RAISE 'no'; END$$", 3, 1),
@@ -383,11 +400,11 @@ def test_values_that_python_lacks_are_printed_as_the_server_spells_them(prod):
 
 @pytest.mark.pg(">= 13")
 @pytest.mark.usefixtures("bookings")
-@pytest.mark.parametrize("sql", ["SELECT 'ä'", r"SELECT E'\xc3\xa4'"])
-def test_text_outside_the_client_encoding_names_the_way_out(prod, monkeypatch, sql):
+@pytest.mark.parametrize(("sql", "code"), [("SELECT 'ä'", 1), (r"SELECT E'\xc3\xa4'", 3)])
+def test_text_outside_the_client_encoding_names_the_way_out(prod, monkeypatch, sql, code):
     monkeypatch.setenv("PGCLIENTENCODING", "SQL_ASCII")  # the default in a database of that encoding
     result = prod.run(*ARGUMENTS, "-c", sql)
-    assert result.exit_code == 3 and "PGCLIENTENCODING" in result.stderr
+    assert result.exit_code == code and "PGCLIENTENCODING" in result.stderr
     monkeypatch.setenv("PGCLIENTENCODING", "UTF8")
     assert "ä" in prod.run(*ARGUMENTS, "-c", sql).stdout
 
