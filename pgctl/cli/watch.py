@@ -65,7 +65,11 @@ def repeat(context: CommandContext, draw: Draw, interval: float | None) -> ExitC
         return exit_code
     redraw = _Screen().redraw if is_on_terminal(context) else _draw_or_warn
     with suppress(KeyboardInterrupt):
-        cluster = redraw(context, draw)
+        try:
+            cluster = redraw(context, draw)
+        except TimeIsUp:
+            context.warn("--timeout has expired before the first output")
+            return ExitCode.DONE
         context.require_whole_readings()  # half a reading is better than no output, but must not replace a whole one
         with suppress(TimeIsUp):
             while _await_next_output(context, cluster, interval):

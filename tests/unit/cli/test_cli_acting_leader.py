@@ -54,6 +54,18 @@ def test_a_watch_has_an_output_although_the_timeout_ends_the_wait_for_it(cluster
     assert run.code == 0 and "prod" in run.stdout, run
 
 
+def test_a_watched_query_succeeds_if_the_timeout_ends_its_first_search_for_the_leader(cluster: FakeCluster, report: dict):
+    run = Run()
+
+    def run_out_of_time(_body):
+        run.clock.skipped = 1
+        raise NoReply("timed out")
+
+    cluster.agent("a").answers["GET", "/patroni"] = run_out_of_time
+    run_command(cluster, "--timeout 1 query -c CHECKPOINT -W", run)
+    assert (run.code, run.stderr) == (0, "warning: --timeout has expired before the first output\n"), run
+
+
 def test_status_agrees(cluster: FakeCluster, report: dict) -> None:
     result = cluster.run("status")
     assert result.exit_code == 1 and "| a      | Leader " in result.stdout
