@@ -14,7 +14,7 @@ from pgctl.cli.output import messages
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.config import privileges
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, Interrupted, PgctlError, UsageError
+from pgctl.primitives.errors import ExitCode, Interrupted, PgctlError, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
 
 _OUTPUT_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
@@ -39,7 +39,6 @@ def end(result: Result, context: CommandContext, *, debug: bool) -> int:
 
     With `debug`, an unforeseen exception other than an OSError is raised again, so that Python prints its traceback.
     """
-    signals.ignore_further_signals()
     context.outbox.close()
     if debug and isinstance(result, Exception) and not isinstance(result, _FORESEEN):
         raise result
@@ -76,12 +75,14 @@ def _print_ending(result: Result, context: CommandContext) -> int:
 
 
 def _as_error(result: Result) -> PgctlError | None:
+    received = signals.state.received
+    # A signal inside a wait of `threading` can become a RuntimeError, which the client of a DCS takes for no answer.
+    hides_signal = received is not None and isinstance(result, (RuntimeError, StoreUnreachable))
+    if hides_signal or isinstance(result, (click.Abort, KeyboardInterrupt)):
+        return Interrupted(f"interrupted by {received.name}" if received and received.name != "SIGINT" else "interrupted")
     match result:
         case PgctlError():
             return result
-        case click.Abort():
-            is_terminated = isinstance(result.__cause__, signals.Terminated)
-            return Interrupted(f"interrupted by {result.__cause__}" if is_terminated else "interrupted")
         case OSError() if result.errno in _OUTPUT_ERRNOS:
             return PgctlError("a file could not be written", detail=str(result), hint="Free disk space.")
         case BaseException():

@@ -4,7 +4,6 @@ import atexit
 import gc
 import io
 import os
-import signal
 import sys
 
 
@@ -12,7 +11,6 @@ def main() -> str:
     """Runs one command and exits. Returns the exit message only if Ctrl-C came before the command began."""
     gc.set_threshold(100_000)  # collecting garbage during the imports would take a tenth of the time of `list`
     atexit.register(gc.freeze)  # and collecting it at the exit a seventh
-    sys.unraisablehook = _repeat_lost_interrupt
     sys.stdout = sys.stdout or _null_stream()
     sys.stderr = sys.stderr or _null_stream()
     try:
@@ -44,15 +42,6 @@ def _discard_unwritten_output() -> None:
             stream.flush()
         except OSError:
             os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
-
-
-def _repeat_lost_interrupt(unraisable: "sys.UnraisableHookArgs") -> None:
-    """Raises KeyboardInterrupt again a moment later, because Python ignores one that arrives while it runs a finalizer."""
-    if issubclass(unraisable.exc_type, KeyboardInterrupt):
-        signal.signal(signal.SIGALRM, signal.default_int_handler)
-        signal.setitimer(signal.ITIMER_REAL, 0.01)
-    else:
-        sys.__unraisablehook__(unraisable)
 
 
 if __name__ == "__main__":

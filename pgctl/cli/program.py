@@ -7,14 +7,16 @@ command is named.
 import os
 import shutil
 import sys
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any
 
 import click
 
 import pgctl
+from pgctl.cli import signals
 from pgctl.cli.command_table import CORE, all_commands, load_command, sections
 from pgctl.cli.parameter_types import PATH, Duration
-from pgctl.primitives.errors import UsageError
+from pgctl.primitives.errors import ExitCode, UsageError
 from pgctl.primitives.spelling import did_you_mean
 
 if TYPE_CHECKING:
@@ -72,13 +74,17 @@ class Program(click.Group):
         extra["terminal_width"] = _help_width()
         result: Result
         try:
-            result = super().main(*args, obj=lazy_context, **extra)
-        except Exception as error:  # noqa: BLE001 - even a bug is reported as a message
+            try:
+                result = super().main(*args, obj=lazy_context, **extra)
+            finally:
+                signals.ignore_further_signals()
+        except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001 - even a bug is reported as a message
             result = error
-        try:
+        code: int = ExitCode.UNKNOWN
+        # After a signal, these may block on a lock or a full pipe until `signals` interrupts them again.
+        with suppress(KeyboardInterrupt), closing(lazy_context):
             code = lazy_context.end(result, debug="--debug" in (extra.get("args") or sys.argv[1:]))
-        finally:
-            lazy_context.close()
+        signals.consume()
         sys.exit(int(code))
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -87,11 +93,6 @@ class Program(click.Group):
             return super().invoke(ctx)
         except KeyboardInterrupt as interruption:  # click's own handler would print an empty line, even into a pipe
             raise click.Abort from interruption
-        except RuntimeError as error:
-            # A signal can end a wait of `threading` while its lock is not held. The failed release then hides the signal.
-            if isinstance(error.__context__, KeyboardInterrupt):
-                raise click.Abort from error.__context__
-            raise
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(all_commands())

@@ -1,48 +1,80 @@
-"""Turns SIGTERM and SIGHUP into an interruption like Ctrl-C, so that a command still says what it has done."""
+"""Turns SIGINT, SIGTERM and SIGHUP into a KeyboardInterrupt, so that a command cleans up and says what it has done.
 
+Python raises it at an arbitrary line. There it may be lost, be hidden by another error, or leave a lock held. Nothing here
+depends on that line, because the signal is also noted until the command's ending has `consume`d it:
+
+- The outbox sends nothing while a signal is noted, and the ending names the signal by that note.
+- The exception is raised again at intervals. That ends a command that has lost it, and a wait for a lock that was left held.
+
+A handler that only wakes the waits would need the help of every call that can block, also of those in libraries.
+"""
+
+import atexit
+import math
 import signal
 import sys
-from types import FrameType
+from dataclasses import dataclass
 
-from pgctl.primitives import threads
+from pgctl.primitives.clock import SystemClock
 
 _SERVICE = ["proxy", "follow"]
 """systemd runs this command. It takes an end by SIGTERM for a clean stop, and the exit status 1 for a failure."""
-_POSTPONEMENT_S = 0.001
+_CLEANUP_TIMEOUT = 15.0
+_SAME_SIGNAL_WITHIN = 1.0
+"""timeout(1) and a closing terminal each send their signal twice. The second one must not cut the cleanup short."""
 
 
-class Terminated(KeyboardInterrupt):
-    """SIGTERM or SIGHUP has arrived. The argument is the signal's name."""
+@dataclass
+class State:
+    received: signal.Signals | None = None
+    raised_at: float = -math.inf
+    is_ending: bool = False
 
 
-class _Signals:
-    are_ignored = False
+state = State()
 
 
 def install_handlers() -> None:
-    """Handles SIGINT, SIGTERM and SIGHUP, except one that the caller has chosen to ignore, as nohup does."""
+    """Handles the three signals, except one that the caller has chosen to ignore, as nohup does."""
     if sys.argv[1:3] == _SERVICE:
         return
+    vars(state).update(vars(State()))
+    sys.unraisablehook = _repeat_lost_interrupt
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, _interrupt)
-    _Signals.are_ignored = False
+            atexit.register(signal.signal, number, signal.SIG_IGN)  # or a late signal would replace the exit status
 
 
 def ignore_further_signals() -> None:
     """Keeps a signal from cutting the command's last words off."""
-    _Signals.are_ignored = True
+    state.is_ending = True
 
 
-def _interrupt(number: int, frame: FrameType | None) -> None:
-    """Raises the interruption, or has it raised a moment later if the ending could otherwise block on a lock."""
-    if _Signals.are_ignored:
-        return
-    if frame is not None and threads.would_leave_lock_held(frame):
-        signal.signal(signal.SIGALRM, lambda _alarm, later_frame: _interrupt(number, later_frame))
-        signal.setitimer(signal.ITIMER_REAL, _POSTPONEMENT_S)
-        return
-    if number == signal.SIGINT:
+def consume() -> None:
+    """Forgets the signal, which has had its effect."""
+    if state.received is not None:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        state.received = None
+
+
+def _interrupt(number: int, _frame: object) -> None:
+    now = SystemClock().now()
+    if not state.is_ending and now - state.raised_at >= _SAME_SIGNAL_WITHIN:
+        state.raised_at = now
+        state.received = signal.Signals(number)
+        _raise_again_in(_CLEANUP_TIMEOUT)
         raise KeyboardInterrupt
-    ignore_further_signals()  # timeout(1) and a closing terminal each send their signal twice
-    raise Terminated(signal.Signals(number).name)
+
+
+def _raise_again_in(seconds: float) -> None:
+    signal.signal(signal.SIGALRM, signal.default_int_handler)
+    signal.setitimer(signal.ITIMER_REAL, seconds, _CLEANUP_TIMEOUT)
+
+
+def _repeat_lost_interrupt(unraisable: "sys.UnraisableHookArgs") -> None:
+    """Python cannot raise an exception from a finalizer, and would print its traceback."""
+    if issubclass(unraisable.exc_type, KeyboardInterrupt):
+        _raise_again_in(0.01)
+    else:
+        sys.__unraisablehook__(unraisable)

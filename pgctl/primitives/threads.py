@@ -12,7 +12,6 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from functools import cache, partial
-from types import FrameType
 from typing import Generic, TypeVar
 
 _MAX_WAITING_RESULTS = 256
@@ -153,14 +152,6 @@ def once(make: Callable[[], T]) -> Callable[[], T]:
             return cached()
 
     return get
-
-
-def would_leave_lock_held(frame: FrameType) -> bool:
-    """Returns whether an exception that a signal raises in this frame can leave the lock of an Event or a Queue held.
-
-    Their `with` takes and releases the lock in Python functions, which a signal can end halfway.
-    """
-    return frame.f_code in (threading.Condition.__enter__.__code__, threading.Condition.__exit__.__code__)
 
 
 class _ThreadState(threading.local):

@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from functools import partial
 from types import SimpleNamespace
 from typing import Any, TypeVar
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import click.globals
@@ -89,7 +90,7 @@ class Run(Process):
         self._context = _Context(self)
         self._stdin = _Input(self, answers_at)
         self._click_contexts: list[click.Context] = []
-        self._ignores_signals = False
+        self._signal_state = signals.State()
         self._main: Fiber | None = None
         deadline = ("--timeout", f"{caller.delay:g}") if caller.trouble == callers.DEADLINE else ()
         self.spawn("main", lambda: self._run(["--debug", *caller.global_options, *deadline, *arguments]))
@@ -153,7 +154,7 @@ class Run(Process):
 
     def _signal(self, number: int) -> None:
         """Runs the program's own handler, and raises its exception in the main thread."""
-        with self._own_globals():
+        with self._own_globals(), patch.object(signals, "_raise_again_in"):  # which would set a real timer
             try:
                 signals._interrupt(number, None)
             except KeyboardInterrupt as interruption:
@@ -190,14 +191,13 @@ class Run(Process):
     @contextmanager
     def _own_globals(self) -> Iterator[None]:
         of_click = vars(click.globals._local)
-        former = (sys.stdin, sys.stdout, sys.stderr, of_click.get("stack", []), signals._Signals.are_ignored)
+        former = (sys.stdin, sys.stdout, sys.stderr, of_click.get("stack", []), signals.state)
         sys.stdin, sys.stdout, sys.stderr, of_click["stack"] = self._stdin, self.stdout, self.stderr, self._click_contexts
-        signals._Signals.are_ignored = self._ignores_signals
+        signals.state = self._signal_state
         try:
             yield
         finally:
-            self._ignores_signals = signals._Signals.are_ignored
-            sys.stdin, sys.stdout, sys.stderr, of_click["stack"], signals._Signals.are_ignored = former
+            sys.stdin, sys.stdout, sys.stderr, of_click["stack"], signals.state = former
 
 
 class _Output(io.StringIO):

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
+from pgctl.cli import signals
 from pgctl.cli.changes.record import SUCCESSFUL, Change, Entry, Outcome, Record, Request, Result, outcome_of
 from pgctl.dcs import keys
 from pgctl.dcs.store import Applied, WriteResult
@@ -34,7 +35,7 @@ class Outbox(Record):
         self._current: Entry | None = None
         self._checked: Premises | None = None
         self._is_closed = False
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # a signal may leave it held by the thread that then calls `close`
 
     # --- what the command says about its requests ---
 
@@ -145,6 +146,8 @@ class Outbox(Record):
 
     def _admit(self, recipient: str) -> tuple[Change, Request]:
         """Records a request that is not sent yet. One that belongs to no change gets its own. Raises TimeIsUp."""
+        if signals.state.received is not None:  # its exception was lost
+            raise KeyboardInterrupt
         entry = self._current
         if entry is None:
             entry = Entry(Change(f"a request to {recipient}"))

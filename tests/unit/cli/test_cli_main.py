@@ -2,11 +2,9 @@
 
 import os
 import shutil
-import signal
 import socket
 import subprocess
 import sys
-import threading
 from pathlib import Path
 
 import click
@@ -87,16 +85,6 @@ def test_ctrl_c_while_the_program_loads_is_one_line(monkeypatch: pytest.MonkeyPa
         patch.setattr("builtins.__import__", interrupted)
         message = main.main()
     assert message == "error: interrupted, and nothing was changed"
-
-
-def test_ctrl_c_inside_a_wait_of_threading_is_not_called_a_bug(prod, monkeypatch):
-    def interrupt(_):
-        raise KeyboardInterrupt
-
-    event = threading.Event()
-    event._cond._acquire_restore = interrupt  # the moment at which the wait does not hold its lock
-    monkeypatch.setattr("click.Group.invoke", lambda *_: event.wait(0))
-    assert prod.run("list").stderr.startswith("error: interrupted")
 
 
 def test_a_fault_of_ours_is_one_line_and_debug_tells_all(prod: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -222,39 +210,72 @@ def test_ctrl_c_is_not_lost_in_a_finalizer() -> None:
     assert (done.returncode, done.stderr) == (1, "error: interrupted, and nothing was changed\n")
 
 
-INTERRUPTED_AT_EACH_STEP_OF_A_WAIT = """
+SIGNALLED_COMMAND = """
 import signal, sys, threading
-from pgctl.cli import signals
+from contextlib import suppress
+from pgctl.cli import invocation, main, program, signals
 
-def signal_at(step):
-    steps = []
-    def count(frame, event, _):  # Python runs a signal's handler when a function begins, or a built-in one has returned
-        if event in ("call", "c_return"):
-            steps.append(frame.f_code.co_name)
-            if len(steps) == step:
-                print(steps[-1])
-                signal.getsignal(number)(number, frame)
-    return count
+def send(number=signal.SIGTERM):
+    signal.raise_signal(number)
 
-number = int(sys.argv[1])
-signal.signal(number, signal.SIG_DFL)
-for step in range(1, 20):
-    signals.install_handlers()
-    event = threading.Event()
+def repeat_at_once(*_):
+    assert signal.getitimer(signal.ITIMER_REAL)[0] > 0
+    signal.setitimer(signal.ITIMER_REAL, 0.05, 600)
+
+def holds_a_lock(context):
+    lock = threading.Lock()
     try:
-        sys.setprofile(signal_at(step))
-        while True:
-            event.wait(0.0001)
-    except (KeyboardInterrupt, RuntimeError) as error:
-        assert isinstance(error.__context__ or error, signals.Terminated) == (number == signal.SIGTERM)
-    sys.setprofile(None)
-    assert not event._cond._lock.locked(), step
+        lock.acquire()
+        send()
+    finally:
+        repeat_at_once()
+        lock.acquire()
+
+def holds_a_lock_of_the_ending(context):
+    lock = threading.Lock()
+    context.close = lambda: (repeat_at_once(), lock.acquire())
+    lock.acquire()
+    context.outbox._lock.acquire()
+    send()
+
+def loses_it_and_waits(context):
+    with suppress(KeyboardInterrupt):
+        send()
+    repeat_at_once()
+    threading.Event().wait()
+
+def loses_it_and_sends(context):
+    with suppress(KeyboardInterrupt):
+        send()
+    with context.outbox.sending("a member"):
+        print("sent")
+
+def hides_it(context):
+    event = threading.Event()
+    event._cond._acquire_restore = lambda _: send()  # the moment at which the wait does not hold its lock
+    event.wait(0)
+
+def gets_it_twice(context):
+    try:
+        send()
+    finally:
+        send(signal.SIGINT)
+        print("cleaned up")
+
+command = globals()[sys.argv[1]]
+signals._CLEANUP_TIMEOUT = signals._SAME_SIGNAL_WITHIN = 600
+for number in (signal.SIGINT, signal.SIGTERM):
+    signal.signal(number, signal.SIG_DFL)
+program.click.Group.invoke = lambda _, ctx: command(ctx.obj.context())
+main.main()
 """
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_leaves_no_event_locked_that_the_ending_must_set(number):
-    command = [sys.executable, "-c", INTERRUPTED_AT_EACH_STEP_OF_A_WAIT, str(number.value)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
-    assert {"__enter__", "__exit__"} <= set(done.stdout.split())
+@pytest.mark.parametrize(
+    "command",
+    ["holds_a_lock", "holds_a_lock_of_the_ending", "loses_it_and_waits", "loses_it_and_sends", "hides_it", "gets_it_twice"],
+)
+def test_a_signal_ends_the_command_wherever_it_is_raised(command):
+    done = subprocess.run([sys.executable, "-c", SIGNALLED_COMMAND, command], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (1, "error: interrupted by SIGTERM, and nothing was changed\n")
+    assert done.stdout == ("cleaned up\n" if command == "gets_it_twice" else "")

@@ -15,7 +15,7 @@ from unittest.mock import patch
 
 from click.testing import CliRunner
 
-from pgctl.cli import main, signals
+from pgctl.cli import signals
 from pgctl.cli.output import messages, prompt
 from pgctl.cli.program import cli
 from pgctl.dcs import keys
@@ -162,8 +162,8 @@ def run_command(cluster, words, run=None, *, at_question=None, is_terminal=False
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             stack.callback(signal.signal, number, signal.signal(number, signal.SIG_DFL))
         stack.callback(signal.signal, signal.SIGURG, signal.signal(signal.SIGURG, lambda *_: None))
+        stack.enter_context(patch.object(sys, "unraisablehook"))
         signals.install_handlers()
-        stack.enter_context(patch.object(sys, "unraisablehook", main._repeat_lost_interrupt))
         stack.enter_context(patch.object(messages, "write", write_or_fail))
         stack.enter_context(patch.multiple(prompt, _read_line=answer, is_interactive=lambda: is_terminal))
         stack.callback(run.ended.set)

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import click
 
-from pgctl.cli import watch
+from pgctl.cli import signals, watch
 from pgctl.cli.commands.inspect import list as list_command
 from pgctl.cli.context import CommandContext
 from pgctl.cli.demo import files, plan, supervisor
@@ -236,6 +236,7 @@ def what_to_try(demo_plan: Plan) -> list[str]:
 
 def stop(location: DemoLocation) -> ExitCode:
     """Stops the demo of this directory; its data stays. Returns 1 if it still runs."""
+    signals.consume()  # after Ctrl-C too, the servers get all the time that they need
     with _acting_as_owner(location):
         if supervisor_pid := files.supervisor_pid(location.directory):
             click.echo("Stopping, the standbys first")
