@@ -1,7 +1,7 @@
 #!/bin/sh
 # packages.sh [NAME...]: PostgreSQL, etcd (this release's, and 3.5), Consul, ZooKeeper, HAProxy, PgBouncer, pgBackRest (and the
-# newest), Barman, Prometheus, a browser, a German locale and the packages NAME..., by apt; a later PostgreSQL from conda-forge,
-# Patroni from PyPI, and the drivers of drivers.sh. Starts no server of its own.
+# newest), Barman, Prometheus, spin, a browser, a German locale and the packages NAME..., by apt; a later PostgreSQL from
+# conda-forge, Patroni from PyPI, and the drivers of drivers.sh. Starts no server of its own.
 # kube-apiserver is in no package of Debian: it comes from conda-forge when it is named, and else taken only if it is at hand.
 # The name `emulators` brings the servers for the slow tests of Azure, SFTP and a bucket with versions.
 #
@@ -28,7 +28,7 @@ from_debian() {
         install_packages() { echo "$@"; }
         need_etcd; need_zookeeper; need_balancers; need_backups
         browser >/dev/null || need_browser
-        for each in patchelf apprise curl git strace zsh; do command -v $each >/dev/null || echo $each; done
+        for each in patchelf apprise curl git spin strace zsh; do command -v $each >/dev/null || echo $each; done
         command -v etcdctl >/dev/null || echo etcd-client
         { command -v cc && [ -e /usr/include/time.h ]; } >/dev/null || echo gcc libc6-dev
         command -v ip >/dev/null || echo iproute2
@@ -99,5 +99,6 @@ tell 'Patroni 3.0' "$oldest_patroni" 'scripts/develop/peer.sh 3.0'
 tell drivers "$drivers" scripts/develop/drivers.sh
 tell 'a browser' "$(browser || true)" 'apt-get install chromium'
 tell 'a C compiler' "$(command -v cc || true)" 'apt-get install gcc libc6-dev'
+tell spin "$(command -v spin || true)" 'apt-get install spin'
 tell kube-apiserver "$kube" 'make services SERVICES=kube-apiserver'
 [ -z "$failed" ]
