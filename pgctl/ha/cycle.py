@@ -162,8 +162,7 @@ def _memory_after_failure(view: View, decision: Decision, failed_index: int, ans
     before = view.memory
     planned = decision.memory
     # A write of `/failsafe` or `/sync` may still arrive, and a callback that has started must not run twice.
-    lock_may_arrive = isinstance(decision.effects[failed_index], HoldLease) and answer.outcome is EffectOutcome.UNKNOWN
-    topology = failsafe.after_failure(before.of(Topology), planned.of(Topology), lock_may_arrive=lock_may_arrive)
+    topology = failsafe.after_failure(before.of(Topology), planned.of(Topology))
     callback_started = any(isinstance(effect, RunCallback) for effect in decision.effects[:failed_index])
     notified = planned.of(Notified) if callback_started else before.of(Notified)
     memory = before.put(topology, planned.of(OwnSyncWrites), notified)

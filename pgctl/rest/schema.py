@@ -163,7 +163,6 @@ def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerS
         next_record_end=report.next_record_end,
         data_unverified=report.data_unverified,
         last_promotion=report.last_promotion or History(),
-        unbound=report.unbound,
         may_lead_in=report.may_lead_in_s,
         up_to_date=is_up_to_date,
         failsafe=report.failsafe_mode_is_active and not report.may_resume,

@@ -45,6 +45,8 @@ _FIXES_WITHOUT_LEADER = {
     **_FIXES,
     Reason.TIMELINE: "if {name} is to take over although it {text}, run `{edit_config} -s check_timeline=false`, and then "
     "`{failover}`. That loses all commits of the later timelines",
+    Reason.NOT_IN_FAILSAFE: "if {name} is to take over although the last leader has not listed it for failsafe mode, "
+    "{leave_failsafe_mode}. Unless {name} is promoted then, run `{failover}`. Turn failsafe mode on again afterwards",
 }
 """No standby catches up without a leader. A manual failover overrides the other reasons that rest on missing WAL."""
 
@@ -67,6 +69,7 @@ def fix(reading: Reading, name: str, blocker: Blocker) -> str:
         ttl=show_duration(cluster.settings.ttl),
         loop_wait=show_duration(cluster.settings.loop_wait),
         allow_promotion=ways_out.allow_promotion(cluster, name),
+        leave_failsafe_mode=ways_out.leave_failsafe_mode(cluster),
         reinitialize=ways_out.reinitialize(cluster.scope, name),
         doctor=reading.command("doctor"),
         edit_config=reading.command("edit-config"),

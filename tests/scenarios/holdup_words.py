@@ -9,7 +9,7 @@ commits wait  [remote_apply]                   after `server`: commits wait for 
 unconfirmed b  lsn 0/50  for 5                 b had not confirmed that position so many seconds ago
 unflushed b  lsn 0/50  for 20                  b has flushed no more than that for so many seconds
 was-slow b  for 60                             b was found slow so long ago
-answer d  [final] [unbound] [withdrawn]        after `peer d`: more of what it says
+answer d  [final] [withdrawn]                  after `peer d`: more of what it says
 promoted b  timeline 2  [says c]               kept beside the data here, or told by that peer
 kept-names  [members a,b]  [slots feed]        after `server`: what it has kept of `/sync` and `/status`
 fetching 5  |  outdated 90                     after `memory`: seconds of fetching WAL; of a leader in spite of a lost one
@@ -90,7 +90,7 @@ def _change_peer(draft, name, **changes):
 
 def answer(draft, words):
     withdrawn = "is on a foreign timeline" if words.flag("withdrawn") else ""
-    _change_peer(draft, words.first(), final=words.flag("final"), unbound=words.flag("unbound"), withdrawn=withdrawn)
+    _change_peer(draft, words.first(), final=words.flag("final"), withdrawn=withdrawn)
 
 
 def promoted(draft, words):

@@ -11,10 +11,10 @@ from pgctl.agent import leadership
 from pgctl.agent.driver import Driver
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.dcs.store import Applied
-from pgctl.ha.failover import failsafe, failsafe_service, leader_records, resumption
+from pgctl.ha.failover import candidates, failsafe_service, leader_records, resumption
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import HoldLease, Resign, WriteFailsafe, WriteSync
-from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.failover import election
 from pgctl.model.stored.failsafe import Promise
 from tests.sim import modes
 from tests.sim.agent import PromiseFile
@@ -133,8 +133,8 @@ def record_survives(kind):
     )
 
 
-def survives_new_lock(sound, record, change, *, is_fenced):
-    return record.is_leaders if isinstance(change, HoldLease) else sound(record, change, is_fenced=is_fenced)
+def overlook_list(sound, *arguments):
+    return (blocker for blocker in sound(*arguments) if blocker.reason is not election.Reason.NOT_IN_FAILSAFE)
 
 
 def ignores_obstacle(words):
@@ -186,31 +186,9 @@ MUTANTS = {
         "an attempt comes between the status and the round",
         RESUMES,
     ),
-    "3: a leader that may resume is counted out": (
-        [
-            (
-                PeerStatus,
-                "is_out_of_failsafe_mode",
-                property(lambda peer: peer.has_probed and not (peer.primary or peer.failsafe)),
-            )
-        ],
+    "3: an unlisted member takes over": (
+        wrapped(election, "_member_blockers", overlook_list) + returns(candidates, "electorate", ()),
         "an unlisted member alone has the DCS",
-        "one writable server",
-    ),
-    "3: a member that vouches says that it is unbound": (
-        wrapped(failsafe, "is_surely_unbound", lambda sound, view, promise, record, now: sound(view, promise, None, now))
-        + wrapped(leader_records, "is_outdated", lambda sound, view: view.another_leads and sound(view)),
-        "an unlisted member has the DCS with a listed one",
-        RESUMES,
-    ),
-    "3: a leader whose promises have ended does not write /failsafe again": (
-        returns(failsafe, "_have_promises_ended", False),
-        "an unlisted member stalls while the leader is elected again",
-        "one writable server",
-    ),
-    "3: the leader's record survives a new lock": (
-        wrapped(leader_records, "survives", survives_new_lock),
-        "an unlisted member stalls, and so does the leader",
         "one writable server",
     ),
     "4: an election outlasts a promise": (

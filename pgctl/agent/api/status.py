@@ -157,7 +157,6 @@ def status(
         detached=own_status.detached if server.phase is Phase.STANDBY else None,
         next_record_end=own_status.next_record_end or None,
         last_promotion=server.last_promotion if server.last_promotion.lines else None,
-        unbound=failsafe.is_surely_unbound(view, snapshot.promise, snapshot.leader_record, now),
         commits_stalled_s=round(failsafe_service.commits_stalled_for(view) or slow.commits_stalled_for(view), 1) or None,
         failsafe_handover=_failsafe_handover(snapshot) if view.settings.failsafe_mode else None,
         conn_url=view.host.conn_url if view.dcs_problem else None,
@@ -310,7 +309,7 @@ def _is_position_stale(snapshot: AgentSnapshot, now: Instant) -> bool:
 
 
 def _with_leader_record(report: MemberReport, snapshot: AgentSnapshot) -> MemberReport:
-    """Adds what the members must know of each other before the last leader resumes, or an unlisted member takes over."""
+    """Adds what the members must know of each other before the last leader resumes."""
     record = snapshot.leader_record
     if record is None:
         return report

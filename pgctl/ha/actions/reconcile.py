@@ -230,8 +230,7 @@ def write_failsafe_key(view: ReadView) -> Effects:
     A new leader writes it once even if it is correct. The proof in `failover.failsafe` needs that.
     """
     topology = failsafe.topology_to_write(view)
-    written = view.recall(Topology)
-    is_current = written.stored == view.cluster.failsafe == topology and not written.lock_may_arrive
+    is_current = view.recall(Topology).stored == view.cluster.failsafe == topology
     if is_current or not view.settings.failsafe_mode:
         return ()
     return (WriteFailsafe(topology, view.cluster.revision("failsafe")),)

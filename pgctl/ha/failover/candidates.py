@@ -50,12 +50,13 @@ def electorate(view: ReadView) -> tuple[tuple[str, str], ...]:
     """
     members_by_name = {member.name: member for member in view.recall(Vacancy).known_members}
     members_by_name.update({member.name: member for member in view.cluster.members})
-    failsafe_members = view.cluster.failsafe_members
-    urls = dict(failsafe_members)
+    # A leader that lacks the DCS has not noticed if failsafe mode was turned off, so the list counts then too.
+    failsafe_members = view.cluster.failsafe or {}
+    is_unlisted = view.me not in failsafe_members
+    urls = dict(failsafe_members if is_unlisted else view.cluster.failsafe_members)
     urls |= {name: member.api_url for name, member in members_by_name.items() if member.api_url}
     not_asked: set[str] = {name for name, member in members_by_name.items() if not _must_be_asked(view, member)}
-    if view.me not in failsafe_members:
-        # An unlisted member may take over only if their answers prove that no leader is left (`failsafe.is_topology_void`).
+    if is_unlisted:  # such a leader does not ask this member for a promise
         not_asked -= set(failsafe_members)
     return tuple((name, url) for name, url in sorted(urls.items()) if name != view.me and name not in not_asked)
 
@@ -137,7 +138,6 @@ def _automatic_election(view: ReadView) -> Election:
         data_assessment.with_confirmations(view.cluster, {} if view.leads else known_positions),
         leader=own_data.status(view) if view.leads else None,
         follows_switchover=switchover_is_due and leader_just_left and remote_primary.standby_cluster(view) is None,
-        failsafe_void=failsafe.is_topology_void(view),
         former_leader=former_leader if another_has_left else None,
         seen_leader=former_leader,
         remembered_voters=emptied_dcs.remembered_voters(view),

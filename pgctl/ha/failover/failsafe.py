@@ -10,20 +10,15 @@ the leader gets the same promise from every member that could take the key.
 
 1. Who may take the key. With `failsafe_mode` on and `/failsafe` not empty, only a member that it lists acquires the lock.
    That write is conditional on the revisions of `/failsafe` and `/config`, so the member is still listed at that instant.
-
-   There is one exception (`is_topology_void`): there was no leader for a TTL, and all listed members answer that they are
-   neither a primary nor bound. A leader that rests on promises is listed itself and would say so, and without the DCS no
-   other member can become a leader. One such answer is enough if its member is sure that it has no open promise, and
-   vouches for no leader. Any other leader has asked that member in every round, so its lease has ended with that member's
-   promise. A lease that has ended is never extended. `resumption` continues this proof for a leader that gets a new one.
+   No timeout and no answer lifts this. If the listed members are lost, an operator turns failsafe mode off.
 
 2. Who is asked. Only the leader writes `/failsafe`, always by compare-and-set. A new leader writes it once even if nothing
    has changed, so that a delayed write of a former leader is rejected. `Topology` holds the stored value from then on. It
    also holds the members of each write with an unknown outcome, until the key's revision has changed. All of these are
    asked. Until the first write is known to be applied no member is asked, and leadership ends with the lease.
 
-   That write also voids the decision of an unlisted member that has stalled before its request for the lock (1). So a leader
-   counts as new unless it is seen to have the lock again before its promises end.
+   Another member may lead as soon as a lease has ended. So a leader counts as new unless it is seen to have the lock again
+   before its promises end. A lease that has ended is never extended, but `resumption` may give its leader a new one.
 
 3. What is promised. A member that accepts at time t does not create or take over the leader key before t + TTL. That is the
    longer of its own TTL and the one that the leader sends. `agent.shared.failsafe_promise` keeps promises and attempts to
@@ -75,7 +70,6 @@ from pgctl.ha.vacancy import Vacancy
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Revision
 from pgctl.model.stored.failsafe import HandoverReport, Ping, Promise
-from pgctl.model.stored.leader_record import LeaderRecord
 from pgctl.model.wal import confirmed
 from pgctl.model.wal.confirmed import ConfirmedWal
 from pgctl.primitives.units import Instant
@@ -99,8 +93,6 @@ class Topology(NamedTuple):
     """The last write expected the key to have this revision. It may still arrive as long as the key has it."""
     promised_until: Instant | None = None
     """The members' promises last until this time, and the leader has not been seen with the lock since it needed them."""
-    lock_may_arrive: bool = False
-    """A request that creates the lock got no answer, and this leader has not written the key since (`resumption`, 3)."""
 
 
 def observe(view: View) -> Topology:
@@ -132,7 +124,7 @@ def _have_promises_ended(view: View, last: Topology) -> bool:
     return ends_at is not None and view.now >= ends_at
 
 
-def after_failure(before: Topology, planned: Topology, *, lock_may_arrive: bool) -> Topology:
+def after_failure(before: Topology, planned: Topology) -> Topology:
     """Returns what is known of `/failsafe` if a cycle that was to change it from `before` to `planned` was cut short.
 
     The planned write may or may not have been applied, so its members count as unconfirmed.
@@ -141,9 +133,7 @@ def after_failure(before: Topology, planned: Topology, *, lock_may_arrive: bool)
     write_was_planned = planned.stored is not before.stored
     if write_was_planned:
         unconfirmed.update(planned.stored or {})
-    return before._replace(
-        unconfirmed=unconfirmed, written_upon=planned.written_upon, lock_may_arrive=before.lock_may_arrive or lock_may_arrive
-    )
+    return before._replace(unconfirmed=unconfirmed, written_upon=planned.written_upon)
 
 
 def topology_to_write(view: ReadView) -> dict[str, str]:
@@ -236,33 +226,6 @@ def should_await_renewal(view: View) -> bool:
     if not view.lease.failsafe or dcs_lease_end is None or view.lease.deadline <= earliest_safe_end:
         return False
     return dcs_lease_end < earliest_safe_end + view.settings.ttl / 4
-
-
-def is_topology_void(view: ReadView) -> bool:
-    """Returns whether no member can still be the leader in failsafe mode, so that an unlisted member may take over.
-
-    The list in `/failsafe` (the *topology*) is then *void*: it no longer restricts who may acquire the leader lock.
-
-    That is proven if every member in `/failsafe` answers that it is neither a primary nor bound by a promise, or if one of
-    them is sure that it has promised nothing. The proof is accepted after one TTL without a leader. Otherwise a member that
-    came back after the leader had gone could never take over.
-    """
-    if vacancy.duration(view) <= view.settings.ttl:
-        return False
-    listed = view.cluster.failsafe_members.keys()
-    # A peer reports `failsafe` if it leads by promises or has made one, and `unbound` if it is sure that it has made none.
-    unbound_standbys = {peer.name: peer for peer in view.peers or () if peer.is_out_of_failsafe_mode}
-    all_are_unbound = listed <= unbound_standbys.keys()
-    one_is_surely_unbound = any(peer.unbound is True for name, peer in unbound_standbys.items() if name in listed)
-    return all_are_unbound or one_is_surely_unbound
-
-
-def is_surely_unbound(view: View, promise: Promise | None, record: LeaderRecord | None, now: Instant) -> bool:
-    """Returns whether this member has seen that there is no leader, is bound by no promise `now`, and vouches for none."""
-    if record is not None:
-        return False
-    leaderless = view.cluster is not None and view.cluster.leader is None
-    return leaderless and view.settings.failsafe_mode and promise is not None and promise.end(view.settings) <= now
 
 
 def predates_end_of_promise(view: View, promise: Promise | None, now: Instant) -> bool:

@@ -3,7 +3,6 @@
 The numbers in the docstrings are those of the proof in `resumption`.
 """
 
-from dataclasses import replace
 from typing import Any
 
 from pgctl.ha import superseded
@@ -31,7 +30,7 @@ from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.pair_setting import Step
 from pgctl.model.stored import leader_record
-from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.leader_record import LeaderRecord, ReplicationSettings
 
 CHANGES_OF_LEADERSHIP = (HoldLease, ReclaimLease, WriteSync, WriteFailsafe, WriteUpgrade, Resign)
@@ -41,13 +40,12 @@ CHANGES_OF_LEADERSHIP = (HoldLease, ReclaimLease, WriteSync, WriteFailsafe, Writ
 def survives(record: LeaderRecord | None, change: Request[Any], *, is_fenced: bool) -> bool:
     """Returns whether the record stays true after one of those effects (1, 2).
 
-    It does if the leader only repeats what the record says. So a leader whose disk fails can still keep its lock. But a
-    request that creates the lock may arrive after the promises have ended, and that begins a new leadership (3).
+    It does if the leader only repeats what the record says. So a leader whose disk fails can still keep its lock.
     """
     if record is None or not record.is_leaders:
         return False
     match change:
-        case ReclaimLease():
+        case HoldLease() | ReclaimLease():
             return is_fenced
         case WriteSync(sync):
             return sync == record.sync
@@ -57,7 +55,7 @@ def survives(record: LeaderRecord | None, change: Request[Any], *, is_fenced: bo
 
 
 def is_outdated(view: View) -> bool:
-    """Returns whether this view contradicts the record, or needs it removed for an election."""
+    """Returns whether this view contradicts the record."""
     record = view.leader_record
     if record is None:
         return False
@@ -69,13 +67,8 @@ def is_outdated(view: View) -> bool:
     state = _state_under_leader(cluster) if cluster.leader_name else leader_record.checksum(cluster, record.leader)
     if state != record.state or not _is_ordinary_operation(cluster):
         return True
-    if cluster.leader is not None:
-        return False
-    if record.is_leaders:  # with the DCS it takes part in the election, unless promises still keep it the leader
-        return not view.lease.rests_on_promises(view.now)
-    # An unlisted member may be the only candidate, and it needs the answer of a member without a record (3).
-    has_unlisted_member = any(member.name not in record.members for member in cluster.members)
-    return has_unlisted_member and failsafe.promise_left(view) <= 0
+    # With the DCS a leader takes part in the election, unless promises still keep it the leader.
+    return cluster.leader is None and record.is_leaders and not view.lease.rests_on_promises(view.now)
 
 
 @derived
@@ -129,13 +122,9 @@ def _record_after_round(view: View) -> LeaderRecord | None:
     answers = view.failsafe_answers
     if answers is None or view.server.phase is not Phase.PRIMARY or view.busy or is_outdated(view):
         return None
-    if view.recall(Topology).lock_may_arrive:  # (3)
-        return None
     record = view.leader_record
     if record is None and (last_view := as_last_read(view)) is not None:
-        # The lock may have expired before that reading.
-        cluster = last_view.cluster._replace(leader=last_view.cluster.leader or Leader(view.me, Revision(0)))
-        record = _record_of(replace(last_view, cluster=cluster), upstreams.primary_conf(view))
+        record = _record_of(last_view, upstreams.primary_conf(view))
     if record is None or not record.is_leaders:
         return None
     states = {**record.other_states, **answers.states}
@@ -157,7 +146,7 @@ def _is_settled(view: ReadView) -> bool:
     has_lock = view.lease.held and not view.lease.failsafe
     if not has_lock or view.server.phase is not Phase.PRIMARY or view.busy:
         return False
-    if topology.lock_may_arrive or topology.unconfirmed or topology.stored != view.cluster.failsafe:
+    if topology.unconfirmed or topology.stored != view.cluster.failsafe:
         return False
     return not next_step.choose(view).pending
 

@@ -16,18 +16,11 @@ comes with the checksum that the record of L expects. L resumes only if all memb
 
 2. No listed member has led, or tried to, since it last saw L hold the lock. A member removes its record from its disk before
    it requests the lock or writes `/sync`, so a lost answer changes nothing. It writes a record only from a reading that has
-   a leader. If that has the same checksum again, then L holds the lock again, and the attempt has left no trace. A reading
-   that lags could pretend that, so an agent does not write the same record again for a TTL.
+   a leader. If that has the same checksum again, then L holds the lock again, and no member was promoted meanwhile. A
+   reading that lags could pretend that, so an agent does not write the same record again for a TTL.
 
-3. No unlisted member has led. One takes over only after a TTL without a leader, and on one of two answers
-   (`failsafe.is_topology_void`). A listed member says that it is surely unbound, which it does only without a record. Or L
-   says that it has no part in failsafe mode. But once its last reading of the lock is a TTL old, L reports `may_resume`
-   until its record rules that out. It sets `failsafe_mode_is_active` too, because earlier releases read only that.
-
-   The unlisted member may stall after such an answer, while the listed one gets its record back from a reading in which L
-   has the lock again. But L removes its own record before it creates the lock, and as a new leader it writes no other
-   before it has written `/failsafe`, which voids the stalled request. If its request for the lock gets no answer, it may
-   arrive after the promises have ended. So not even a round brings the record back then.
+3. No unlisted member has led, because none may (`failsafe`, 1). One that runs an earlier release would if L answered that it
+   has no part in failsafe mode. So L reports `may_resume` and `failsafe_mode_is_active` until its record rules that out.
 
 4. No member leads afterwards. The promises last as long as the new lease, as in every round. But a member may have won an
    election before its promise, and stalled until after it, while L has made commits and could change no key. So a member

@@ -46,8 +46,6 @@ class Election(NamedTuple):
     """This is the status of the member that holds the leader lock."""
     follows_switchover: bool = False
     """The former leader has just stopped for a switchover, which must lose nothing."""
-    failsafe_void: bool = False
-    """No member can still be the leader in failsafe mode, so a candidate need not be listed in `/failsafe`."""
     promises_over: bool = False
     """The election is held after the promises of failsafe mode have ended."""
     made_synchronous: bool = False
@@ -262,9 +260,7 @@ def from_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: 
         # No agent will act on this manual failover before the leader lock expires, so the election has no leader.
         cluster = cluster._replace(leader=None)
         leader = None
-    # Without a leader, `/failsafe` stops restricting the candidates after a while. Only the members know when, so this
-    # prediction assumes that it has.
-    return Election(cluster, request, leader, failsafe_void=cluster.leader is None, seen_leader=cluster.leader_name)
+    return Election(cluster, request, leader, seen_leader=cluster.leader_name)
 
 
 def after_waiting(election: Election) -> Election:
@@ -327,7 +323,7 @@ def _member_blockers(election: Election, member: PeerStatus, data: Assessment) -
     if member.primary:
         yield Blocker(Reason.IS_PRIMARY, "is not a standby")
     failsafe_members = election.cluster.failsafe_members
-    if failsafe_members and member.name not in failsafe_members and not election.failsafe_void:
+    if failsafe_members and member.name not in failsafe_members:
         yield Blocker(
             Reason.NOT_IN_FAILSAFE, "is not in the failsafe topology, so a leader without the DCS would not ask it"
         )

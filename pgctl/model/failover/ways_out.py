@@ -25,6 +25,15 @@ def allow_promotion(cluster: Cluster, name: str) -> str:
     return f"{undrain}; also {remove_tag}" if cluster.drains[name].nofailover else undrain
 
 
+def leave_failsafe_mode(cluster: Cluster) -> str:
+    """Returns how a member that `/failsafe` does not list becomes eligible while there is no leader."""
+    listed = show_list(sorted(cluster.failsafe_members))
+    turn_off = command(cluster.scope, "edit-config", "-s", "failsafe_mode=false")
+    steps = f"make sure that no primary runs on {listed}, or there would be two, and run `{turn_off}`"
+    precaution = prevent_resumption(cluster)
+    return f"{steps}. Also {precaution}" if precaution else steps
+
+
 def prevent_resumption(cluster: Cluster) -> str | None:
     """Returns a sentence for an operator who replaces the leader while all members in `/failsafe` are stopped.
 

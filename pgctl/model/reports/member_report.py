@@ -146,7 +146,7 @@ class MemberReport(NamedTuple):
     last_promotion: History | None = None
     """The last line of `history`, as this member has recorded it in its data directory."""
     unbound: bool | None = None
-    """There is no leader, and this member is certain that it has no open promise to a leader in failsafe mode."""
+    """Only earlier builds set it: there is no leader, and this member has no open promise to a leader in failsafe mode."""
     stale_lsn: bool | None = None
     """Its last cycle is over a ttl old or from before the end of its promise, so it may have confirmed later commits."""
     may_resume: bool | None = None

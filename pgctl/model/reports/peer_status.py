@@ -82,8 +82,6 @@ class PeerStatus:
     """The member's agent has not yet seen its server work, so the data may be from a snapshot, or lack the last writes."""
     last_promotion: History = History()
     """The last entry of the DCS's `/history`, as the member has recorded it in its data directory."""
-    unbound: bool | None = None
-    """The member is certain that none of its failsafe promises is still in effect, so it is free to take over."""
     may_lead_in: float | None = None
     """After a reboot, a member cannot tell whether it had made a promise. In this many seconds, any would have expired."""
     failsafe: bool | None = None

@@ -102,12 +102,9 @@ def test_a_position_is_final_only_at_the_end_of_the_wal_and_without_a_leader() -
     assert not answer(seen("host d; leader a; server standby lsn 0/60")).final
 
 
-def test_a_member_is_unbound_only_if_it_knows_that_no_promise_stands() -> None:
-    view, ping = seen("host d; cluster failsafe a,d; server standby lsn 0/60"), Ping("a", "", "")
-    assert answer(view, Promise(view.now - 1, ping)).unbound and answer(view, Promise(view.now - 31)).unbound
-    assert not answer(view, Promise(view.now + 1, ping)).unbound
-    assert not answer(view, Promise(view.now - 1)).unbound, "it has just booted"
-    assert not answer(replace(view, cluster=None), Promise(view.now - 1, ping)).unbound
+def test_no_answer_lets_an_unlisted_member_of_an_earlier_release_take_over_by_itself() -> None:
+    view = seen("host d; cluster failsafe a,d; server standby lsn 0/60")
+    assert not answer(view, Promise(view.now - 1, Ping("a", "", ""))).report.unbound
 
 
 def test_a_promotion_is_kept_once_the_data_is_on_its_timeline_and_told_to_others() -> None:

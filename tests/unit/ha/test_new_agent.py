@@ -19,6 +19,5 @@ def test_the_election_believes_it_only_after_a_cycle(rule, is_believed):
     answer = schema.status_from_report("a", MemberReport(state="stopped", pgctl_version="1", looked_age_s=0.2, rule=rule))
     view = replace(reader.read(LEADERLESS), peers=(answer,))
     assert failsafe.has_former_leader_given_up(view) is is_believed
-    assert failsafe.is_topology_void(view) is is_believed
     assert failover_outcome.is_primary_retired(view.cluster, view.peers) is is_believed
     assert (early_loss.time_to_wait(view) == 0) is is_believed

@@ -8,7 +8,7 @@ import pytest
 from pgctl.ha import superseded
 from pgctl.ha.failover import failsafe, leader_records, resumption
 from pgctl.ha.failover.failsafe import Topology
-from pgctl.ha.types.effects import ExtendLease, FailsafeAnswers
+from pgctl.ha.types.effects import ExtendLease, FailsafeAnswers, HoldLease
 from pgctl.ha.types.view import Lease
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.settings_table import SyncMode
@@ -128,10 +128,6 @@ def test_a_leader_is_new_unless_it_has_the_lock_again_before_its_promises_end(ha
     assert failsafe.observe(later) == (Topology() if is_new_leader else Topology(LISTED))
 
 
-def test_a_round_brings_the_record_back_after_a_failed_attempt_to_create_the_lock():
-    before = leader_with_record()
-    memory = before.memory._replace(cluster=before.cluster._replace(leader=None), settings=before.settings)
-    answers = FailsafeAnswers(before.now, (("b", None),), states={"b": before.leader_record.state})
-    view = replace(before, cluster=None, memory=memory, leader_record=None, failsafe_answers=answers)
-    record = new_record(view, ExtendLease(view.now + 30))
-    assert record._replace(members=LISTED) == before.leader_record and record.members.keys() == LISTED.keys()
+@pytest.mark.parametrize("is_fenced", [True, False])
+def test_a_fenced_leader_keeps_its_record_when_it_creates_the_lock_again(is_fenced):
+    assert leader_records.survives(leader_with_record().leader_record, HoldLease(), is_fenced=is_fenced) is is_fenced

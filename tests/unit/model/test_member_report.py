@@ -15,7 +15,7 @@ RELEASED = [
     for line in path.read_text().splitlines()
 ]
 """Each has a body that the release wrote, and the fields of `PeerStatus` that it read from it, but for defaults."""
-FALSE_BY_DEFAULT = ("replay_hangs", "checkpointer_busy", "watchdog_failed", "unbound", "failsafe")
+FALSE_BY_DEFAULT = ("replay_hangs", "checkpointer_busy", "watchdog_failed", "failsafe")
 """Those releases did not tell false from unknown in these fields."""
 EMPTY_BY_DEFAULT = {"withdrawn": "", "hazard": "", "unready_slots": (), "holdups": (), "may_lead_in": 0.0}
 """Nor did they tell empty from unknown in these."""
@@ -37,7 +37,7 @@ def test_a_body_of_an_earlier_release_is_read_and_written_alike(released):
             assert getattr(answer, field.name) == field.default
 
 
-@pytest.mark.parametrize("flag", ["replay_hangs", "checkpointer_busy", "unbound"])
+@pytest.mark.parametrize("flag", ["replay_hangs", "checkpointer_busy"])
 def test_a_flag_that_patroni_does_not_report_stays_unknown_in_its_status(flag):
     assert getattr(schema.read_status("a", json.dumps(STANDBY)), flag) is None
     assert getattr(schema.read_status("a", json.dumps(STANDBY | {"pgctl": {}})), flag) is False

@@ -112,7 +112,6 @@ def test_only_a_switchover_waits_for_a_standby_whose_server_is_coming_up(state, 
 def test_a_member_outside_the_failsafe_topology_waits_until_that_is_void():
     held = Election(LEADERLESS._replace(settings=Settings(failsafe_mode=True), failsafe={"a": "http://a"}))
     assert reason(held, member()) is Reason.NOT_IN_FAILSAFE
-    assert reason(held._replace(failsafe_void=True), member()) is None
 
 
 def test_point_in_time_recovery_needs_that_data_and_a_member_that_can_be_promoted():
