@@ -169,7 +169,8 @@ def _last_recorded_primary(view: ReadView) -> str | None:
     if cluster.history.lines:
         return cluster.history.lines[-1].leader
     # Until the first promotion, only one member has ever been a primary.
-    if leader := cluster.leader_name or cluster.sync.leader:
+    leader = cluster.leader_name or cluster.sync.leader
+    if leader and not data_assessment.was_another_last_primary(cluster, leader):
         return leader
     return view.me if divergence.was_primary(view.server.control) else None
 

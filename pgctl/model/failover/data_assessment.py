@@ -112,11 +112,22 @@ def confirmed_lsn(cluster: Cluster, name: str) -> int:
 
 
 def is_stale_leader(cluster: Cluster, member: PeerStatus, others: Iterable[PeerStatus]) -> bool:
-    """Returns whether the member is the leader that `/sync` names, and lacks WAL that the primary is known to have had."""
-    if not cluster.sync.leads(member.name):
+    """Returns whether the member is the leader that `/sync` names, and lacks WAL that it had as the primary."""
+    if not cluster.sync.leads(member.name) or was_another_last_primary(cluster, member.name):
         return False
     known_lsn = max([cluster.status.optime, *cluster.status.confirmed.values()])
     return bool(member.lacks(known_lsn) or members_ahead(cluster, member, others))
+
+
+def was_another_last_primary(cluster: Cluster, name: str) -> bool:
+    """Returns whether the DCS shows that this member was not the last primary, as if it was elected and not yet promoted.
+
+    Until the first promotion only `/status` shows that: a primary writes its own position among those of the slots.
+    """
+    if cluster.history.lines:
+        return cluster.history.lines[-1].leader not in ("", name)
+    status = cluster.status
+    return status.optime in status.slots.values() and status.slots.get(slot_name(name)) != status.optime
 
 
 def members_ahead(cluster: Cluster, member: PeerStatus, others: Iterable[PeerStatus]) -> tuple[PeerStatus, ...]:

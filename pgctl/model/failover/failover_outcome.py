@@ -28,10 +28,17 @@ longer does.
 All that assumes that a listed member still has the WAL that it had. Two signs say otherwise, and no timeout overrules them:
 
 * A standby has less WAL than it has confirmed, or the leader less than its primary is known to have had. It is *stale*,
-  and gives no vote. A stale standby is not eligible either.
+  and gives no vote. A stale standby is not eligible, and a stale leader needs the votes of its standbys.
 * A member's data are *unverified*: its agent has not seen the server work since it started, so they may be from a snapshot.
   It then vouches, as a candidate, voter or source, only for a candidate that lacks no WAL of any member that answers.
   The candidate fetches that WAL.
+
+Premises of the votes:
+
+* `/sync` is true (`ha.sync.planner`), and is unchanged when the winner acquires the lock, which that write checks.
+* A voter says whether it has stopped receiving. Patroni does not, which docs/reference/data-safety.md names.
+* A member that has lost WAL shows one of the two signs. It shows none if the loss is later than the last position that
+  anybody has kept (`ha.replication.confirmed_wal`), and no member with more WAL answers. That page names this too.
 """
 
 from collections.abc import Collection, Mapping
@@ -60,7 +67,6 @@ class Standing(NamedTuple):
     voters: tuple[str, ...]
     """These other members in `/sync` vote for this one."""
     votes_needed: int
-    """This is the quorum, and one more if the member is not listed or its own data are in doubt."""
     missing_voters: tuple[str, ...]
     """If the DCS has lost `/sync`, all members that it had listed must vote. These have not voted for the member."""
     elected: bool
@@ -170,11 +176,9 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     trusted = (other for other in others if other.name not in in_doubt)
     voters = {other.name.lower() for other in trusted if _gives_vote(cluster, other, member)}
     listed_voters = tuple(filter(sync.lists, sorted(voters)))
-    # A member that cannot vouch for itself is not one of the `quorum` + 1, so it needs one more voter.
-    vouches_for_itself = sync.lists(member.name) and member.name not in in_doubt
-    votes_needed = sync.quorum if vouches_for_itself else sync.quorum + 1
+    votes_needed = _votes_needed(cluster, member, others, is_in_doubt=member.name in in_doubt)
+    has_quorum = len(listed_voters) >= votes_needed
     missing_voters = _missing_voters(election, voters, others)
-    has_quorum = len(listed_voters) >= votes_needed or (sync.leads(member.name) and vouches_for_itself)
     # A stale standby may have lost commits that only a listed source has, so no other member's WAL makes up for that.
     needs_wal_of = ahead if in_doubt and not has_quorum and not data_assessment.lost_wal_bytes(cluster, member) else ()
     needed_sources = [other for other in needs_wal_of if other.reachable]
@@ -199,13 +203,28 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     )
 
 
-def _missing_voters(election: Election, voters: set[str], others: Collection[PeerStatus]) -> tuple[str, ...]:
-    """Returns the members that `/sync` listed before the DCS lost it, and that are not among the lowercase `voters`.
+def _votes_needed(cluster: Cluster, member: PeerStatus, others: Collection[PeerStatus], *, is_in_doubt: bool) -> int:
+    """Returns how many other members in `/sync` must vote for this one."""
+    sync = cluster.sync
+    if is_in_doubt or not sync.lists(member.name):  # it is not itself one of the `quorum` + 1
+        return sync.quorum + 1
+    if not sync.leads(member.name):
+        return sync.quorum
+    if not data_assessment.is_stale_leader(cluster, member, others):
+        return 0
+    standbys_with_data = {name.lower() for name in sync.standbys} - _names_without_data(others)
+    return min(sync.quorum + 1, len(standbys_with_data))
 
-    A member without data need not vote, because it has no commit to lose.
-    """
-    members_without_data = {other.name.lower() for other in others if other.role == Role.UNINITIALIZED}
-    return tuple(name for name in election.remembered_voters if name.lower() not in voters | members_without_data)
+
+def _names_without_data(members: Collection[PeerStatus]) -> set[str]:
+    """Returns the lowercase names of the members without data. They need not vote, because they have no commit to lose."""
+    return {member.name.lower() for member in members if member.role == Role.UNINITIALIZED}
+
+
+def _missing_voters(election: Election, voters: set[str], others: Collection[PeerStatus]) -> tuple[str, ...]:
+    """Returns the members that `/sync` listed before the DCS lost it, and that are not among the lowercase `voters`."""
+    not_missing = voters | _names_without_data(others)
+    return tuple(name for name in election.remembered_voters if name.lower() not in not_missing)
 
 
 def _is_reachable_and_listed(cluster: Cluster, member: PeerStatus) -> bool:

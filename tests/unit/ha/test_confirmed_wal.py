@@ -64,3 +64,10 @@ def test_no_failover_is_forecast_to_a_standby_that_has_yet_to_get_back_what_it_c
     cluster = observed(f"{LEADER}\nconfirmed b 0/800\nstatus-slots b 0/100").cluster
     statuses = {"b": PeerStatus("b", reachable=True, state="running", lsn=lsn, timeline=1)}
     assert failover_outcome.if_leader_fails(cluster, statuses).candidates == candidates
+
+
+@pytest.mark.parametrize(("lsn", "candidates"), [(0x100, ()), (0x800, ("a",))])
+def test_no_failover_is_forecast_to_a_stale_leader_whose_standby_is_silent(lsn, candidates):
+    cluster = observed("host a\ncluster optime 0/800\nmember a\nsync on published a,b\nserver standby").cluster
+    statuses = {"a": PeerStatus("a", reachable=True, state="running", lsn=lsn, timeline=1)}
+    assert failover_outcome.if_leader_fails(cluster, statuses).candidates == candidates
