@@ -111,9 +111,11 @@ def confirmed_lsn(cluster: Cluster, name: str) -> int:
     return max(cluster.status.slots.get(slot, 0), cluster.status.confirmed.get(slot, 0))
 
 
-def is_stale_leader(cluster: Cluster, member: PeerStatus, others: Iterable[PeerStatus]) -> bool:
-    """Returns whether the member is the leader that `/sync` names, and lacks WAL that it had as the primary."""
-    if not cluster.sync.leads(member.name) or was_another_last_primary(cluster, member.name):
+def is_stale(cluster: Cluster, member: PeerStatus, others: Iterable[PeerStatus] = ()) -> bool:
+    """Returns whether a member in `/sync` lacks WAL that it has confirmed as a standby, or that it had as the primary."""
+    if not cluster.sync.leads(member.name):
+        return lost_wal_bytes(cluster, member) > 0
+    if was_another_last_primary(cluster, member.name):
         return False
     known_lsn = max([cluster.status.optime, *cluster.status.confirmed.values()])
     return bool(member.lacks(known_lsn) or members_ahead(cluster, member, others))

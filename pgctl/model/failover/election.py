@@ -500,16 +500,10 @@ def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
     if not cluster.synchronous or cluster.sync.quorum or cluster.leader is not None or member.timeline is None:
         return False
     listed_sources = (source for source in election.sources if source.final and cluster.sync.lists(source.name))
-    intact_sources = (source for source in listed_sources if not _has_lost_wal(cluster, source))
+    intact_sources = (source for source in listed_sources if not data_assessment.is_stale(cluster, source))
     return any(
         source.timeline == member.timeline and source.lsn and source.lsn <= member.position for source in intact_sources
     )
-
-
-def _has_lost_wal(cluster: Cluster, member: PeerStatus) -> bool:
-    """Returns whether a member in `/sync` lacks WAL that it had confirmed, or had published as the leader."""
-    lacks_own_wal = cluster.sync.leads(member.name) and member.lacks(cluster.status.optime) > 0
-    return lacks_own_wal or data_assessment.lost_wal_bytes(cluster, member) > 0
 
 
 def _streaming_blockers(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:

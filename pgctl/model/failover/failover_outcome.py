@@ -210,7 +210,7 @@ def _votes_needed(cluster: Cluster, member: PeerStatus, others: Collection[PeerS
         return sync.quorum + 1
     if not sync.leads(member.name):
         return sync.quorum
-    if not data_assessment.is_stale_leader(cluster, member, others):
+    if not data_assessment.is_stale(cluster, member, others):
         return 0
     standbys_with_data = {name.lower() for name in sync.standbys} - _names_without_data(others)
     return min(sync.quorum + 1, len(standbys_with_data))
@@ -291,8 +291,7 @@ def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool
     """
     has_current_position = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
     is_foreign = data_assessment.is_foreign(cluster, voter.identifier)
-    is_stale = data_assessment.lost_wal_bytes(cluster, voter) or data_assessment.is_stale_leader(cluster, voter, (member,))
-    if not has_current_position or is_foreign or is_stale:
+    if not has_current_position or is_foreign or data_assessment.is_stale(cluster, voter, (member,)):
         return False
     if voter.timeline is None or member.timeline is None:
         return voter.position <= member.position
