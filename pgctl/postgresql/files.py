@@ -88,6 +88,24 @@ def write(path: Path, content: str | bytes, mode: int | None = None) -> None:
         sync_directory(path.parent)
 
 
+def append(path: Path, text: str) -> None:
+    """Adds all of the text to the end of a file, or none of it. Raises ServerError.
+
+    Unlike `write` it needs no new file, so it mostly works on a full disk, and in a directory that cannot be written.
+    """
+    with writing(path):
+        file = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, default_file_mode(path.parent))
+        try:
+            content = text.encode("utf-8", "surrogateescape")
+            size = os.fstat(file).st_size
+            if os.write(file, content) < len(content):
+                os.ftruncate(file, size)
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+            os.fsync(file)
+        finally:
+            os.close(file)
+
+
 def sync_directory(path: Path) -> None:
     """Makes renames and removals in a directory durable."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)

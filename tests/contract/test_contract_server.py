@@ -551,6 +551,24 @@ def test_a_primary_ends_although_its_files_hang(alpha: Member, mode) -> None:
         stop.join()
 
 
+def test_the_synchronous_standbys_change_although_postgresql_conf_cannot_be_written(alpha: Member) -> None:
+    data = Path(alpha.section.data_dir)
+    alpha.server.write_conf(alpha.primary_conf(sync_names='"b"'), reload=True)
+    data.chmod(0o500)
+    try:
+        for names in ('"c"', "", '"d"', None):
+            alpha.server.write_conf(alpha.primary_conf(sync_names=names), reload=True)
+            wait_for(lambda names=names: alpha.look().sync_names == (names or ""), what="the names")
+            assert alpha.look().altered_sync_names == (names or "")
+        assert ["could not write" in error.message for error in alpha.server.failures.published()] == [True]
+        wait_for(lambda: alpha.look().conf_write_due, what="the next attempt")
+    finally:
+        data.chmod(0o700)
+    alpha.server.write_conf(alpha.primary_conf(sync_names=None), reload=True)
+    state = alpha.look()
+    assert (state.altered_sync_names, state.conf_write_due, alpha.server.failures.published()) == (None, False, ())
+
+
 def test_a_stop_can_be_called_off(alpha: Member) -> None:
     alpha.look()
     until = soon(0.3)

@@ -31,7 +31,7 @@ sync on|quorum  [strict]  [nodes 2]  [lag 100]  [published a,b,c  [votes 1] [old
 names 'ANY 1 ("b")'  [written ""]  [new]  [proven b,c]  [busy]  [started 2]       in force; seen for the first time;
                                                seconds since the server was first seen
         [altered ""]  [were-weak]               set by ALTER SYSTEM; they were seen not to enforce `/sync`
-        [unwritten]                             this agent has written no configuration yet
+        [unwritten]  [partly]                   this agent has written no configuration yet; only its names
 walsender b  lsn 0/50|unreported  [sync|quorum|potential]  [from 10.0.0.7]  [stale]
 history 4  3 0/5000000                         the leader's: timeline, then (timeline, switch point) pairs
 lease 20 [failsafe session 5]                  seconds left, and of the DCS's under promises; no line: not held
@@ -375,6 +375,7 @@ def names(draft: Draft, words: Words) -> None:
     text = words.first()
     written = words.value("written", text)
     draft.server = replace(draft.server, sync_names=text, checkpointer_idle=not words.flag("busy"))
+    draft.server = replace(draft.server, conf_write_due=words.flag("partly"))
     if "altered" in words.words:
         draft.server = replace(draft.server, altered_sync_names=words.value("altered"))
     standby = draft.server.phase is Phase.STANDBY

@@ -78,6 +78,7 @@ class LocalServer:
         self._exit: Event | None = None
         self._in_cycle = False
         self._insists = False
+        self._is_conf_incomplete = False
 
     def for_job(self, progress: object, cancelled: Callable[[], bool]) -> Self:
         own = copy(self)
@@ -161,7 +162,7 @@ class LocalServer:
         self.node.touch_files()
         server = self.model
         state = self._with_last_commit(server.look(self.world.replication.senders(server)))
-        state = replace(state, altered_sync_names=server.altered_names)
+        state = replace(state, altered_sync_names=server.altered_names, conf_write_due=self._is_conf_incomplete)
         if server.writable:
             self.world.record.probes.append((self.world.now, server.name))
         if self.world.questioner is not None:
@@ -262,8 +263,19 @@ class LocalServer:
 
     def write_conf(self, conf: ServerConfig, *, reload: bool, on_reload=lambda: None) -> bool:
         self._step()
-        self.node.touch_files(writes=conf != self.node.server.conf or self.node.server.altered_names is not None)
+        try:
+            self.node.touch_files(writes=conf != self.node.server.conf or self.node.server.altered_names is not None)
+        except ServerError:
+            written = self.node.server.conf or conf
+            if not reload or any(each.standby or each.closed or each.read_only for each in (written, conf)):
+                raise
+            self.model.altered_names = conf.sync_names or ""  # a line can still be added to postgresql.auto.conf
+            self._is_conf_incomplete = True
+            self.reload()
+            return True
         server = self.model
+        if self._is_conf_incomplete:
+            server.altered_names, self._is_conf_incomplete = None, False
         before = server.upstream
         server.configure(conf)
         if server.upstream != before:

@@ -57,7 +57,7 @@ class SyncStep(NamedTuple):
     alarm: bool = False
     """The reason is logged as a warning."""
     rewrite: bool = False
-    """The names were written before, and may have been overridden since."""
+    """The configuration was written before, but only in part, or its names may have been overridden since."""
     awaits: bool = False
     """The step may change by the passing of time alone."""
 
@@ -119,7 +119,13 @@ def _may_be_outdated(view: ReadView) -> bool:
 
 
 def choose(view: ReadView) -> SyncStep:
-    """Returns the next step of a leader whose primary runs.
+    """Returns the next step of a leader whose primary runs."""
+    step = _choose(view)
+    return step._replace(rewrite=True) if view.server.conf_write_due else step
+
+
+def _choose(view: ReadView) -> SyncStep:
+    """Returns the step that `/sync` and the names call for.
 
     The planner is asked only after these preconditions are met, one in each cycle:
 

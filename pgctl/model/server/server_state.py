@@ -277,6 +277,8 @@ class ServerState:
     """The configured change that the server did not start with."""
     start_error: str = ""
     """Why a running server could not start again with the files that it has now."""
+    conf_write_due: bool = False
+    """Only the synchronous standbys of the last configuration could be written, and it is time to try the rest again."""
     overrides: tuple[str, ...] = ()
     """Keys of the cluster's `postgresql` section for which the host's own file has another value."""
     checkpoint_timeline: int | None = None

@@ -32,6 +32,7 @@ log = logging.getLogger(__name__)
 _PASSWORD_CHECK_TIMEOUT_S = 0.5
 """Seconds for finding out whether the upstream accepts the replication role's new password, or still the previous one."""
 _LAST_ACCEPTED_HBA = "pg_hba.last.conf"
+_OVERRIDE_COMMENT = "  # by pgctl, until it can write postgresql.conf again\n"
 _UPSTREAM_PARAMETERS = ("primary_conninfo", "primary_slot_name")
 
 
@@ -73,6 +74,25 @@ def read_parameters(instance: Instance) -> Mapping[str, object]:
 def altered_sync_names(instance: Instance) -> str | None:
     """Returns synchronous_standby_names as postgresql.auto.conf sets it, or None if it does not, or cannot be read."""
     return own_file.values(instance.data_dir / "postgresql.auto.conf").get("synchronous_standby_names")
+
+
+def override_sync_names(instance: Instance, conf: ServerConfig) -> bool:
+    """Sets synchronous_standby_names in postgresql.auto.conf, for a `conf` that `write` has failed with. Raises ServerError.
+
+    Returns whether that file changed. The next `write` that succeeds removes the line.
+    """
+    name = "synchronous_standby_names"
+    path = instance.data_dir / "postgresql.auto.conf"
+    text = files.read_text(path) or ""
+    names = conf.sync_names
+    if names is None:  # the operator's setting counts again
+        names = (own_file.values(paths.own_file_path(instance)) | settings(instance, conf)).get(name, "")
+    is_operators = conf.sync_names is None and _OVERRIDE_COMMENT not in text and altered_sync_names(instance) is not None
+    if is_operators or names == read_parameters(instance).get(name, ""):
+        return False
+    line_break = "\n" if text and not text.endswith("\n") else ""
+    files.append(path, f"{line_break}{name} = {config_text.quoted(names)}{_OVERRIDE_COMMENT}")
+    return True
 
 
 def text_without_upstream(instance: Instance) -> str:
@@ -226,11 +246,12 @@ def _clean_auto_conf(instance: Instance, conf: ServerConfig) -> bool:
     """Removes ALTER SYSTEM's lines for the parameters that the agent manages. Returns whether the file changed."""
     path = instance.data_dir / "postgresql.auto.conf"
     managed = parameters.RECOVERY if conf.sync_names is None else {*parameters.RECOVERY, "synchronous_standby_names"}
-    remaining_text, removed_names = config_text.without_settings(files.read_text(path) or "", managed)
-    if not removed_names:
-        return False
-    log.warning("removed from postgresql.auto.conf, because the agent sets them: %s", ", ".join(removed_names))
-    return files.write_if_changed(path, remaining_text)
+    text = files.read_text(path) or ""
+    operators_text = "".join(line for line in text.splitlines(keepends=True) if not line.endswith(_OVERRIDE_COMMENT))
+    remaining_text, removed_names = config_text.without_settings(operators_text, managed)
+    if removed_names:
+        log.warning("removed from postgresql.auto.conf, because the agent sets them: %s", ", ".join(removed_names))
+    return remaining_text != text and files.write_if_changed(path, remaining_text)
 
 
 def _write_password_file(instance: Instance, conf: ServerConfig) -> None:

@@ -26,6 +26,8 @@ log = logging.getLogger(__name__)
 
 _DRY_RUN_TIMEOUT = Seconds(30.0)
 """The time limit for a dry run of a configuration. No cycle waits longer."""
+_RETRY_WRITE_AFTER = Seconds(1.0)
+_WRITE_TASK = "configuration files"
 
 
 class Configuration:
@@ -37,6 +39,9 @@ class Configuration:
         self.dynamic: Mapping[str, object] = empty_mapping()
         """The cluster's `postgresql` section that is now in effect."""
         self.last_written: ServerConfig | None = None
+        self._write_error: str | None = None
+        """Why `last_written` is not in the files, except for its synchronous standbys."""
+        self._retry_write_at = 0.0
         self._merge_cache: tuple[object, object, Options] = (None, None, Options())
         """This caches the local section, the cluster's section, and their merged options, which all periodic work needs."""
         self._overrides_cache: tuple[object, object, tuple[str, ...]] = (None, None, ())
@@ -182,6 +187,24 @@ class Configuration:
         self.check_parameters(conf, force=not reload)
         return self._write_files(conf)
 
+    def write_only_sync_names(self, conf: ServerConfig, error: ServerError) -> bool:
+        """Reports that `write` has failed, and sets only the synchronous standbys. Returns whether they have changed.
+
+        Raises ServerError if that fails too.
+        """
+        changed = config_files.override_sync_names(self.instance(conf), conf)
+        if str(error) != self._write_error:
+            log.error("only synchronous_standby_names is kept up to date: %s", error.with_hint)
+        self.bare_instance.failures.note(Subject.TASK, _WRITE_TASK, error)
+        self._write_error = str(error)
+        self._retry_write_at = self.bare_instance.after(_RETRY_WRITE_AFTER)
+        return changed
+
+    @property
+    def is_write_due(self) -> bool:
+        """Whether it is time to try again what `write_only_sync_names` has left out."""
+        return self._write_error is not None and self.bare_instance.clock.now() >= self._retry_write_at
+
     def check_start_after_reload(self, conf: ServerConfig) -> None:
         """Checks after a reload whether the server could start again, if its files have changed or the last check failed.
 
@@ -278,6 +301,9 @@ class Configuration:
         changed, rejected = parameter_check.write_files(self.instance(conf), conf)
         _log_rejected(rejected, self._rejected_in_file)
         self._rejected_in_file = rejected
+        if self._write_error is not None:
+            self._write_error = None
+            self.bare_instance.failures.clear(Subject.TASK, _WRITE_TASK)
         return changed
 
     def _require_startable(self, conf: ServerConfig) -> None:

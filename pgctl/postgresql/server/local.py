@@ -243,13 +243,26 @@ class Server:
         `on_reload` is called right after the signal, because the check that follows is slow.
         An empty or unreadable data directory is left alone. Raises ServerError, also for a standby's configuration while a
         server runs that may be a primary.
+
+        A primary's commits must not wait for a lost standby just because a file cannot be written. So its synchronous
+        standbys are then set in another way, and the error is only reported (`ServerState.conf_write_due`).
         """
         self._configuration.dynamic = conf.postgresql
         if probe.phase_from_files(self._instance) in (Phase.EMPTY, Phase.UNREADABLE):
             return False
         if self._would_misconfigure_primary(conf):
             raise ServerError("the server gets no standby's configuration", detail="it runs, and may be a primary")
-        changed = self._configuration.write(conf, reload=reload)
+        previous = self._configuration.last_written
+        try:
+            changed = self._configuration.write(conf, reload=reload)
+        except ServerError as error:
+            stays_open_primary = not any(each.standby or each.closed or each.read_only for each in (previous or conf, conf))
+            if not (reload and stays_open_primary):
+                raise
+            changed = self._configuration.write_only_sync_names(conf, error) or conf != previous
+            if changed:  # some files may have been written before the error
+                self.reload()
+            return changed
         # A streaming standby gets the history files from its upstream. One that is about to start, or that follows only an
         # archive, needs them from the DCS.
         if conf.standby and (conf.archive_timeline or not reload):

@@ -86,6 +86,7 @@ class StateReader:
             can_rewind=probed.can_rewind and not notes.is_marked_to_set_aside,
             rejected_parameters=configuration.rejected,
             start_error=configuration.start_error if probed.running else "",
+            conf_write_due=configuration.is_write_due,
             overrides=configuration.overrides,
             standby_signal=has_data and (data_dir / "standby.signal").exists(),
             altered_sync_names=config_files.altered_sync_names(instance),
