@@ -29,6 +29,7 @@ SHAPES: Mapping[str, Plan] = {
     "quorum": replace(_ON, mode=Mode.QUORUM),
     "pair": _PAIR,
     "strict-pair": replace(_PAIR, beside=(Mode.STRICT, Mode.FAILSAFE)),
+    "impatient-pair": replace(_PAIR, primary_start_timeout=10.0),
     "async-pair": replace(_PAIR, mode=Mode.FAILSAFE, beside=(), count=0, ttl=30.0),
 }
 """A pair is two members and a witness. The last one has a long `ttl`, so that lowering it makes a difference."""
@@ -51,9 +52,12 @@ _NO_DCS_FOR_LEADER = Act(0, "cut store", "a", FOR_GOOD)
 PROTOCOLS: Mapping[str, Protocol] = {
     "failover": Protocol(("on", "strict", "pair"), 14, (_lose("a"),)),
     "partition": Protocol(("quorum", "async-pair"), 27, (Act(0, modes.ISOLATE, "a", FOR_GOOD),)),
+    "lost-agent": Protocol(("pair",), 12, (Act(0, "kill agent", "a", FOR_GOOD),)),
+    "lone-return": Protocol(("impatient-pair",), 30, (_lose("b"), _lose("a", 0, 3))),
     "switchover": Protocol(("on", "quorum"), 10, (Act(0, "switchover", "b"),)),
+    "lost-standby": Protocol(("on", "pair"), 7, (_lose("b"),)),
     # The loss of the primary afterwards shows whether `/sync` is true.
-    "standby-change": Protocol(("on", "quorum", "strict-pair"), 7, (Act(0, modes.REFUSE_STREAM, "b", 8), _lose("a", 8))),
+    "standby-change": Protocol(("quorum", "strict", "strict-pair"), 7, (Act(0, modes.REFUSE_STREAM, "b", 8), _lose("a", 8))),
     "resumption": Protocol(("on",), 26, (_NO_DCS, _lose("a", 10, 2))),
     "failsafe": Protocol(("on", "strict-pair"), 28, (_NO_DCS_FOR_LEADER, _lose("b", 14, 10))),
     "failsafe-partition": Protocol(
