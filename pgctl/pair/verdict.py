@@ -13,17 +13,15 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 
 from pgctl.model.event_history.events import EventKind
-from pgctl.model.members.member import Role
 from pgctl.model.reports.partner import Link, Report
 from pgctl.model.server import error_messages
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.settings.pair_setting import Pair, Step
-from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.pair import readiness
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
-from pgctl.verdict import failures, waits
+from pgctl.verdict import availability, failures, waits
 from pgctl.verdict.checks import Check, Extension, Impact, needing_dcs
 from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.reading import Reading
@@ -200,19 +198,15 @@ def _different_proxies(reading: Reading, pair: Pair, link: Link) -> Iterator[Fin
 
 def _leader_not_streaming(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports a standby cluster whose leader does not stream, with or without a partner."""
-    remote = cluster.settings.standby_cluster
     leader = cluster.leader_member
-    if remote is None or leader is None or leader.role != Role.STANDBY_LEADER:
-        return
-    is_to_stream = reading.picture.members[leader.name].expected.is_to_stream
-    if membership.is_leading(leader) and is_to_stream and not membership.is_streaming(leader):
+    if leader is not None and (problem := availability.lost_remote_primary(reading.picture._replace(cluster=cluster))):
         cause = error_messages.show(
             error_messages.of_last_attempt(reading.failures(leader.name, Subject.SERVER)), reading.now
         )
         check_remote = f"check that the remote primary runs, and that it admits {leader.name} for replication"
         fix = failures.KEEPS_TRYING.format(member=leader.name) if cause else check_remote
         yield Finding(
-            f"the standby cluster receives no WAL from {remote.host or 'localhost'}",
+            problem,
             f"its leader {leader.name} does not stream",
             waits.way_out(reading, leader.name) or fix,
             leader.name,
@@ -340,7 +334,8 @@ CHECKS = (
     Check("primary-cluster", _ERROR, "Clients may be unable to write to either cluster.", _needing_link(_no_primary_cluster),
           Impact.PROBLEM, after=_STANDBY_CHECK, is_outage=True),
     Check("pair-link", _ERROR, _LOST_WITH_SITE, _needing_link(_broken_link), Impact.RISK, after=_STANDBY_CHECK),
-    Check("remote-primary", _ERROR, _LOST_WITH_SITE, needing_dcs(_leader_not_streaming), Impact.RISK, after=_STANDBY_CHECK),
+    Check("remote-primary", _ERROR, _LOST_WITH_SITE, needing_dcs(_leader_not_streaming),
+          Impact.PROBLEM, after=_STANDBY_CHECK),
     Check("standby-cluster", _ERROR, _LOST_WITH_SITE, _needing_link(_lagging_standby_cluster),
           Impact.RISK, after=_STANDBY_CHECK),
     Check("pair-terms", _ERROR, "Settings do not reach the standby cluster, and a switchover to it is refused.",

@@ -40,13 +40,10 @@ def scheduled_switchover(cluster: Cluster) -> dict[str, object]:
 
 
 def _write_member(cluster: Cluster, member: Member) -> dict[str, object]:
-    role = pictures.role(cluster, member.name)
-    state = member.state
-    if role != "leader" and member.replication_state:  # `streaming` says more about a standby than `running`
-        state = member.replication_state
+    state = pictures.shown_state(cluster, member)
     document: dict[str, object] = {
         "name": member.name,
-        "role": role,
+        "role": pictures.role(cluster, member.name),
         "state": "" if state == "unknown" else state,
         "api_url": member.api_url,
     }

@@ -6,7 +6,7 @@ combines the keys with what the agents answer.
 
 from collections.abc import Collection, Mapping, Sequence
 
-from pgctl.model.members.member import Member, State, state_phrase
+from pgctl.model.members.member import Member, Role, State, state_phrase
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import MemberPicture, Picture, Source
 from pgctl.model.stored import membership
@@ -22,7 +22,21 @@ def problems(picture: Picture, excused: Collection[str] = ()) -> tuple[str, ...]
     for name, member_problems in problems_by_member(picture).items():
         if name not in excused:
             sentences += member_problems
+    if lost_stream := lost_remote_primary(picture):
+        sentences.append(lost_stream)
     return tuple(sentences)
+
+
+def lost_remote_primary(picture: Picture) -> str | None:
+    """Returns a sentence if the leader of a standby cluster runs without the stream that is expected of it."""
+    remote = picture.cluster.settings.standby_cluster
+    leader = picture.cluster.leader_member
+    if remote is None or leader is None or leader.role != Role.STANDBY_LEADER or leader.state != State.RUNNING:
+        return None
+    may_stream = membership.is_streaming(leader) or membership.omits_stream(leader)
+    if may_stream or not picture.members[leader.name].expected.is_to_stream:
+        return None
+    return f"the standby cluster receives no WAL from {remote.host or 'localhost'}"
 
 
 def may_be_absent(picture: Picture, now: float) -> set[str]:
@@ -42,7 +56,7 @@ def problems_by_member(picture: Picture) -> Mapping[str, Sequence[str]]:
     by_member = {leader: _leader_problems(picture)}
     for name, member_picture in picture.members.items():
         if name not in members_with_key and name != leader:
-            by_member[member_picture.name] = [f"{member_picture.name} {_why_key_is_missing(member_picture)}"]
+            by_member[member_picture.name] = [f"{member_picture.name} {why_key_is_missing(member_picture)}"]
     for name, member in members_with_key.items():
         if name != leader:
             by_member[name] = _standby_problems(picture, member)
@@ -63,7 +77,7 @@ def delays(picture: Picture) -> dict[str, str]:
     return explanations
 
 
-def _why_key_is_missing(member_picture: MemberPicture | None) -> str:
+def why_key_is_missing(member_picture: MemberPicture | None) -> str:
     """Returns why a member has no key in the DCS, as words that follow its name."""
     agent_answers = member_picture is not None and member_picture.source is Source.ANSWER
     return "does not report to the DCS" if agent_answers else "is unreachable"
@@ -76,7 +90,7 @@ def _leader_problems(picture: Picture) -> list[str]:
     if name is None:
         return ["the cluster has no leader"]
     if leader is None:
-        return [f"{name} holds the leader lock and {_why_key_is_missing(picture.members.get(name))}"]
+        return [f"{name} holds the leader lock and {why_key_is_missing(picture.members.get(name))}"]
     if leader.state != State.RUNNING:
         return [_with_reported_problems(f"the leader {name} {state_phrase(leader.state)}", leader)]
     if not membership.is_leading(leader):

@@ -288,11 +288,17 @@ def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Fi
     findings = list(_findings_not_due_to_drain(checks, reading))
     accepted_findings = [finding for _, finding in findings if accepted.is_accepted(reading, finding)]
     unaccepted = [(check, finding) for check, finding in findings if finding not in accepted_findings]
-    causes = [(check.impact, finding) for check, finding in _without_consequences(unaccepted)]
+    causes = [(_impact(check, finding, unaccepted), finding) for check, finding in _without_consequences(unaccepted)]
     errors = [(impact, finding) for impact, finding in causes if finding.severity is Severity.ERROR]
     others = [(impact, finding) for impact, finding in causes if finding.severity is not Severity.ERROR]
     advice = [(Impact.ADVICE, finding._replace(severity=Severity.ACCEPTED)) for finding in accepted_findings]
     return errors + others + advice
+
+
+def _impact(check: Check, cause: Finding, findings: list[tuple[Check, Finding]]) -> Impact:
+    """Returns the check's impact, unless its finding stands for a problem that follows from it."""
+    hidden = (other for other, each in findings if {(check.id, cause.member), (check.id, ANY_MEMBER)} & set(each.follows))
+    return Impact.PROBLEM if any(other.impact is Impact.PROBLEM for other in hidden) else check.impact
 
 
 def _findings_not_due_to_drain(checks: Iterable[Check], reading: Reading) -> Iterator[tuple[Check, Finding]]:

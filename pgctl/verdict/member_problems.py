@@ -201,6 +201,8 @@ def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
     log_errors = error_messages.of_last_attempt(answer.report.errors_about(Subject.SERVER, Subject.CRASH))
     if (failure := _blocking_failure(cluster, reading, name)) is not None:
         return error_messages.show(_most_detailed_errors(failure, log_errors), reading.now)
+    if member is None and not answer.answered and reading.picture.members[name].streams:
+        return f"the server of {name} is still listed as streaming, so its agent may have ended, or lack only the DCS"
     if member is None or _is_in_service(member):
         return ""
     failed_logins = (

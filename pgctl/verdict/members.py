@@ -84,9 +84,10 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
             f"within the last {show_duration(member_picture.age or 0)}. Otherwise read {log_location}"
         )
     # `unserved` means that the host has refused the connection, so that no agent listens there.
-    if member_picture is not None and answer.name in reading.listening and not answer.unserved:
+    if member_picture is not None and (answer.name in reading.listening or member_picture.streams) and not answer.unserved:
         api_url = member_picture.member.api_url
-        return f"check whether a firewall blocks {api_url}, because its server answers. Otherwise read {log_location}"
+        sign = "answers" if answer.name in reading.listening else "is listed as streaming"
+        return f"check whether a firewall blocks {api_url}, because its server {sign}. Otherwise read {log_location}"
     return agent_advice.for_unreachable_agent(reading.known_cluster, answer.name, reading.answers)
 
 
@@ -130,7 +131,7 @@ def leader_partitioned(reading: Reading) -> Iterator[Finding]:
         remedy = f"look for the cause in {agent_advice.describe_log(cluster, leader.name, reading.answers)}"
         yield Finding(f"the agent of the leader {leader.name} hangs", evidence, remedy, leader.name)
     elif reading.cannot_read_dcs(leader):
-        can_hand_over = leader.failsafe is True and leader.knows_failsafe_handover
+        can_hand_over = leader.failsafe is True and leader.knows_failsafe_handover and not cluster.settings.pause
         alternative = (
             f". If a standby is eligible, `{reading.command('switchover')}` moves the primary" if can_hand_over else ""
         )

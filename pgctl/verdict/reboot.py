@@ -167,7 +167,7 @@ def _may_stream(reading: Reading, cluster: Cluster, name: str) -> bool:
     """Returns whether that standby may be streaming. If it gives no answer, its key in the DCS decides."""
     member = cluster.member(name)
     member_picture = reading.picture.members.get(name)
-    if member_picture is not None and member_picture.source is not Source.NONE:
+    if member_picture is not None and (member_picture.streams or member_picture.source is not Source.NONE):
         return member_picture.streams is not False
     return member is not None and (membership.is_streaming(member) or membership.omits_stream(member))
 
@@ -270,8 +270,8 @@ def last_standby_blocker(reading: Reading, name: str) -> str | None:
         return None
     awaited = (f"the end of the drain of {other}" if other in cluster.drains else other for other in missing)
     kind = "in service" if cluster.drains.keys() & missing else "that streams"
-    if reading.listening.intersection(missing):  # that server may stream too
-        kind += " and whose agent answers"
+    if any(other in reading.listening or reading.picture.members[other].streams for other in missing):
+        kind = "in service"  # another server may stream too, but has no agent that could promote it
     return f"it is the last standby {kind}: wait for {', '.join(awaited)}"
 
 

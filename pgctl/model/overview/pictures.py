@@ -105,12 +105,7 @@ class Picture(NamedTuple):
     def state(self, name: str) -> str:
         """Returns a member's state as the tables show it."""
         picture = self.members[name]
-        if picture.source is Source.NONE:
-            return membership.SILENT
-        is_standby = name != self.cluster.leader_name
-        if is_standby and picture.member.replication_state:
-            return picture.member.replication_state
-        return picture.member.state
+        return membership.SILENT if picture.source is Source.NONE else shown_state(self.cluster, picture.member)
 
 
 def draw(
@@ -146,7 +141,11 @@ def draw(
         elif is_key_trusted(member.name):
             picture = _picture_from_key(cluster, member, answers)
         else:
-            picture = MemberPicture(member, Source.NONE)
+            # A lost host stays in pg_stat_replication for a while. So that counts only if no better sign was missed.
+            status = statuses.get(member.name)
+            seems_lost = member.conn_url or (dcs_answers and member.api_url and not (status and status.unserved))
+            is_listed = not seems_lost and _is_listed_as_streaming(cluster, member.name, answers)
+            picture = MemberPicture(member, Source.NONE, streams=is_listed or None)
         members[member.name] = _with_expectations(cluster, picture, member, answers.get(member.name))
     updated_cluster = cluster._replace(members=tuple(members[name].member for name in member_keys))
     # Without the DCS only the leader's own answer shows that it still leads.
@@ -171,6 +170,11 @@ def role(cluster: Cluster, name: str) -> str:
     if cluster.settings.synchronous and cluster.sync.is_standby(name):
         return "quorum_standby" if cluster.settings.synchronous_mode is SyncMode.QUORUM else "sync_standby"
     return "replica"
+
+
+def shown_state(cluster: Cluster, member: Member) -> str:
+    """Returns the state for display. `streaming` says more than `running`, also of a standby leader."""
+    return member.replication_state if member.replication_state and role(cluster, member.name) != "leader" else member.state
 
 
 def is_overdue(cluster: Cluster, answer: PeerStatus) -> bool:
@@ -275,12 +279,17 @@ def _streams(cluster: Cluster, member: Member, answers: Answers, *, has_own_repl
         return membership.is_streaming(member)
     if member.name == cluster.leader_name:
         return None  # its upstream is in another cluster
-    upstream_answers = {name: answer for name, answer in answers.items() if _knows_its_standbys(cluster, answer)}
-    senders = (row for answer in upstream_answers.values() for row in answer.report.replication or ())
-    if any(row.state == "streaming" and sync.is_shown_as(member.name, row.application_name) for row in senders):
+    if _is_listed_as_streaming(cluster, member.name, answers):
         return True
-    upstream = expectations.upstream(cluster, member) or cluster.leader_name
-    return False if upstream in upstream_answers else None
+    upstream = answers.get(expectations.upstream(cluster, member) or cluster.leader_name or "")
+    return False if upstream is not None and _knows_its_standbys(cluster, upstream) else None
+
+
+def _is_listed_as_streaming(cluster: Cluster, name: str, answers: Answers) -> bool:
+    """Returns whether pg_stat_replication of any member shows a stream to the named one."""
+    upstreams = (answer for answer in answers.values() if _knows_its_standbys(cluster, answer))
+    senders = (row for answer in upstreams for row in answer.report.replication or ())
+    return any(row.state == "streaming" and sync.is_shown_as(name, row.application_name) for row in senders)
 
 
 def _knows_its_standbys(cluster: Cluster, answer: PeerStatus) -> bool:

@@ -65,9 +65,20 @@ def streaming_former_members(cluster: Cluster, answer: PeerStatus) -> list[Sende
 def unknown_receivers(cluster: Cluster, answer: PeerStatus) -> list[Sender]:
     """Returns the WAL senders for outside clients that have no slot. One that has a slot is judged by that."""
     former_names = _former_member_names(cluster)
-    return [
-        sender for sender in _senders_of_others(cluster, answer) if sender.slot == "" and sender.name not in former_names
-    ]
+    return [sender for sender in _senders_without_kept_slot(cluster, answer) if sender.name not in former_names]
+
+
+def _senders_without_kept_slot(cluster: Cluster, answer: PeerStatus) -> list[Sender]:
+    """Returns the WAL senders of others that use no slot, or one that is unknown and cannot be a permanent one.
+
+    Patroni does not say which slot a sender uses. But each permanent slot explains only one, and first one of its name.
+    """
+    settings = cluster.settings
+    senders = _senders_of_others(cluster, answer)
+    unexplained = [sender for sender in senders if sender.slot is None and slot_name(sender.name) not in settings.slots]
+    spare_slots = settings.slots.keys() - map(slot_name, (*_member_names(cluster), *(sender.name for sender in senders)))
+    is_certain = answer.patroni and not settings.ignore_slots and len(unexplained) > len(spare_slots)
+    return [sender for sender in senders if sender.slot == "" or (is_certain and sender in unexplained)]
 
 
 def _senders_of_others(cluster: Cluster, answer: PeerStatus) -> list[Sender]:
@@ -133,11 +144,23 @@ def _as_yaml(text: str) -> str:
     return text if is_plain else json.dumps(text)
 
 
+def _receiver_warnings(cluster: Cluster, stopped: Iterable[PeerStatus]) -> tuple[str, ...]:
+    """Returns a warning for each receiver that Patroni may cut off permanently, by dropping its slot after a stop."""
+    return tuple(
+        f"{sender.name or 'a client'} streams from {answer.name}, and is no member. If it uses a replication slot, Patroni "
+        "drops that, and it cannot connect again. If it is meant to be a member, start Patroni on its host"
+        for answer in stopped
+        if answer.patroni
+        for sender in _senders_without_kept_slot(cluster, answer)
+    )
+
+
 def stop_warnings(cluster: Cluster, stopped: Iterable[PeerStatus]) -> tuple[str, ...]:
-    """Returns a warning for each slot that is dropped if the servers of these members stop, and disconnect its client."""
+    """Returns a warning for each slot that may be dropped if these members' servers stop, and disconnect its client."""
     if cluster.settings.pause:  # no slot is dropped in maintenance mode
         return ()
-    return tuple(
+    stopped = tuple(stopped)
+    return _receiver_warnings(cluster, stopped) + tuple(
         f"{answer.name} will drop the replication slot {slot.name}, which no setting keeps, and its client may miss "
         f"changes. To keep the slot, run `{command_to_keep(cluster, answer, slot)}`"
         for answer in stopped
