@@ -32,6 +32,8 @@ def against_restart(premises: Premises, view: View) -> str | None:
 
     A standby may restart under any other leader, so that overlapping runs of a command do not refuse each other.
     """
+    if premises.is_down and view.server.phase in (Phase.STARTING, Phase.STANDBY, Phase.PRIMARY):
+        return f"the server of {view.me} has been started meanwhile"
     is_for_leader = premises.leader == view.me
     if not was_read(view):  # a standby needs no DCS to restart
         has_become_primary = view.server.phase is Phase.PRIMARY and not is_for_leader

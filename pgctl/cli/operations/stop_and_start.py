@@ -18,6 +18,7 @@ from pgctl.model.members.member import Member, Role, State
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.premises import Premises
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_list
 from pgctl.rest import operations
@@ -26,8 +27,6 @@ from pgctl.rest.operations import Restart
 
 Results = Sequence[MemberResult]
 """A step has a result for each member whose server it has stopped or started."""
-AFTER_PARTIAL_STOP = "`pgctl stop` stops the other servers too, and `pgctl start` starts all."
-AFTER_PARTIAL_START = "Run the same command again."
 # These are the titles of the changes.
 STOP_OF_PRIMARY = "the stop of the primary"
 STOP_OF_STANDBYS = "the stop of the standbys"
@@ -110,7 +109,7 @@ def _members_running_again(seen: Observation, results: Results) -> list[Member]:
 
 def _members_not_running(members: Sequence[Member]) -> list[Member]:
     """A server that is starting is left alone. The request would begin its recovery anew, or restart it once it is up."""
-    return [member for member in members if member.state not in (State.RUNNING, State.STARTING)]
+    return [member for member in members if member.state not in (State.RUNNING, State.STARTING, State.RESTORED)]
 
 
 @dataclass(frozen=True)
@@ -221,6 +220,9 @@ class StartServers(Step[Results]):
 
     def change(self, seen: Observation) -> Change:
         return Change(self.title, advice="`pgctl list` shows which servers run.")
+
+    def premises(self, seen: Observation) -> Premises:
+        return Premises.of(seen.keys)._replace(is_down=True)
 
     def send(self, context: CommandContext, seen: Observation) -> Results:
         settings = seen.keys.settings

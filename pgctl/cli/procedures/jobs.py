@@ -97,8 +97,8 @@ class _StandbyWait:
         self._states: dict[str, tuple[str, Instant]] = {}
 
     def judge(self, seen: Observation) -> Wait | TimeUp | Cluster:
-        if seen.store_error is not None:
-            return seen.wait("standbys", f"the DCS does not answer ({seen.store_error})", _STANDBYS_STALL_AFTER)
+        if seen.dcs_problem is not None:
+            return seen.wait("standbys", seen.dcs_problem, _STANDBYS_STALL_AFTER)
         standbys = self._not_following(seen.keys)
         if not standbys:
             return seen.keys

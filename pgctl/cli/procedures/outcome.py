@@ -15,6 +15,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.procedures.procedure import Detail, Observation, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.failover import sync_eligibility
+from pgctl.model.members.member import State
 from pgctl.model.overview import pictures
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.server import error_messages
@@ -67,10 +68,7 @@ def judge_service(before: Cluster, started: Collection[str], seen: Observation) 
     It waits for three things in turn: that commits work and the standbys stream; that a standby which may be delayed stops
     catching up; and that the passing problems which the command has caused are gone. Only the first can fail the command.
     """
-    if seen.store_error is not None:
-        missing: str | None = f"the DCS does not answer ({seen.store_error})"
-    else:
-        missing = _why_not_serving(before, seen.keys, seen.reading, started)
+    missing = seen.dcs_problem or _why_not_serving(before, seen.keys, seen.reading, started)
     if missing is not None:
         return seen.wait("service", missing, NO_PROGRESS_TIMEOUT, distances=replay_lags(seen)).or_else(
             ServiceResult(missing)
@@ -106,7 +104,7 @@ def _why_not_serving(before: Cluster, latest: Cluster, reading: Reading, started
     if not writes.work and latest.settings.standby_cluster is None and (started or not _had_no_standby_for_commits(before)):
         return writes.why
     in_service = _members_in_service(before)
-    reasons = [f"{name} is unreachable" for name in started if latest.member(name) is None]
+    reasons = [f"{name} does not report to the DCS" for name in started if latest.member(name) is None]
     for member in latest.members:
         is_awaited = member.name in started or (member.name in in_service and reading.has_answered(member.name))
         member_picture = reading.picture.members[member.name]
@@ -130,8 +128,9 @@ def _new_problems(before: Cluster, latest: Cluster, reading: Reading, started: C
     """Returns the problems that the command has caused, and that should pass by themselves."""
     earlier_problems = _earlier_problems(before, reading, started)
     answering = {answer.name for answer in reading.answers if answer.answered}
+    were_down = {member.name for member in before.members if member.state != State.RUNNING and member.name not in started}
     # The subscriber of an upgrade has another major version on purpose.
-    judged_members = {name for name in answering if not latest.upgrade.is_upgrade_subscriber(name)}
+    judged_members = {name for name in answering - were_down if not latest.upgrade.is_upgrade_subscriber(name)}
 
     problems = []
     for finding in judge.judge(reading).needs_person:  # the verdict's problems and risks

@@ -24,6 +24,7 @@ from pgctl.model.overview.pictures import Picture
 from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.premises import Premises
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
 from pgctl.rest.client import PendingCall
@@ -152,6 +153,11 @@ class Observation:
         """Whether --timeout has expired."""
         return self.time_limit is not None and self.now >= self.time_limit
 
+    @property
+    def dcs_problem(self) -> str | None:
+        """A clause if the DCS has not answered. No member is to blame for what the last keys lack then."""
+        return None if self.store_error is None else f"the DCS does not answer ({self.store_error})"
+
     def require_dcs(self) -> "Observation":
         """Returns this observation if the DCS has answered. Raises StoreUnreachable."""
         if self.store_error is not None:
@@ -254,6 +260,10 @@ class Step(ABC, Generic[R]):
     def change(self, seen: Observation) -> Change | None:
         """Returns what the step's request is for, or None if it changes nothing."""
         return None
+
+    def premises(self, seen: Observation) -> Premises:
+        """Returns what the agent is to check before it acts."""
+        return Premises.of(seen.keys)
 
     def outcome(self, result: R) -> tuple[Outcome, str] | None:
         """Returns what the step's result says about its change and why, or None if the answers say all."""

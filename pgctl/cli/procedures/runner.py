@@ -20,7 +20,6 @@ from pgctl.model.members.member import Member
 from pgctl.model.overview import restarts
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.stored.premises import Premises
 from pgctl.primitives.errors import StoreUnreachable, TimeIsUp
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import PendingCall
@@ -101,7 +100,7 @@ class Runner:
         """
 
         def condition(seen: Observation) -> Wait | TimeUp | Cluster:
-            reason = missing(seen.keys) if seen.store_error is None else f"the DCS does not answer ({seen.store_error})"
+            reason = seen.dcs_problem or missing(seen.keys)
             return seen.keys if reason is None else seen.wait("keys", reason, patience)
 
         return self.wait(condition, Detail.KEYS, phases=phases)
@@ -122,7 +121,7 @@ class Runner:
         change = step.change(self.seen)
         if change is None:
             return self._carry_out(step, change) if ruled_out_with is None else ruled_out_with
-        with outbox.requesting(change, Premises.of(self.seen.keys)):
+        with outbox.requesting(change, step.premises(self.seen)):
             result = self._carry_out(step, change) if ruled_out_with is None else ruled_out_with
             if outcome := (result.outcome, result.wait.reason) if isinstance(result, Again) else step.outcome(result):
                 outbox.observe(*outcome)
@@ -189,7 +188,7 @@ class Runner:
         began = context.clock.now()
         while isinstance(result := condition(self._observe(sources())), Wait):
             if self.seen.is_time_up:
-                raise TimeIsUp("--timeout has expired", detail=result.reason)
+                raise TimeIsUp("--timeout has expired", detail=self.seen.dcs_problem or result.reason)
             self._show_wait(result)
             interval = _FAST_POLL_INTERVAL if context.clock.now() - began < _FAST_POLL_PERIOD else _SLOW_POLL_INTERVAL
             pause = Seconds(max(0.0, min(interval, context.seconds_until_timeout())))

@@ -10,6 +10,8 @@ class Premises(NamedTuple):
 
     leader: str
     """The holder of the leader lock, or "" if there is none."""
+    is_down: bool = False
+    """The recipient's server does not run, so a restart is only to start it."""
 
     @classmethod
     def of(cls, cluster: Cluster) -> "Premises":

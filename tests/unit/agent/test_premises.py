@@ -184,3 +184,9 @@ def test_the_header_reaches_the_loop_also_with_a_premise_of_a_later_release(site
     with site.connect() as wire:
         wire.sendall(reload_with('{"leader": "", "more": 1}'))
         assert site.order().premises == Premises("")
+
+
+@pytest.mark.parametrize("phase", [Phase.DOWN, Phase.STARTING, Phase.STANDBY])
+def test_a_request_to_start_does_not_restart_a_server_that_was_started_meanwhile(phase: Phase) -> None:
+    contradiction = premises.against_restart(Premises("b", is_down=True), seen("b", phase))
+    assert contradiction == (None if phase is Phase.DOWN else "the server of a has been started meanwhile")

@@ -12,7 +12,7 @@ from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 
 
 @options.command("pause")
@@ -81,7 +81,10 @@ def _await_agents(context: CommandContext, cluster: Cluster, paused: bool) -> tu
         return f"{', '.join(late_members)} has not applied it" if late_members else None
 
     # An agent applies the mode in its next cycle, and a cycle begins every `loop_wait` seconds.
-    Runner(context, cluster).wait_until(why_not_applied, 2 * cluster.settings.loop_wait + 5)
+    runner = Runner(context, cluster)
+    runner.wait_until(why_not_applied, 2 * cluster.settings.loop_wait + 5)
+    if runner.seen.dcs_problem is not None:
+        raise OutcomeUnknown("it is not known whether the agents have applied the change", detail=runner.seen.dcs_problem)
     if unreachable := sorted(membership.silent_members(cluster).keys() - late_members):
         context.warn(f"these members have no key in the DCS, and were not waited for: {', '.join(unreachable)}")
     return late_members

@@ -5,6 +5,7 @@ for maintenance mode decide which server may start as the primary.
 """
 
 from functools import partial
+from http import HTTPStatus
 from itertools import chain
 
 from pgctl.cli import options, other_site
@@ -16,6 +17,7 @@ from pgctl.cli.procedures import consent, member_operations, outcome, permission
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.runner import Runner
+from pgctl.model.failover import ways_out
 from pgctl.model.members.member import State
 from pgctl.model.overview import acting_leader, pictures, strays
 from pgctl.model.overview.announcement import Announcement
@@ -41,20 +43,20 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> CommandOu
     context.require_dcs()
     current = consent.obtain(context, partial(_propose_stop, context, cluster), force=force)
     runner = Runner(context, current)
-    results_by_step = runner.run(stop_and_start.next_stop)
-    # A server that is started meanwhile is stopped again, so a member may have several results. Its last one counts.
-    last_result_by_member = {result.member: result for result in chain.from_iterable(results_by_step)}
-    results = list(last_result_by_member.values())
-    # These members have no key in the runner's last reading of the DCS, so they could not be asked to stop.
-    unreachable = membership.silent_members(runner.seen.keys)
-    results += [MemberResult(name, Outcome.UNREACHABLE, "its server may still run") for name in unreachable]
     were_down = {member.name for member in current.members if member.state == State.STOPPED}
-
-    def with_sentence(result: MemberResult) -> MemberResult:
-        what = "is stopped" if result.member in were_down else "was stopped"
-        return result.with_sentence_if(Outcome.DONE, f"The server on {result.member} {what}.")
-
-    return member_operations.report(context, [with_sentence(result) for result in results])
+    results: dict[str, MemberResult] = {}
+    for result in chain.from_iterable(runner.run(stop_and_start.next_stop)):
+        subject = f"The server on {result.member}"
+        if result.member in results and result.outcome not in SUCCESSFUL:  # it was to be stopped a second time
+            sentence = f"{subject} was stopped, and has been started again. {member_operations.describe(result)}"
+            results[result.member] = result._replace(text=f"stopped, and started again; {result.text}", sentence=sentence)
+        else:
+            what = "is stopped" if result.member in were_down else "was stopped"
+            results[result.member] = result.with_sentence_if(Outcome.DONE, f"{subject} {what}.")
+    # These members have no key in the runner's last reading of the DCS, so they could not be asked to stop.
+    for name in membership.silent_members(runner.seen.keys):
+        results.setdefault(name, MemberResult(name, Outcome.UNREACHABLE, "its server may still run"))
+    return member_operations.report(context, list(results.values()))
 
 
 def _propose_stop(context: CommandContext, scope: str | None) -> Proposal[Cluster]:
@@ -65,11 +67,12 @@ def _propose_stop(context: CommandContext, scope: str | None) -> Proposal[Cluste
         other_site.roles().warn_of_waiting_restart(context, cluster)
     pause = () if cluster.settings.pause else (stop_and_start.PAUSE,)
     condition = "If the agents on all hosts answer again, " if membership.silent_members(cluster) else ""
+    stop_again, start_all = (ways_out.command(cluster.scope, name) for name in ("stop", "start"))
     announcement = Announcement(
         "stop",
         question=f"Stop all servers of {cluster.scope}? Applications lose their connections.",
         changes=(*pause, stop_and_start.STOP_OF_PRIMARY, stop_and_start.STOP_OF_STANDBYS),
-        if_unfinished=condition + stop_and_start.AFTER_PARTIAL_STOP,
+        if_unfinished=f"{condition}`{stop_again}` stops the other servers too, and `{start_all}` starts all.",
         cluster=cluster,
     )
     return Proposal(stop_costs.with_warnings(announcement, strays.stop_warnings(cluster, statuses)), cluster)
@@ -88,7 +91,7 @@ def start(context: CommandContext, cluster: str | None) -> CommandOutput:
     context.outbox.announcement = Announcement(
         "start",
         changes=(stop_and_start.RESUME,) if current.settings.pause else (),
-        if_unfinished=stop_and_start.AFTER_PARTIAL_START,
+        if_unfinished="Run the same command again.",
         cluster=current,
     )
     # A cluster that is not in maintenance mode was not stopped, and its agents start their servers by themselves.
@@ -114,7 +117,8 @@ def _unless_started_by_agent(result: MemberResult, cluster: Cluster) -> MemberRe
     member = cluster.member(result.member)
     if not _was_not_tried(result) or member is None or member.state != State.RUNNING:
         return result
-    how = "for another request" if result.answer is ApiAnswer.BUSY else "by its agent, after maintenance mode had ended"
+    has_met_other_request = result.answer is ApiAnswer.BUSY or result.status == HTTPStatus.PRECONDITION_FAILED
+    how = "for another request" if has_met_other_request else "by its agent, after maintenance mode had ended"
     sentence = f"The server on {result.member} was started {how}."
     return MemberResult(result.member, Outcome.DONE, "started", sentence=sentence)
 

@@ -26,7 +26,7 @@ Condition = Callable[[str, Reading], str | None]
 
 def wait_for(condition: Condition, name: str, seen: Observation, hint: str = "") -> Wait | None:
     """Returns a Wait, or None once the condition holds for that member. Raises OutcomeUnknown when the time is up."""
-    missing = condition(name, seen.reading) if seen.store_error is None else f"the DCS does not answer ({seen.store_error})"
+    missing = seen.dcs_problem or condition(name, seen.reading)
     return None if missing is None else wait_or_raise(seen, "condition", missing, hint)
 
 

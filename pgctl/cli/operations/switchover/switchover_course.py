@@ -158,6 +158,7 @@ def follow(request: FailoverRequest, seen: Observation, sent: SentRequest) -> Wa
     missing = phases.waiting_for(before, seen.keys)
     reason = f"{missing} has not ended" if phases.has_new_leader(before, seen.keys) else "there is no new leader yet"
     detail = f"the command stopped waiting for {missing}, but the request may still be carried out"
+    detail += f", and {seen.dcs_problem}" if seen.dcs_problem else ""
     new_leader = seen.keys.leader_name if phases.has_new_leader(before, seen.keys) else None
     wait = seen.wait("promotion", reason, patience, is_at_work=is_at_work)
     return wait.or_else(SwitchoverResult("unknown", detail, new_leader))
@@ -224,6 +225,8 @@ def _after_promotion(request: FailoverRequest, seen: Observation, sent: SentRequ
         return wait
     causes = "".join(_describe_last_error(seen.answer(name)) for name in late)
     remark = f", but these members do not stream from it yet: {', '.join(late)}{causes}"
+    if seen.dcs_problem is not None:
+        remark = f", but it is not known whether all standbys stream, because {seen.dcs_problem}"
     return replace(_promotion_result(candidate, latest, seconds, remark), late=tuple(late))
 
 
