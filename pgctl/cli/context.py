@@ -238,15 +238,15 @@ class CommandContext:
         uses_cluster_ca = section.options.get("cacert") == Layout().ca_certificate
         return section.options if uses_cluster_ca else None
 
-    def read_cluster(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
+    def read_cluster(self, name: str | None = None, *, event_history: bool = True, streams: bool = True) -> Cluster:
         """Reads the cluster: who leads, and which standbys stream. Raises ConfigError, StoreUnreachable, NoSuchCluster.
 
-        Some versions of the agent do not write into a standby's key whether it streams. Then the members that it may stream
-        from are asked: the leader, and the member in its tag `replicatefrom`.
+        Some versions of the agent do not write into a standby's key whether it streams. If the caller needs `streams`,
+        the members that it may stream from are asked then: the leader, and the member in its tag `replicatefrom`.
         """
         cluster = self.with_acting_leader(self.read_keys(name, event_history=event_history))
         upstream_names = {member.tags.replicatefrom for member in cluster.members if membership.omits_stream(member)}
-        if not upstream_names:
+        if not upstream_names or not streams:
             return cluster
         members_to_ask = [
             member for member in cluster.members if member.name in upstream_names or member.name == cluster.leader_name

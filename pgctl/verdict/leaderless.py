@@ -68,7 +68,7 @@ def _for_primary_without_lock(cluster: Cluster, reading: Reading) -> str | None:
     if primary.failsafe is True and primary.knows_failsafe_handover:
         advice = f"restore the connection from {primary.name} to the DCS; at present it continues in failsafe mode"
         alternative = f". If a standby is eligible, `{reading.command('switchover')}` moves the primary"
-        return advice + alternative if len(reading.picture.members) > 1 else advice
+        return advice + alternative if len(reading.picture.members) > 1 and not cluster.settings.pause else advice
     warning = f"promote no other member, because {primary.name} is still a primary"
     if reading.cannot_read_dcs(primary):
         return f"{warning}. Restore its connection to the DCS"

@@ -293,6 +293,7 @@ HIDDEN_IMPORTS = {
     "cli/commands/inspect/list.py": "a table in a pipe needs neither the members' answers nor the verdict",
     "model/overview/pictures.py": "`list` in a pipe draws it without answers, whose types are slow to import",
     "model/overview/acting_leader.py": "the same",
+    "model/failover/leader_contact.py": "the same",
     "model/overview/agent_advice.py": "the same",
     "model/overview/expectations.py": "the same",
     "model/overview/restarts.py": "the same",

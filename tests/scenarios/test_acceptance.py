@@ -1,17 +1,23 @@
 """Each kind of request meets the view of every scenario, and so every situation and every rule. None may linger."""
 
 from dataclasses import replace
+from datetime import UTC, datetime
 from functools import cache
 from itertools import product
 
 import pytest
 
+from pgctl.agent.commands import switchover_check
 from pgctl.agent.rulebook import RULES
 from pgctl.backup.rules.jobs import RecoverRequest
 from pgctl.ha import acceptance, decide
+from pgctl.ha.failover import candidates, failsafe_handover
 from pgctl.ha.situation import Situation, situation
-from pgctl.ha.types.effects import StartJob
+from pgctl.ha.types.effects import HoldLease, ReleaseLease, StartJob
+from pgctl.ha.types.jobs import StartStandby, Stop
 from pgctl.ha.types.view import MemberRequest, ReinitRequest, RestartRequest
+from pgctl.model.overview import acting_leader
+from pgctl.model.stored.failover_request import FailoverRequest
 from tests.scenarios import play, reader
 
 REQUESTS = {
@@ -57,3 +63,39 @@ def test_a_request_outlives_the_steps_that_prepare_it() -> None:
 def test_a_restart_does_not_wait_for_a_leader_or_for_the_dcs() -> None:
     assert fates("restart")[Situation.RACE] == {"refused"}
     assert fates("restart")[Situation.CUT] == {"refused", "started"}
+
+
+def with_changes(view, **changes):
+    return replace(view, cluster=view.cluster._replace(**changes))
+
+
+def changes_of_leader(view):
+    """Yields each switchover and failover that the agents accept, and that this member has to begin."""
+    statuses = {peer.name: peer for peer in view.peers or ()} | {view.me: candidates.own_status(view)}
+    leader = acting_leader.add(view.cluster, statuses.values()).leader_name
+    names = sorted(statuses.keys() - {view.me}) if view.leads else [view.me] if view.cluster.leader is None else []
+    for request in (FailoverRequest(former, name) for former in {leader, None} for name in names):
+        now = datetime.fromtimestamp(view.wall, UTC)
+        if switchover_check.refusal(view.cluster, request, statuses, now, failover=not request.switchover) is None:
+            yield request, "its own" if view.leads else "one without the DCS" if leader else "none"
+
+
+def begins_change_of_leader(view):
+    effects = decide.decide(view, RULES).effects
+    hands_over = any(isinstance(each, StartJob) and isinstance(each.job, Stop) and each.job.handover for each in effects)
+    moves_lock = any(isinstance(each, ReleaseLease if view.leads else HoldLease) for each in effects)
+    starts_candidate = not view.leads and any(isinstance(getattr(each, "job", None), StartStandby) for each in effects)
+    return hands_over or moves_lock or starts_candidate or failsafe_handover.own_offer(view) is not None
+
+
+def test_a_change_of_leader_is_accepted_only_in_a_situation_whose_rules_carry_it_out() -> None:
+    is_begun = {}
+    for (scenario_view, _), pause in product(play.every(), (False, True)):
+        if scenario_view.cluster is None or scenario_view.busy:  # a stored request waits for the end of a job
+            continue
+        view = with_changes(scenario_view, settings=scenario_view.settings._replace(pause=pause), failover_request=None)
+        for request, leader in changes_of_leader(view):
+            case = situation(view), leader, "switchover" if request.switchover else "failover"
+            is_begun[case] = is_begun.get(case) or begins_change_of_leader(with_changes(view, failover_request=request))
+    assert is_begun[Situation.RACE, "one without the DCS", "switchover"]
+    assert [case for case, begun in is_begun.items() if not begun] == []

@@ -8,8 +8,9 @@ from datetime import datetime
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.failover import candidates, failsafe
 from pgctl.ha.types.view import View
-from pgctl.model.failover import election, sync_candidate
+from pgctl.model.failover import sync_candidate
 from pgctl.model.failover.failover_checks import rejections
+from pgctl.model.overview import acting_leader
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -31,13 +32,13 @@ def fetch_statuses(
     """
     to_ask = [member for member in cluster.members if member.api_url and member.name != view.me]
     if request.candidate and not cluster.sync.quorum:
-        # A leader's answer says whether it makes the candidate synchronous, and whether it is in failsafe mode.
-        leader_matters = sync_candidate.is_pending(cluster, request) or failsafe.is_any_member_bound(view)
+        # A leader's answer says whether it makes the candidate synchronous, and whether it reaches the DCS.
+        may_lack_dcs = cluster.settings.pause or failsafe.is_any_member_bound(view)
+        leader_matters = sync_candidate.is_pending(cluster, request) or may_lack_dcs
         names = (request.candidate, cluster.leader_name if leader_matters else None)
         to_ask = [member for member in to_ask if member.name in names]
-    # A member is bound by its promise to a leader in failsafe mode. That leader may still serve although its key has
-    # expired, so the members that could be that leader are asked too.
-    if failsafe.is_any_member_bound(view):
+    # In failsafe mode and in a pause a leader may still serve although its key has expired.
+    if cluster.settings.pause or failsafe.is_any_member_bound(view):
         to_ask += [member for member in membership.possible_failsafe_leaders(cluster) if member not in to_ask]
     if not request.candidate or cluster.sync.quorum:  # all are asked, and the leader's cycle gives each its whole time
         client = client.waiting_once()
@@ -54,8 +55,7 @@ def refusal(
     failover: bool,
 ) -> Reply | None:
     """Returns the reply that refuses the request, or None. A scheduled request has no `statuses`: only the DCS counts."""
-    # A member that answers as the leader in failsafe mode counts as the leader, although it has no leader key.
-    cluster = election.with_failsafe_leader(cluster, (statuses or {}).values())
+    cluster = acting_leader.add(cluster, (statuses or {}).values())
     problems = rejections(cluster, request, now=now, statuses=statuses, failover=failover)
     if not problems:
         return None

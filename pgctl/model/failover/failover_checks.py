@@ -12,7 +12,16 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
-from pgctl.model.failover import election, hazards, request_conflicts, sites, sync_candidate, sync_eligibility, ways_out
+from pgctl.model.failover import (
+    election,
+    hazards,
+    leader_contact,
+    request_conflicts,
+    sites,
+    sync_candidate,
+    sync_eligibility,
+    ways_out,
+)
 from pgctl.model.failover.election import Assume, Election, Reason
 from pgctl.model.members.member import Member, State
 from pgctl.model.reports import agent_links
@@ -107,6 +116,7 @@ def rejections(
         *_rejections_of_any_request(facts),
         *_rejections_of_immediate_request(facts),
         *_rejections_of_stopped_leader(facts, leader),
+        *_rejections_of_pause_without_dcs(facts, leader),
     )
     return basic_rejections or tuple(_rejections_by_trial_election(facts, statuses, final=final))
 
@@ -171,18 +181,36 @@ def _rejections_by_trial_election(
 
 
 def _ways_around(trial_election: Election, members: Collection[PeerStatus], *, leader_waits: bool) -> Iterator[str]:
-    """Yields a sentence on the members that are eligible instead of the candidate, and one on how to lift its tag."""
+    """Yields a sentence on the members that are eligible instead of the candidate, and one on how it can be promoted."""
     assert trial_election.request is not None
     open_election = trial_election._replace(request=trial_election.request._replace(candidate=None), made_synchronous=False)
     if others := election.eligible(open_election, members):
         yield f"{show_list(others)} {'is' if len(others) == 1 else 'are'} eligible"
     elif leader_waits and (name := _eligible_once_synchronous(trial_election, members)):
         yield f"Name {name} as the candidate, and it is made synchronous first"
-    for member in election.ranked(trial_election, members):
-        blocker = election.blocker(trial_election, member)
-        if blocker is not None and blocker.reason is Reason.NOFAILOVER:
-            yield f"If {member.name} is to take over, first {ways_out.allow_promotion(trial_election.cluster, member.name)}"
-            return
+    ways = (_way_to_promote(trial_election, member) for member in election.ranked(trial_election, members))
+    if way := next(filter(None, ways), None):
+        yield way
+
+
+def _way_to_promote(trial_election: Election, member: PeerStatus) -> str | None:
+    """Returns a sentence on how that member can still become the primary, unless its blocker says so itself."""
+    cluster = trial_election.cluster
+    name = member.name
+    blocker = election.blocker(trial_election, member)
+    if blocker is None or blocker.reason in (Reason.HAZARD, Reason.SLOT_NOT_READY):
+        return None
+    if blocker.reason is Reason.NOFAILOVER:
+        return f"If {name} is to take over, first {ways_out.allow_promotion(cluster, name)}"
+    may_catch_up = election.blocker(trial_election, member, Assume.CATCHES_UP) is None
+    first_way = f"Try again when {name} streams and has caught up" if may_catch_up and cluster.leader else ""
+    if election.blocker(trial_election._replace(request=FailoverRequest(None, name)), member) is None:
+        return f"{first_way}. {_failover_hint(cluster, name)}".removeprefix(". ")
+    return first_way or f"`{ways_out.command(cluster.scope, 'status')}` says what {name} needs"
+
+
+def _failover_hint(cluster: Cluster, name: str) -> str:
+    return f"`{ways_out.command(cluster.scope, 'failover', name)}` promotes it now, and may lose commits"
 
 
 def _eligible_once_synchronous(trial_election: Election, members: Collection[PeerStatus]) -> str | None:
@@ -219,6 +247,18 @@ def _leader_hint(facts: _RequestFacts) -> str:
 def _sync_standbys_hint(facts: _RequestFacts) -> str:
     names = ", ".join(facts.cluster.sync.standbys)
     return f"Synchronous standbys are {names}." if names else "There is no synchronous standby now."
+
+
+def _asynchronous_hint(facts: _RequestFacts) -> str:
+    """Returns the ways to a new leader if the candidate cannot be synchronous."""
+    cluster = facts.cluster
+    name = facts.request.candidate or ""
+    member = cluster.member(name)
+    if member is not None and member.tags.nofailover:
+        way = f"If {name} is to take over, first {ways_out.allow_promotion(cluster, name)}"
+    else:
+        way = f"If it has to be {name}, {_failover_hint(cluster, name)}"
+    return f"{_sync_standbys_hint(facts)} {way}."
 
 
 def _other_members_hint(facts: _RequestFacts) -> str:
@@ -308,6 +348,19 @@ def _rejections_of_stopped_leader(facts: _RequestFacts, leader: PeerStatus | Non
         )
 
 
+def _rejections_of_pause_without_dcs(facts: _RequestFacts, leader: PeerStatus | None) -> Iterator[Rejection]:
+    """Refuses a request that the leader cannot read. In a pause no standby passes it on, so it would wait for `resume`."""
+    cluster = facts.cluster
+    is_leader_paused = leader is not None and bool(leader.report.pause)
+    if (cluster.settings.pause or is_leader_paused) and leader_contact.lacks_dcs(cluster, leader):
+        text = f"the leader {cluster.leader_name} cannot reach the DCS, and maintenance mode is on"
+        if is_leader_paused:  # it would not learn of the end of maintenance mode either
+            way = f"stop its server and its agent, and run `{ways_out.command(cluster.scope, 'failover')}`"
+        else:
+            way = f"run `{ways_out.command(cluster.scope, 'resume')}` first"
+        yield Rejection(412, f"{facts.action} is not possible: {text}", f"Restore that connection, or {way}.", text)
+
+
 def _rejections_of_immediate_request(facts: _RequestFacts) -> Iterator[Rejection]:
     """Yields the reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
     request = facts.request
@@ -317,10 +370,10 @@ def _rejections_of_immediate_request(facts: _RequestFacts) -> Iterator[Rejection
     if request.switchover and request.leader != cluster.leader_name:
         yield Rejection(412, "leader name does not match", _leader_hint(facts), f"{request.leader} is not the leader")
     if request.switchover and facts.needs_listed_candidate and (own_text := _why_stays_asynchronous(facts)):
-        yield Rejection(412, "candidate name does not match with sync_standby", _sync_standbys_hint(facts), own_text)
+        yield Rejection(412, "candidate name does not match with sync_standby", _asynchronous_hint(facts), own_text)
     if request.candidate and not cluster.member(request.candidate):
         is_silent_member = request.candidate in membership.silent_members(cluster)
-        own_text = f"{request.candidate} is unreachable" if is_silent_member else f"{request.candidate} is not a member"
+        own_text = f"{request.candidate} {'does not report to the DCS' if is_silent_member else 'is not a member'}"
         yield Rejection(412, "candidate does not exists", _other_members_hint(facts), own_text)
     if facts.needs_listed_candidate and not request.candidate and not sync_standbys:
         yield Rejection(

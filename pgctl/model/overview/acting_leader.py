@@ -1,4 +1,4 @@
-"""This module tells the commands who the leader is, from the keys in the DCS and the members' answers. It does no I/O.
+"""This module tells commands and agents who leads, from the keys in the DCS and the members' answers. It does no I/O.
 
 The holder of the leader lock is the leader. But a primary that cannot reach the DCS outlives its lock and its key, in
 failsafe mode and in maintenance mode. It is then the *acting leader*: it accepts writes, and sees no change in the DCS.
@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
+from pgctl.model.failover import leader_contact
 from pgctl.model.members.member import Member, Role
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
@@ -57,14 +58,9 @@ def _as_answered(member: Member, answer: PeerStatus) -> Member:
 
 
 def without_dcs(cluster: Cluster, answers: Iterable[PeerStatus] = ()) -> str | None:
-    """Returns the leader's name if it cannot reach the DCS. While its lock lasts, only its answer shows that."""
-    if cluster.leader is None:
-        return None
-    name = cluster.leader.name
-    answer = next((answer for answer in answers if answer.name == name), None)
-    # An agent that cannot read the DCS knows of no lock. For one cycle it may merely not have read its own yet.
-    fails_to_read = answer and answer.report.cluster_unlocked and answer.dcs_unseen_for > cluster.settings.loop_wait
-    return name if fails_to_read or not cluster.leader.has_lock else None
+    """Returns the leader's name if it cannot reach the DCS."""
+    answer = next((answer for answer in answers if answer.name == cluster.leader_name), None)
+    return cluster.leader_name if leader_contact.lacks_dcs(cluster, answer) else None
 
 
 def require_dcs(cluster: Cluster, answers: Iterable[PeerStatus] = ()) -> None:

@@ -174,14 +174,14 @@ def test_without_a_leader_the_timeline_of_an_earlier_look_counts() -> None:
     cluster = THREE._replace(leader=None, settings=Settings(check_timeline=True), history=history)
     old = {"b": answered(live=False, timeline=2)}
     assert failover_checks.rejections(cluster, FailoverRequest(None, "b"), now=NOW, statuses=old)[0].hint == (
-        "b is on timeline 2, and the cluster on 3."
+        "b is on timeline 2, and the cluster on 3. `pgctl status prod` says what b needs."
     )
 
 
 def test_a_dry_run_objects_to_what_the_leader_would_wait_for_in_vain() -> None:
     old = {"b": answered(live=False, lsn=Lsn(1))}
     (found,) = failover_checks.rejections(THREE, FailoverRequest("a", "b"), now=NOW, statuses=old, final=True)
-    assert found.hint == "b is 9.5 MB behind, more than maximum_lag_on_failover."
+    assert found.hint == "b is 9.5 MB behind, more than maximum_lag_on_failover. Try again when b streams and has caught up."
 
 
 @pytest.mark.parametrize(("cluster", "leader"), [(LEADERLESS, {}), (THREE, {"a": PeerStatus("a", False)})])
@@ -195,7 +195,7 @@ def test_with_check_timeline_a_candidate_on_an_older_timeline_is_refused() -> No
     cluster = THREE._replace(settings=Settings(check_timeline=True), history=history)
     behind, level = {"b": answered(timeline=2)}, {"b": answered(timeline=3)}
     assert failover_checks.rejections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=behind)[0].hint == (
-        "b is on timeline 2, and the cluster on 3."
+        "b is on timeline 2, and the cluster on 3. Try again when b streams and has caught up."
     )
     assert failover_checks.rejections(cluster, FailoverRequest("a", "b"), now=NOW, statuses=level) == ()
     remote = cluster._replace(settings=Settings(check_timeline=True, standby_cluster=StandbyCluster("h")))

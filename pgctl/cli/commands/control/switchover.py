@@ -148,7 +148,6 @@ def _request(
     propose = partial(_propose, context, scope, wish, action, is_dry_run=dry_run)
     if dry_run:
         announcement, plan = propose()
-        switchover_operations.rehearse(context, plan.cluster, plan.request, action)
         return consent.dry_run(plan.cluster.scope, announcement)
     cluster, request, statuses = consent.obtain(context, propose, force=force)
     result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
@@ -185,6 +184,10 @@ def _propose(
     if hazards and refuses_hazards and not context.is_patronictl:
         hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
         raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(hazards), hint=hint)
+
+    # A failover may end an outage, so it is sent at once. Scripts for `patronictl` expect the leader's own refusal.
+    if is_dry_run or (request.switchover and not context.is_patronictl):
+        switchover_operations.rehearse(context, cluster, request, action, () if is_dry_run else statuses.values())
 
     expected = of_switchover(cluster, request_if_due_now, statuses, action)
     clock_warnings = schedules.clock_warnings(context, statuses.values()) if request.scheduled_at else ()

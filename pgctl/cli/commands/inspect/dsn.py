@@ -98,12 +98,12 @@ def dsn(
         if member or role == "any" or dsn_format != "libpq":
             raise UsageError("--for follows a role, in the driver's format", hint="Leave out --member, -r any and --format.")
         is_read_only = role in ("replica", "standby")
-        current = context.with_acting_leader(context.read_keys(cluster))
+        current = context.read_cluster(cluster, streams=False)
         _print_for_driver(context, current, driver, is_read_only, _DriverOptions(**driver_options))
         return
     if given_options := [name for name, value in driver_options.items() if value]:
         raise UsageError(f"--{given_options[0].replace('_', '-')} needs --for", hint="Name the driver, such as --for libpq.")
-    current = context.with_acting_leader(context.read_keys(cluster))
+    current = context.read_cluster(cluster, streams=False)
     # `dsn_lists_all_servers` is false under the name `patronictl`, whose scripts expect the address of one server.
     may_name_service = context.dsn_lists_all_servers and not member
     service = _kubernetes_service(context, current, role) if may_name_service else None

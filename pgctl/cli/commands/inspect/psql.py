@@ -37,7 +37,7 @@ def psql(
     users_libpq_files = {name: path for name, path in load.environment().items() if name in privileges.LIBPQ_FILES}
     login = session.login(context, username, None, dbname)
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
-    current = context.with_acting_leader(context.read_keys(cluster))
+    current = context.read_cluster(cluster, streams=False)
     servers = target.leader_first(current, target.server_addresses(current, member, role))
     hosts = ",".join(host for _, host, _ in servers)
     ports = ",".join(str(port) for _, _, port in servers)

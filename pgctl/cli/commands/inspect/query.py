@@ -77,7 +77,7 @@ def query(
     own_limit = 0.0 if is_default and (context.options.timeout or context.is_patronictl) else statement_timeout
 
     def query_and_print() -> tuple[ExitCode, Cluster | None]:
-        current = context.with_acting_leader(context.read_keys(cluster))
+        current = context.read_cluster(cluster, streams=False)
         servers = target.server_addresses(current, member, role)
         with context.outbox.requesting(Change("the statement", advice="Look at the data before you run it again.")):
             result = _query_first_usable_server(context, servers, role, login, sql, own_limit)

@@ -95,7 +95,7 @@ def haproxy(context: CommandContext, cluster: str | None, port: int) -> None:
 
     It is made from the members that the DCS knows now, with a listener for writing and one for reading.
     """
-    current = context.with_acting_leader(context.read_keys(cluster))
+    current = context.read_cluster(cluster, streams=False)
     ctl_section = context.configuration().ctl
     server_lines = _server_lines_by_member(current, ctl_section)
     for member in current.members:

@@ -5,7 +5,7 @@ to the DCS itself. A request that got no answer is never sent again.
 """
 
 from abc import abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -76,15 +76,17 @@ def check_request(
 
 
 def _hints_about_names(cluster: Cluster, request: FailoverRequest) -> list[str]:
-    """Returns a hint if the candidate is unreachable, or else a suggestion for each name that is no member's."""
+    """Returns a hint if the candidate has no key, or else a suggestion for each name that is no member's."""
     member_names = target.member_names(cluster)
     if request.candidate in membership.silent_members(cluster):
-        return [f"{request.candidate} is unreachable. Check the agent on its host."]
+        return [f"Check that the agent of {request.candidate} runs, and reaches the DCS."]
     unknown_names = [name for name in (request.leader, request.candidate) if name and name not in member_names]
     return [did_you_mean(name, member_names) for name in unknown_names]
 
 
-def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest, action: str) -> None:
+def rehearse(
+    context: CommandContext, cluster: Cluster, request: FailoverRequest, action: str, answers: Collection[PeerStatus] = ()
+) -> None:
     """Raises RequestRefused if the leader would refuse the request. Like the leader, waits for a candidate to catch up."""
 
     def await_acceptance(seen: Observation) -> Wait | None:
@@ -97,7 +99,9 @@ def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest
             raise
         return None
 
-    Runner(context, cluster).wait(await_acceptance, Detail.VERDICT)
+    runner = Runner(context, cluster, answers)
+    if not answers or await_acceptance(runner.seen) is not None:
+        runner.wait(await_acceptance, Detail.VERDICT)
 
 
 def _check_access(statuses: Mapping[str, PeerStatus]) -> None:
