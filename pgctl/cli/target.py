@@ -7,7 +7,7 @@ names one, so the first word may be a cluster or a member. A cluster's *scope* i
 from collections.abc import Callable, Collection, Sequence
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.model.members.member import Member, Role, State
+from pgctl.model.members.member import Member, Role, State, is_failed_start, state_phrase
 from pgctl.model.overview import acting_leader
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -141,13 +141,18 @@ def select_members(cluster: Cluster, names: Sequence[str] = (), role: str = "any
 def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tuple[_Server, ...]:
     """Returns the server of the member called `name`, else of all with the role, else of the leader.
 
-    Raises PgctlError when there is no such server.
+    Those that serve come first. Raises PgctlError when there is no such server.
     """
     default_role = "any" if name else "leader"
     names = (name,) if name else ()
     selected = select_members(cluster, names, role or default_role)
+    if not name and role in ("replica", "standby") and selected and all(map(_is_down, selected)):
+        states = "; ".join(f"{member.name} {state_phrase(member.state)}" for member in selected)
+        raise PgctlError(
+            f"{cluster.scope} has no standby whose server runs", detail=states, hint="`pgctl status` says more."
+        )
     servers: list[_Server] = []
-    for member in selected:
+    for member in sorted(selected, key=lambda member: (_is_down(member), member.state != State.RUNNING, member.drained)):
         if endpoint := addresses.host_port(member.conn_url or ""):
             host, port = endpoint
             servers.append((member.name, host, port))
@@ -160,6 +165,10 @@ def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tu
     if not servers:
         raise PgctlError(f"{cluster.scope} has no {name or role or 'leader'} with a known address")
     return tuple(servers)
+
+
+def _is_down(member: Member) -> bool:
+    return member.state in (State.STOPPED, State.CRASHED, State.CREATING_REPLICA) or is_failed_start(member.state)
 
 
 def leader_first(cluster: Cluster, servers: Sequence[_Server]) -> list[_Server]:
