@@ -15,6 +15,7 @@ from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.dcs.store import Rejected
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State
+from pgctl.model.overview import restarts
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.settings.pair_setting import Step
@@ -123,23 +124,18 @@ def _cancel_restarts(context: CommandContext, members: Sequence[Member]) -> list
     with context.outbox.requesting(Change("the withdrawal of the restarts")):
         sent = member_operations.send(context, members_to_ask, operations.CANCEL_RESTART, None)
     answers = {result.member: _interpret_answer(result) for result in sent}
-    unscheduled = [member for member in members if member not in scheduled]
-    results = [_result_without_schedule(context, member, answers.get(member.name)) for member in unscheduled]
-    return [*results, *(answers[member.name] for member in scheduled)]
+    in_order = sorted(members, key=lambda member: member in scheduled)
+    return [_result_for_restart(member, answers.get(member.name), context.clock.wall()) for member in in_order]
 
 
-def _result_without_schedule(context: CommandContext, member: Member, answer: MemberResult | None) -> MemberResult:
-    """Returns the result for a member whose key shows no scheduled restart.
-
-    It is "no restart is scheduled", unless the agent has withdrawn a restart (200) or says that it is too late (409). If the
-    member is restarting, a failure of the request is reported too.
-    """
-    if answer is not None and (answer.status in (200, 409) or answer.outcome is Outcome.UNKNOWN):
+def _result_for_restart(member: Member, answer: MemberResult | None, now: float) -> MemberResult:
+    """Returns the member's result. A failed request counts only if its key shows a restart, or the agent speaks of one."""
+    schedule = member.scheduled_restart
+    has_begun = member.state == State.RESTARTING or (schedule is not None and restarts.due_at(schedule) <= now)
+    if answer is not None and answer.outcome is Outcome.ALREADY and has_begun:  # its agent finds nothing left to withdraw
+        return MemberResult(member.name, Outcome.REFUSED, "it is too late, because its time has come")
+    if answer is not None and (schedule or has_begun or answer.status in (200, 409) or answer.outcome is Outcome.UNKNOWN):
         return answer
-    if answer is not None and member.state == State.RESTARTING:
-        if answer.outcome is not Outcome.ALREADY:
-            return answer
-        context.warn(f"{member.name} was restarting, and its agent has not withdrawn that")
     return MemberResult(member.name, Outcome.ALREADY, "no restart is scheduled")
 
 
@@ -176,6 +172,8 @@ def _withdraw_switchover(context: CommandContext, cluster: Cluster, *, is_to_par
         is_overlooked = is_under_way and answer.status == 404
         if is_deleted_unconfirmed:
             return MemberResult(scope, Outcome.UNKNOWN, request_conflicts.UNCONFIRMED)
+        if answer.status == 404 and (leader := context.read_keys(scope).leader_name) != cluster.leader_name:
+            return MemberResult(scope, Outcome.REFUSED, f"it is too late: {leader or 'no member'} has the leader lock now")
         if not is_overlooked:
             return _interpret_answer(answer)._replace(member=scope)
     # No agent has answered, or the one that did has overlooked the request.
