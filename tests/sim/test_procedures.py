@@ -139,7 +139,7 @@ def test_a_member_that_was_announced_as_skipped_is_not_restarted_when_it_returns
 def test_a_frozen_member_that_was_announced_as_skipped_gets_no_request():
     events = play(called("pgctl restart", LEADER, Act(0.5, "freeze agent", "c", 25.0)))
     ran = next(each for each in events if isinstance(each, Ran))
-    assert "c will be skipped" in ran.output and "c was skipped: it is unreachable" in ran.output
+    assert "c will be skipped" in ran.output and "c is unreachable: " in ran.output
 
 
 def test_a_lost_request_for_a_schedule_is_not_awaited_like_a_restart():

@@ -227,12 +227,13 @@ def of_restart(
     *,
     moves: bool = False,
     answers: Collection[PeerStatus] = (),
+    start_timeout: float | None = None,
 ) -> Announcement:
     """Returns the forecast of restarting `members` in this order. Those in `unready` are skipped, for the reason given.
 
     `when` says for when the restart is scheduled, and `condition` on which condition it is made. Each is empty, or a phrase
     that begins with a blank and follows a verb. With `moves` the leader switches over first. The members' `answers` show
-    which slots would be dropped.
+    which slots would be dropped. `start_timeout` is the seconds that the request gives a server, if it sets a limit.
     """
     steps = [f"The agents will restart these servers one at a time, beginning{when}:"] if when else []
     writes = WritesWait(NO_WAIT)
@@ -243,14 +244,23 @@ def of_restart(
             steps.append(f"{member.name} will hand over to a standby{condition}, and restart as a standby itself.")
             writes = measured_downtime(cluster.event_history, EventKind.SWITCHOVER)
         elif member.name == cluster.leader_name:
-            steps.append(f"{member.name} will be restarted{condition}, and stay the leader.")
+            in_time = " if it is up in time" if start_timeout and may_fail_over(cluster) else ""
+            steps.append(f"{member.name} will be restarted{condition}, and stay the leader{in_time}.")
             writes = measured_downtime(cluster.event_history, EventKind.RESTART)
         else:
             steps.append(_restart_of_standby(cluster, member, condition))
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     restarted = {member.name for member in members} - unready.keys()
-    warnings = strays.stop_warnings(cluster, [answer for answer in answers if answer.name in restarted])
-    loss = "No commit will be lost, but a replication slot will." if warnings else NO_LOSS
+    stopped = [answer for answer in answers if answer.name in restarted]
+    warnings = strays.stop_warnings(cluster, stopped)
+    certainty = "will" if any(strays.slots(cluster, answer) for answer in stopped) else "may"
+    loss = f"No commit will be lost, but a replication slot {certainty}." if warnings else NO_LOSS
+    if start_timeout and not moves and cluster.leader_name in restarted and may_fail_over(cluster):
+        warnings += (
+            f"if the server on {cluster.leader_name} is not up again within {show_duration(start_timeout)}, a standby may "
+            "take over, and that failover may lose commits. To limit only the command, put --timeout before `restart`",
+        )
+        loss = f"{loss.removesuffix('.')}, unless there is a failover."
     costs = tuple(
         Cost(f"the restart of {'the leader ' if member.name == cluster.leader_name else ''}{member.name}")
         for member in members
@@ -266,6 +276,12 @@ def of_restart(
         keeps_commits=not when,
         cluster=cluster,
     )
+
+
+def may_fail_over(cluster: Cluster) -> bool:
+    """Returns whether another member may be promoted by itself if the leader's server does not come up."""
+    standbys = (member for member in cluster.members if member.name != cluster.leader_name)
+    return not cluster.settings.pause and any(not standby.tags.nofailover for standby in standbys)
 
 
 def _restart_of_standby(cluster: Cluster, member: Member, condition: str) -> str:

@@ -304,7 +304,7 @@ def test_an_unreachable_leader_that_was_to_be_skipped_is_not_switched_over(prod:
     answer_all(prod, "POST", "/restart", DONE)
     prod.agent("a").close()
     result = prod.run("restart", "--switchover", input="y\n")
-    assert "a will be skipped" in result.output and "a was skipped: it is unreachable" in result.output, result.output
+    assert "a will be skipped" in result.output and "a is unreachable: " in result.output, result.output
     assert [path for _, path, _ in prod.agent("b").changes()] == ["/restart"]
 
 
@@ -573,7 +573,7 @@ def test_remove_without_anybody_to_ask(prod: FakeCluster) -> None:
         (("reinit", "d", "--force"), 1, "d"),
         (("explain", "d"), 1, "d: the address of its API is not known. Check the agent on its host"),
         (("dsn", "-m", "d"), 1, "the address of d is not known, as it is unreachable"),
-        (("switchover", "--candidate", "d", "--force"), 1, "d is unreachable. Check the agent on its host"),
+        (("switchover", "--candidate", "d", "--force"), 1, "d does not report to the DCS"),
         (("reload", "--force"), 1, "d"),
     ],
     ids=lambda value: value[0] if isinstance(value, tuple) else "",

@@ -44,7 +44,7 @@ from pgctl.rest import schema
 @click.option("--pending", is_flag=True, help="Only servers that need a restart for changed settings.")
 @click.option("--switchover", is_flag=True, help="Switch over first: the leader's server restarts as a standby.")
 @click.option("--insist", is_flag=True, help="Restart although a server has failed to start with the pending settings.")
-@click.option("--timeout", metavar="SECONDS", help="How long a server may take to start.")
+@click.option("--timeout", metavar="SECONDS", help="How long a server may take to restart. A late primary fails over.")
 @options.dry_run
 @options.force_with("Do not ask. With --scheduled, also replace a restart that is already scheduled.")
 @click.option("-v", "--verbose", is_flag=True, help="With --pending and --force or --yes: print successful restarts, too.")
@@ -92,7 +92,6 @@ def _restart_cluster(
     """Plans and carries out the restart in one cluster. `words` are the command's arguments: the cluster and its members."""
     cluster, names = target.read_target(context, words)
     runner = Runner(context, cluster)
-    asks_nobody = restart_options.force or context.quiet
 
     def propose() -> Proposal[RollingRestart]:
         # A scheduled restart is planned from the DCS alone. For an immediate one the members are asked for their status.
@@ -103,15 +102,14 @@ def _restart_cluster(
         if dry_run:
             permission.check(context, plan.members, schema.RESTART)
         announcement = restart_forecast.announce(context, plan, runner.seen, is_dry_run=dry_run)
-        skipped = () if asks_nobody else restart_forecast.announced_as_skipped(plan, runner.seen)
-        return Proposal(announcement, replace(plan, skipped=skipped))
+        return Proposal(announcement, replace(plan, skipped=restart_forecast.announced_as_skipped(plan, runner.seen)))
 
     if dry_run:
         announcement, plan = propose()
         if plan.members:
             return consent.dry_run(cluster.scope, announcement)
     else:
-        plan = consent.obtain(context, propose, force=asks_nobody)
+        plan = consent.obtain(context, propose, force=restart_options.force or context.quiet)
     if plan.members:
         return _restart_members(context, plan, runner)
     _report_nothing_to_restart(context, cluster, restart_options.role, pending=restart_options.pending)

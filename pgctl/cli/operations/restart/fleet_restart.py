@@ -123,7 +123,7 @@ class FleetRestart:
         if not restart.members:
             return None
         forecast = restart_forecast.predict(self._context, restart, seen, {})
-        if restart_forecast.announced_as_skipped(restart, seen) >= {member.name for member in restart.members}:
+        if restart_forecast.announced_as_skipped(restart, seen).keys() >= {member.name for member in restart.members}:
             raise RequestRefused("; ".join(forecast.problems))
         self._context.warn(*forecast.warnings)
         return forecast

@@ -26,7 +26,7 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_list
-from pgctl.verdict import reboot, stop_costs
+from pgctl.verdict import availability, reboot, stop_costs
 
 _RECONNECT_TIMEOUT = 10.0
 """Seconds for a standby to stream again after a restart. It reports that within another `loop_wait`."""
@@ -38,7 +38,8 @@ _RECONNECT_TIMEOUT = 10.0
 def down_members(context: CommandContext, seen: Observation) -> dict[str, str]:
     """Returns a sentence for each member that is down, by name. A server that is being restarted does not count."""
     cluster = current_cluster(seen)
-    down = {name: f"{name} is unreachable" for name in (*membership.silent_members(cluster), *_lost_hosts(context, cluster))}
+    absent = (*membership.silent_members(cluster), *_lost_hosts(context, cluster))
+    down = {name: f"{name} {availability.why_key_is_missing(seen.picture.members.get(name))}" for name in absent}
     for member in cluster.members:
         if member.state != State.RUNNING and member.state not in restarts.IN_TRANSITION:
             down[member.name] = f"{member.name} {state_phrase(member.state)}"
@@ -95,7 +96,7 @@ def _down_member_warnings(restart: RollingRestart, seen: Observation, down: Mapp
         sentences.append(f"{standbys[0]} is the only standby left, so no failover is possible while it restarts.")
     if not standbys and leader in restarted_names:
         sentences.append(f"No standby can take over if the server on {leader} does not start again.")
-    elif leader in restarted_names - announced_as_skipped(restart, seen):
+    elif leader in restarted_names.difference(announced_as_skipped(restart, seen)):
         sentences.append(f"The primary on {leader} is restarted all the same.")
         sentences += (f"If it stays down: {reason}." for reason in reboot.leader_blockers(seen.reading))
     return (" ".join(sentences),)
@@ -123,7 +124,9 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
         *schedules.clock_warnings(context, statuses),
     )
     suggestion = () if is_dry_run else _switchover_suggestion(restart, down)
-    rest = "The same command restarts the rest." if options.pending else "`pgctl restart MEMBER` restarts a single server."
+    rest = "The same command restarts the rest." if options.pending else "Repeat the command with only the other members."
+    if options.scheduled_at:  # only members that have the same time take turns
+        rest = "The same command with --force schedules all of them again."
     return expected._replace(
         writes=expected.writes._replace(text=" ".join((expected.writes.text, *suggestion))),
         question=_question(restart.members, options, restart.before.leader_name),
@@ -200,10 +203,10 @@ def predict(context: CommandContext, restart: RollingRestart, seen: Observation,
     return expected
 
 
-def announced_as_skipped(restart: RollingRestart, seen: Observation) -> frozenset[str]:
-    """Returns the members of which the question says that they will be skipped."""
+def announced_as_skipped(restart: RollingRestart, seen: Observation) -> dict[str, str]:
+    """Returns the members that are announced as skipped, as `RollingRestart.skipped` has them."""
     unreachable = {} if restart.options.scheduled_at else unreachable_members(seen)
-    return frozenset(_why_skipped(restart, seen, unreachable))
+    return {name: seen.answer(name).problem for name in _why_skipped(restart, seen, unreachable)}
 
 
 def _why_skipped(restart: RollingRestart, seen: Observation, unready: Mapping[str, str]) -> dict[str, str]:
@@ -237,6 +240,7 @@ def _build_forecast(
         _describe_conditions(options),
         moves=options.switchover,
         answers=seen.reading.answers,
+        start_timeout=options.start_timeout,
     )
     expected = expected._replace(
         steps=(*expected.steps, *second_restarts(restart)),

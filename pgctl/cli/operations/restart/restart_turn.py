@@ -28,7 +28,7 @@ from pgctl.cli.procedures.procedure import Again, Observation, SentRequest, Sour
 from pgctl.model.event_history.events import Event, EventKind, stamp
 from pgctl.model.failover import request_conflicts
 from pgctl.model.members.member import Member, State, state_phrase
-from pgctl.model.overview import restarts
+from pgctl.model.overview import forecast, restarts
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import Explanation
 from pgctl.model.stored import membership
@@ -41,6 +41,7 @@ from pgctl.rest.operations import Restart
 _DELAYED_STANDBY_TIMEOUT = 5.0
 """Seconds to wait for a standby that seems delayed. If it is not, it replays the WAL of its primary's restart by then."""
 _AWAITING_RESTART = "waiting for the end of its restart"
+_NOT_UP = (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING)
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,10 +84,15 @@ class RestartOptions:
             timeout=_duration_for_agent(self.timeout) if self.timeout else self.timeout,
         )
 
+    @property
+    def start_timeout(self) -> float | None:
+        return parse_duration(self.timeout) if self.timeout else None
+
     def longest_restart(self, cluster: Cluster) -> float:
         """Returns the seconds that a member may take to answer."""
-        start_timeout = parse_duration(self.timeout) if self.timeout else cluster.settings.primary_start_timeout
-        return member_operations.longest_restart(cluster.settings, start_timeout)
+        return member_operations.longest_restart(
+            cluster.settings, self.start_timeout or cluster.settings.primary_start_timeout
+        )
 
 
 def _duration_for_agent(duration: str) -> str | float:
@@ -145,7 +151,7 @@ class Turn(NamedTuple):
 
 def may_have_left_server_down(result: MemberResult) -> bool:
     """Returns whether the server may have been stopped and not started again."""
-    return result.answer in (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING) or result.outcome is Outcome.UNKNOWN
+    return result.answer in _NOT_UP or result.outcome is Outcome.UNKNOWN
 
 
 def current_cluster(seen: Observation) -> Cluster:
@@ -158,10 +164,8 @@ def _await_dcs(seen: Observation) -> Wait | str | None:
 
     Without the DCS it is unknown who the leader is, and who else restarts.
     """
-    if seen.store_error is None:
-        return None
-    reason = f"the DCS does not answer ({seen.store_error})"
-    return seen.wait("DCS", reason, seen.keys.settings.ttl).or_else(reason)
+    reason = seen.dcs_problem
+    return None if reason is None else seen.wait("DCS", reason, seen.keys.settings.ttl).or_else(reason)
 
 
 def await_others(seen: Observation, options: RestartOptions) -> Wait | str | None:
@@ -358,6 +362,8 @@ class RestartServer(Step[Turn]):
             wait = seen.wait("busy", f"{name} is busy", self.options.longest_restart(seen.keys))
             return Again(wait) if isinstance(wait, Wait) else Turn.of(response)
         result = _follow_job(seen, request) if response.answer is ApiAnswer.RESTART_UNFINISHED else response
+        if not isinstance(result, Wait) and result.answer in _NOT_UP and name == request.keys.leader_name:
+            result = _follow_late_leader(seen, result)
         if isinstance(result, Wait):
             return result
         cluster_before = restarts.with_answers(request.keys, request.before.answer_by_name)
@@ -458,6 +464,23 @@ def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
         text = f"{ApiAnswer.RESTART_FAILED}: {event.failed}"
         return MemberResult(name, Outcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)
     return MemberResult(name, Outcome.DONE, "restarted successfully")
+
+
+def _follow_late_leader(seen: Observation, result: MemberResult) -> Wait | MemberResult:
+    """Follows a leader whose server was not up in time, until that serves after all, or a standby has taken over."""
+    name = result.member
+    leader = current_cluster(seen).leader_member
+    if leader is None or not membership.is_leading(leader) or not restarts.is_serving(seen.answer(leader.name)):
+        if not forecast.may_fail_over(seen.keys):
+            return result
+        longest = seen.keys.settings.ttl + restarts.longest_start(seen.keys)
+        return seen.wait_for_details("leader", f"{name} is not up, and no standby has taken over", longest) or result
+    if leader.name != name:
+        text = f"{member_operations.describe_answer(result).removesuffix('.')}. There was a failover to {leader.name}"
+        text = f"{ApiAnswer.RESTART_FAILED}: {text}. `pgctl history` shows what that has lost"
+        return MemberResult(name, Outcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED)
+    has_started_late = result.answer is ApiAnswer.STILL_STARTING and not restarts.has_failed_start(leader)
+    return MemberResult(name, Outcome.DONE, "restarted successfully") if has_started_late else result
 
 
 def _reports_own_restart(user: str, sent_at: str, earlier: set[Event], explanation: Explanation) -> bool:

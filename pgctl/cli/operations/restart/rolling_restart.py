@@ -5,8 +5,8 @@ which a standby can lower only after its primary has. So a standby may need a se
 pending change is *testable*: a standby restarts with it before the leader, which shows whether a server starts with it.
 """
 
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pgctl.cli import target
@@ -85,9 +85,10 @@ class Skip(RestartServer):
     """This step skips a member that could restart, because the user has not agreed to that."""
 
     why: str
+    result: Outcome = Outcome.SKIPPED
 
     def precondition(self, seen: Observation) -> Turn:
-        return Turn.skipped(self.member.name, self.why)
+        return Turn(MemberResult(self.member.name, self.result, self.why))
 
 
 @dataclass(frozen=True)
@@ -99,8 +100,8 @@ class RollingRestart:
     options: RestartOptions
     not_streaming: Collection[str]
     """These standbys did not stream before the first turn, so no turn waits for them to stream."""
-    skipped: Collection[str] = ()
-    """The user was told that these members would be skipped."""
+    skipped: Mapping[str, str] = field(default_factory=dict)
+    """The user was told that these members would be skipped. One that gave no answer has the reason for that."""
 
     @classmethod
     def of(cls, seen: Observation, chosen: Sequence[Member], options: RestartOptions) -> "RollingRestart":
@@ -134,7 +135,12 @@ class RollingRestart:
             if seen.answer(member.name).answered:
                 return Skip(member, options, why="that was announced. It could be restarted by now")
             # A frozen agent would carry the request out later, and another agent would accept a switchover.
-            return Skip(member, options, why="it is unreachable")
+            return Skip(
+                member,
+                options,
+                why=seen.answer(member.name).problem or self.skipped[member.name],
+                result=Outcome.UNREACHABLE,
+            )
         return step
 
     @property
