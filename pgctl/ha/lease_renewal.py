@@ -13,6 +13,12 @@ timer makes the renewal all the same, after at most half of the lease.
 
 The *fence* is the process that stops a primary whose lease ends. It does so one *margin*, which is 1 to 5 seconds, before
 that end. The agent begins an orderly shutdown two margins before the end.
+
+Premises. The leader's deadline comes no later than the end of its lease in the DCS, if these hold:
+
+1. The deadline counts from before the request, and only a confirmed renewal postpones it (`agent.shared.lease`).
+2. The DCS keeps a lease for as long as it has granted. Where a DCS shows an early loss, the standbys wait (`early_loss`).
+3. During one TTL this host's clock falls behind that of the DCS by less than a third of the margin. No agent can check that.
 """
 
 from collections.abc import Generator

@@ -28,6 +28,8 @@ read the DCS, it sees that its key is gone. If it reaches neither the DCS nor an
 before S may delete the key. In three cases P runs until its lease ends: it was frozen, its agent is dead, or it reaches some
 host but not the DCS.
 
+Premises. The proof has those of `sync.planner`, and the DCS must refuse a write whose revision is outdated.
+
 These are the times since the last answered probe, with T for `host_silence_timeout`:
 
     0.55 T              The leader suspects its standby, and replaces it CONFIRM_AFTER later. So if only the link between

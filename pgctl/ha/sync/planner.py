@@ -37,6 +37,14 @@ primary that it takes over.
 
 The proof says nothing of where the standbys are. `candidates` chooses S and k so that a commit also survives the loss of the
 primary's site.
+
+Premises. Where the agent cannot notice a breach in time, docs/reference/data-safety.md names it.
+
+1. Only the leader's agent changes the names. If somebody else weakens them, it publishes no voters (`next_step`).
+2. Every server that may be a primary keeps its names: it gets no standby's configuration (`reconcile.write_conf`).
+3. A name stands for one server (`namesakes`).
+4. Commits wait for the standbys to flush: synchronous_commit is at least `on`, and no client cancels the wait.
+5. No member loses WAL that it has flushed. The election heeds every sign of such a loss (`model.failover`).
 """
 
 from typing import NamedTuple
