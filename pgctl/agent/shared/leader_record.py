@@ -40,7 +40,10 @@ class LeaderRecordFile:
             with suppress(FileNotFoundError):
                 # A read-only disk refuses to unlink even a missing file. `exists` would hide an I/O error in Python 3.14.
                 self._path.stat()
-                self._path.unlink()
+                try:
+                    self._path.unlink()
+                except PermissionError:  # the directory cannot be written, and a damaged record is as good as none
+                    files.append(self._path, "removed\n")
             files.sync_directory(self._path.parent)
 
 

@@ -1,5 +1,8 @@
 """The leader record: its file, and the guard that removes it before a member changes who leads."""
 
+from pathlib import Path
+from unittest.mock import Mock
+
 import pytest
 
 from pgctl.agent import leadership
@@ -111,3 +114,11 @@ def test_an_inherited_lease_restarts_the_watchdog_only_with_the_promises(tmp_pat
     assert agent.device.told == []
     agent.driver.perform(ExtendLease(agent.clock.now() + TTL))
     assert agent.services.watchdog.open
+
+
+def test_a_record_in_a_directory_that_cannot_be_written_is_made_void(tmp_path, monkeypatch):
+    LeaderRecordFile(tmp_path).save(OWN)
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "unlink", Mock(side_effect=PermissionError))
+        LeaderRecordFile(tmp_path).remove()
+        assert loaded(LeaderRecordFile(tmp_path)).read() is None
