@@ -5,6 +5,7 @@ from tests.sim import modes, stored
 from tests.sim.generators import Act
 from tests.sim.node import Node
 from tests.sim.orders import Strike
+from tests.sim.postgres_model import records
 from tests.sim.record import GuardsReleased
 from tests.sim.record_agents import AlteredByHand, DataReverted, OpenedByHand
 
@@ -107,8 +108,9 @@ def _revert(node: Node, off_for: float) -> bool:
         return False
     node.lose_host()
     node.forgotten = frozenset(server.wal).difference(node.snapshot.wal)
-    nowhere = node.forgotten.difference(*(other.server.wal for other in node.peers.values()))
-    world.note(DataReverted(world.now, node.name, node.forgotten, nowhere, not server.recovers))
+    copies = {name: node.forgotten.intersection(other.server.wal) for name, other in node.peers.items()}
+    is_shown = records(stored.known_position(world.shared_store, node.name)) > len(node.snapshot.wal)
+    world.note(DataReverted(world.now, node.name, node.forgotten, copies, is_shown))
     server.replaced, server.cloning = None, False
     server.put_back(node.snapshot)
     server.copy_configuration(node.snapshot)

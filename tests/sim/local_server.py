@@ -31,7 +31,7 @@ from pgctl.model.server.server_config import (
 from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
 from pgctl.model.server.serving import Cause
 from pgctl.model.stored.drains import Closing, Sessions
-from pgctl.model.wal.timelines import TimelineHistory
+from pgctl.model.wal.timelines import Parting, TimelineHistory
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.process import serving
 from pgctl.postgresql.process.holdups import EndedTransactions
@@ -237,7 +237,7 @@ class LocalServer:
         other = self._reached(upstream)
         if other is None or other.phase not in UP or other.identifier != self.node.server.identifier:
             raise ServerError("the upstream does not answer, or is of another cluster")
-        return other.history()
+        return other.history()._replace(parted=Parting.UNSEEN if self.model.has_parted_unseen(other) else None)
 
     def missing_wal(self, leader: Upstream, lsn: int, budget: float) -> str:
         self._step(budget)

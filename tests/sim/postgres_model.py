@@ -277,12 +277,10 @@ class Server:
         return TimelineHistory(self.timeline, tuple(Switch(line, position(at)) for line, at in self.switches))
 
     def has_parted_unseen(self, other: "Server") -> bool:
-        """Whether both have begun a timeline of one number, and have different records on it (`postgresql.wal.same_log`)."""
+        """Whether both have been on a timeline of one number, and have different records up to its end."""
         has_until = len(other.wal) if other.timeline == self.timeline else dict(other.switches).get(self.timeline, 0)
-        if not self.switches or not has_until:
-            return False
         shared = min(len(self.wal), has_until)
-        return self.switches != other.switches[: len(self.switches)] or self.wal[:shared] != other.wal[:shared]
+        return self.wal[:shared] != other.wal[:shared]
 
     def files_and_end(self) -> tuple[dict[int, TimelineHistory], WalEnd]:
         """All its history files that matter, and where its log ends."""

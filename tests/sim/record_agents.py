@@ -306,13 +306,14 @@ class AlteredByHand:
 
 @dataclass(frozen=True, slots=True)
 class DataReverted:
-    """A member's disk is that of a snapshot again, which lacks these `records`. No other member has those in `nowhere`."""
+    """A member's disk is that of a snapshot again, which lacks these `records`."""
 
     at: float
     member: str
     records: frozenset[int]
-    nowhere: frozenset[int]
-    was_primary: bool
+    copies: dict[str, frozenset[int]]
+    """Those of them that each other member has."""
+    is_shown_by_dcs: bool
 
 
 AgentEvent = (

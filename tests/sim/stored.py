@@ -35,6 +35,12 @@ def optime(shared_store: SharedStore) -> int:
     return 0 if text is None else cluster_documents.read_status(text).optime
 
 
+def known_position(shared_store: SharedStore, member: str) -> int:
+    """The LSN that this member must have according to `/status`: that of the leader, or that of the standby's slot."""
+    status = cluster_documents.read_status(_text(shared_store, keys.STATUS) or "{}")
+    return status.optime if sync(shared_store).leads(member) else status.slots.get(member, 0)
+
+
 def latest_timeline(shared_store: SharedStore) -> int:
     text = _text(shared_store, keys.HISTORY)
     return 1 if text is None else cluster_documents.read_history(text).timeline

@@ -18,8 +18,8 @@ from tests.sim.modes import Mode
 
 TTL = 9.0
 FOR_GOOD = math.inf
-BEGIN = 2.0
-"""Each host has a snapshot from so many seconds before the protocol begins."""
+BEGIN = 4.0
+"""Each host has a snapshot from so many seconds before the protocol begins. That is more than a `loop_wait`."""
 
 _ON = Plan(TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), first="a")
 _PAIR = replace(_ON, members=NAMES[:2], voters=(*NAMES[:2], WITNESS))
@@ -108,6 +108,10 @@ _OF_DISKS = frozenset({"enters /sync with every commit", "elected with every com
 done. What comes of it is judged by "synchronous commits kept"."""
 _OF_THE_PAST = frozenset({"told losses are true", "told downtimes are true", "events happened as told"})
 """The event history cannot know what a server has done behind its agent's back, or what a snapshot has undone."""
+_BEFORE_COMPARISON = frozenset({"no diverged timeline followed"})
+"""Two servers have written a timeline of one number. A standby connects before its agent can have compared their WAL, and
+replays nothing. That the agent then finds out is judged by "all standbys stream in the end"."""
+_OF_OTHER_DATA = _OF_DISKS | _OF_THE_PAST | _BEFORE_COMPARISON
 _OF_ONE_MODE = frozenset({
     "standbys in /sync confirm commits", "voters and names overlap", "only a synchronous standby promoted",
     "leaves /sync before the names", "leaves the names before the voters", "enters /sync with every commit",
@@ -123,11 +127,9 @@ DISTURBANCES: Mapping[str, Disturbance] = {
     "late-write": Disturbance(Whom.SENDER, lambda shape: Act(0, modes.DELAY_REQUESTS, "", _ONE_REQUEST, number=shape.ttl)),
     "lost-answer": Disturbance(Whom.SENDER, _act("lose replies", _ONE_REQUEST)),
     "power-cut": Disturbance(Whom.EACH, _act("lose host", 3)),
-    "snapshot": Disturbance(Whom.EACH, _act(modes.REVERT, 3), suspends=_OF_DISKS | _OF_THE_PAST),
+    "snapshot": Disturbance(Whom.EACH, _act(modes.REVERT, 3), suspends=_OF_OTHER_DATA),
     "started-by-hand": Disturbance(Whom.EACH, _act(modes.START_BY_HAND), Phase.DOWN, suspends=_OF_THE_PAST),
-    "promoted-by-hand": Disturbance(
-        Whom.EACH, _act(modes.PROMOTE_BY_HAND), Phase.STANDBY, suspends=_OF_DISKS | _OF_THE_PAST
-    ),
+    "promoted-by-hand": Disturbance(Whom.EACH, _act(modes.PROMOTE_BY_HAND), Phase.STANDBY, suspends=_OF_OTHER_DATA),
     "alter-system": Disturbance(Whom.EACH, _act(modes.ALTER_SYSTEM), Phase.PRIMARY, suspends=_OF_DISKS | _OF_THE_PAST),
     "blackout": Disturbance(Whom.ANY, _act("power cut", 3)),
     "pause": Disturbance(Whom.ANY, _act("pause", ttls=1.5)),

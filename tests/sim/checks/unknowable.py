@@ -15,10 +15,7 @@ def lost_commits(record: Record) -> set[int]:
             case AlteredByHand() if _is_lost_unnoticed(record, event):
                 found |= _acknowledged(record, event.member, event.at, event.noticed_at)
             case DataReverted():
-                # The manual names both cases. No agent can keep what no member has.
-                found |= event.nowhere
-                if not event.was_primary and _is_leader_silent_at_next_promotion(record, event):
-                    found |= event.records
+                found |= _forgotten_unnoticed(record, event)
             case _:
                 pass
     return found
@@ -44,9 +41,10 @@ def _is_lost_unnoticed(record: Record, altered: AlteredByHand) -> bool:
     return any(each.how == "lost" and altered.at <= each.at <= altered.noticed_at for each in ends)
 
 
-def _is_leader_silent_at_next_promotion(record: Record, reverted: DataReverted) -> bool:
-    """Returns whether the next primary could not ask the one whose commits the reverted standby had confirmed."""
-    openings = [each for each in record.events if isinstance(each, WritesBegan)]
-    leaders = {by for _, number, by in record.acknowledged if number in reverted.records}
-    successor = next((each for each in openings if each.at > reverted.at and each.member not in leaders), None)
-    return successor is not None and successor.answering.isdisjoint(leaders)
+def _forgotten_unnoticed(record: Record, reverted: DataReverted) -> frozenset[int]:
+    """The manual names the loss that neither the DCS nor a member that answers shows. Nobody can keep what nobody has."""
+    successor = next((each for each in record.events if isinstance(each, WritesBegan) and each.at > reverted.at), None)
+    witnesses = set(reverted.copies)
+    if successor is not None and not reverted.is_shown_by_dcs:
+        witnesses &= {successor.member, *successor.answering}
+    return reverted.records.difference(*(reverted.copies[name] for name in witnesses))
