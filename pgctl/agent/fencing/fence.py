@@ -210,8 +210,10 @@ class Fence:
         """Kills a fence that holds the lock but is stuck, or guards another data directory."""
         pid = self._pid_in_mark()
         start_ticks = signals.start_ticks(pid)
-        if start_ticks and _is_fence(pid, self._run_dir):
+        is_stuck = start_ticks != 0 and _is_fence(pid, self._run_dir)
+        if is_stuck:
             signals.send(pid, signals.SIGKILL, start_ticks)
+        if is_stuck or not start_ticks:  # a fence that has just died holds the lock until its last thread has ended
             signals.wait_for_exit(pid, 2 * SECOND)
         self._reap()
 
