@@ -148,7 +148,9 @@ def successor(view: View) -> str:
         for peer in _possible_leaders(view)
         if peer.knows_failsafe_handover and any(sender.confirms_as(peer.name) for sender in streaming)
     )
-    best = max(able, key=lambda peer: peer.position, default=None)
+    # A release without leader records ignores the request. Only an answer that vouches shows what a member runs now.
+    earlier = view.leader_record.without_record if view.leader_record is not None else ()
+    best = max(able, key=lambda peer: (bool(peer.report.vouches_for), peer.name not in earlier, peer.position), default=None)
     return best.name if best is not None and commits_stalled_for(view) else ""
 
 
