@@ -17,8 +17,14 @@ _CONSUME_OR_DROP = "start its consumer, and let it catch up. If the slot is no l
 
 
 def alarms(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+    """Reports a DCS that answers and accepts no writes. Only etcd says so itself."""
     for alarm in cluster.alarms:
         yield Finding(alarm.problem, "the DCS has raised an alarm", alarm.remedy)
+    if not cluster.alarms and (refusals := reading.refused_writes):
+        error = next(iter(refusals.values()))
+        remedy = error.hint or "check that the DCS has free space, and that the members' login may write to it"
+        problem = f"the DCS accepts no writes from {show_list(list(refusals))}"
+        yield Finding(problem, "the agents report this", remedy, cause=error.message, quoted=error.message)
 
 
 def ineligible_standbys(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
@@ -33,7 +39,7 @@ def ineligible_standbys(cluster: Cluster, reading: Reading) -> Iterator[Finding]
         # Another check reports a member that has a problem. A subscriber in a major upgrade is no standby.
         if name in members_with_problems or cluster.upgrade.is_upgrade_subscriber(name):
             continue
-        if reading.statuses[name].answered:
+        if reading.statuses[name].answered and not reading.lacks_writes(name):  # `alarms` reports that
             evidence = f"{name} {blocker.text}."
             yield Finding(f"{name} is not eligible for promotion", evidence, blockers.fix(reading, name, blocker), name)
 

@@ -16,6 +16,7 @@ from pgctl.verdict.reading import Reading
 
 _AWAITS_RESUMPTION = "cut.52"
 """The wait of this rule says why the last leader does not resume."""
+ACCEPT_WRITES = "make the DCS accept writes again"
 _GUIDE = "docs/how-to/move-the-dcs.md"
 
 
@@ -62,6 +63,22 @@ def missing_primary(reading: Reading) -> Iterator[Finding]:
         yield Finding("no standby can be promoted without the DCS", "no agent that answers can read the DCS", remedy)
 
 
+def advice_without_writes(reading: Reading) -> str | None:
+    """Returns the advice for a cluster without a leader lock, if the DCS would accept none from a member that answers."""
+    answers = [answer for answer in reading.answers if answer.answered]
+    if primary := next((answer for answer in answers if answer.primary and answer.failsafe is True), None):
+        advice = f"{ACCEPT_WRITES}. Until then {primary.name} continues in failsafe mode, and needs every member"
+        return advice if reading.lacks_writes(primary.name) else None
+    if not answers or not all(reading.lacks_writes(answer.name) for answer in answers):
+        return None
+    absent = sorted(answer.name for answer in reading.answers if not answer.answered)
+    standbys = [answer for answer in answers if answer.name != reading.last_leader]
+    leader_may_resume = reading.last_leader in absent or any(answer.report.may_resume for answer in answers)
+    if absent and leader_may_resume and all(standby.report.vouches_for for standby in standbys):
+        return f"{ACCEPT_WRITES}. Or bring {show_list(absent)} back, so that {reading.last_leader} can resume"
+    return ACCEPT_WRITES
+
+
 def _awaits_resumption(reading: Reading, answer: PeerStatus) -> bool:
     return answer.report.rule == _AWAITS_RESUMPTION and bool(waits.of_member(reading, answer.name).reason)
 
@@ -86,6 +103,8 @@ def _how_to_get_primary(reading: Reading, last_leader: str, *, may_resume: bool)
 
 def _how_to_restore_dcs(reading: Reading, leader: str) -> str:
     """Returns how the leader gets a DCS again. A new one is advised only if no member is seen to use the present one."""
+    if reading.lacks_writes(leader):
+        return ACCEPT_WRITES
     if not reading.is_dcs_outage:
         return f"restore the connection from {leader} to the DCS"
     if reading.own_etcd:  # the finding about the DCS says how to start or rebuild it

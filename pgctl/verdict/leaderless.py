@@ -17,7 +17,7 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_duration, show_list
-from pgctl.verdict import blockers, waits
+from pgctl.verdict import blockers, dcs_outage, waits
 from pgctl.verdict.reading import Reading
 
 _CREATING_STATES = (State.INITIALIZING, State.RUNNING_CUSTOM_BOOTSTRAP, State.STARTING_AFTER_CUSTOM_BOOTSTRAP)
@@ -28,6 +28,7 @@ def advice(cluster: Cluster, reading: Reading) -> str:
     """Returns how the cluster gets a leader again. The first case that applies decides."""
     return (
         upgrade_status.lost_primary_advice(cluster)
+        or dcs_outage.advice_without_writes(reading)
         or _for_primary_without_lock(cluster, reading)
         or _for_members_without_data(cluster, reading)
         or _for_maintenance_mode(cluster, reading)

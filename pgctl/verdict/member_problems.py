@@ -22,7 +22,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_duration
-from pgctl.verdict import availability, failures, idle_jobs, leaderless, reported, waits
+from pgctl.verdict import availability, dcs_outage, failures, idle_jobs, leaderless, reported, waits
 from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.reading import Reading
 from pgctl.verdict.reported import Meaning
@@ -303,6 +303,8 @@ def _remedy_for_missing_key(cluster: Cluster, reading: Reading, name: str) -> st
     forget = reading.command("forget", name)
     if answer is not None and answer.other_agent:
         return f"run `{forget}` if {name} is retired, or `{reading.command('remove')}` if the whole cluster is"
+    if answer is not None and answer.answered and reading.lacks_writes(name):
+        return dcs_outage.ACCEPT_WRITES
     if answer is not None and answer.answered:
         return f"read in {agent_advice.describe_log(cluster, name, reading.answers)} why it cannot reach the DCS"
     remedy = agent_advice.for_unreachable_agent(cluster, name, reading.answers)

@@ -130,7 +130,7 @@ def leader_partitioned(reading: Reading) -> Iterator[Finding]:
         evidence = f"its last cycle began {show_duration(last_cycle_age_s)} ago"
         remedy = f"look for the cause in {agent_advice.describe_log(cluster, leader.name, reading.answers)}"
         yield Finding(f"the agent of the leader {leader.name} hangs", evidence, remedy, leader.name)
-    elif reading.cannot_read_dcs(leader):
+    elif reading.cannot_read_dcs(leader) and not reading.lacks_writes(leader.name):  # another check reports that
         can_hand_over = leader.failsafe is True and leader.knows_failsafe_handover and not cluster.settings.pause
         alternative = (
             f". If a standby is eligible, `{reading.command('switchover')}` moves the primary" if can_hand_over else ""

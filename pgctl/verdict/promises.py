@@ -21,6 +21,7 @@ from pgctl.model.reports.dcs_servers import Health
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
+from pgctl.primitives.units import show_list
 from pgctl.verdict import accepted, blockers, drained, failures, promotion, quorum, waits
 from pgctl.verdict.finding import ANY_MEMBER, Finding, Severity
 from pgctl.verdict.observation import HOLDS, Observation, Seen, fails, not_checked, unknown
@@ -124,8 +125,11 @@ def _observe_election(reading: Reading) -> Observation:
 
 
 def _observe_dcs_alarms(reading: Reading) -> Observation:
-    alarms = reading.picture.cluster.alarms
-    return fails(alarms[0].problem) if alarms else HOLDS
+    if alarms := reading.picture.cluster.alarms:
+        return fails(alarms[0].problem)
+    standbys = [answer.name for answer in reading.answers if answer.name != reading.last_leader]
+    are_all_refused = standbys and all(map(reading.lacks_writes, standbys))
+    return fails(f"the DCS accepts no writes from {show_list(standbys)}") if are_all_refused else HOLDS
 
 
 def _observe_quorum(reading: Reading) -> Observation:
@@ -248,8 +252,8 @@ CONDITIONS = (
     DCS,
     Condition("automatic", _READY, "automatic failover is on", "maintenance mode",
               _observe_automatic_failover, "off: {why}"),
-    CANDIDATE,
     Condition("dcs-writes", _READY, "the DCS has raised no alarm", "the DCS's alarms", _observe_dcs_alarms, _IMPOSSIBLE),
+    CANDIDATE,
     QUORUM,
     Condition("election", _READY, "no election is held up", "the election", _observe_election, "held up: {why}"),
     Condition("hazard", _READY, "no hazard of its promotion is known", "hazards", _observe_hazards),

@@ -201,9 +201,20 @@ class Reading:
                 doubts[name] = f"the server of {name} answers, and its agent does not"
             elif pictures.is_overdue(self.cluster, answer):
                 doubts[name] = f"the agent of {name} has run no cycle for {show_duration(answer.report.looked_age_s or 0)}"
+            elif name in self.refused_writes:
+                doubts[name] = f"the DCS accepts no writes from {name}"
             elif self.cannot_read_dcs(answer):
                 doubts[name] = f"{name} cannot reach the DCS"
         return doubts
+
+    @cached_property
+    def refused_writes(self) -> Mapping[str, ErrorMessage]:
+        """The members whose writes to the DCS keep failing although it answers them, each with the error."""
+        return {name: error for name in sorted(self.answer_by_name) for error in self.failures(name, Subject.DCS)}
+
+    def lacks_writes(self, name: str) -> bool:
+        """Returns whether the DCS answers, and is known to accept no writes from that member."""
+        return self.cluster is not None and (bool(self.cluster.alarms) or name in self.refused_writes)
 
     def _only_seems_behind(self, name: str) -> bool:
         """Returns whether a standby's lag is unknown, and the position in its key is too far behind for an election.

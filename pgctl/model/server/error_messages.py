@@ -43,6 +43,7 @@ class Subject(StrEnum):
     FILES = "files"  # why a running server or agent could not start again
     PARAMETER = "parameter"  # a value of ALTER SYSTEM that has no effect
     SUBSCRIPTION = "subscription"
+    DCS = "dcs"  # why the DCS accepts no writes, although it answers
 
 
 NOT_REPEATED = (Subject.JOB, Subject.REQUEST, Subject.METHOD, Subject.SCRIPT)
