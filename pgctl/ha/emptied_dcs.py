@@ -10,6 +10,13 @@ The copy may be old, so being named in it proves nothing. But the leader in the 
 itself, and its successor was one of the other members in the copy. If any of those members is ahead, it goes first, and in
 turn needs the votes of the members in its own, later copy. A member *votes* for a candidate by reporting that it has no
 more WAL than the candidate.
+
+The premises are these. Nothing enforces them, and `docs/reference/data-safety.md` names them.
+
+* The candidate has a copy. It has none if only Patroni has managed its data, or if the file could never be written.
+* The chain of copies is followed. A voter with exactly the candidate's WAL does not go first, so its later copy is not used.
+  That matters only if the candidate has streamed for a while without an agent that read the DCS.
+* The voters still have the data that they had. With `/sync` and `/status`, the evidence against that is lost too.
 """
 
 from pgctl.ha.types.view import ReadView

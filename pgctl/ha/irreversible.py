@@ -26,6 +26,14 @@ instead. These conditions ensure that:
   an operator can then choose between the two copies. If the operator requests a reinitialization, this member's old data
   directory is kept beside the new one.
 * The data that a clone has replaced is kept until the clone has as much WAL as that data had.
+
+The premises are these:
+
+* The leader has every acknowledged commit. The election sees to that, with the exceptions in
+  `docs/reference/data-safety.md`. The gate does not check it again, so a rewind discards what an election has given up.
+* The reading of the DCS is current (`dcs.store`), and only the leader adds a standby to `/sync`.
+* The leader runs pgctl. Patroni may list a streaming standby in the moment between this check and the stop of its server.
+  That standby then has no commit that the leader lacks, but it cannot take over until its new data have caught up.
 """
 
 from collections.abc import Callable, Collection, Mapping

@@ -44,6 +44,8 @@ A free session has a ttl of s = `ttl / 2`, the behavior `delete`, and practicall
    deregisters its node frees the leader lock at once, as by deleting the leader key.
 6. *Clocks.* Consul's timers are monotonic, like ours. The wall clocks of its servers do not matter.
 
+The premises are those in `dcs.store`, and the doubling of point 2.
+
 pgctl and other programs respect each other's locks: a key is taken by `lock`, which fails while a session holds it. A leader
 key without a session protects nothing, so `hold` also requires that the key is absent. It checks absence and guards in the
 transaction that locks. Reads are always `consistent`. The setting `consistency` applies to watches, which only wake the

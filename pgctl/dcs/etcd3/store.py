@@ -49,6 +49,8 @@ class Etcd3Lease(GrantedLease[int]):
     after p. If not, the next leader was elected after p, and a new leader gives every lease its whole ttl. In both cases no
     other process can hold the keys before `p + ttl`. A recent read by the agent serves as that request; otherwise one key is
     read. An answer that the lease has ended is trusted on the same condition.
+
+    The premises are those in `dcs.store`.
     """
 
     def __init__(self, client: Etcd3Client, key: str, clock: Clock) -> None:

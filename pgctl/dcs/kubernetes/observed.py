@@ -12,7 +12,7 @@ it sent its last confirmed write (see `lease`). Another process sees that write 
 write then compares the object's version with the one it has seen. A renewal that it missed, behind a slow server or a broken
 watch, has changed the version, so the write is refused. Stale information therefore costs time but not safety. Clocks must
 run at the same rate; a primary is stopped about ttl / 6 before its deadline, which far exceeds their drift. A process that
-sees a record for the first time waits a whole ttl.
+sees a record for the first time waits a whole ttl. The other premises are those in `dcs.store`.
 
 Deleting an object does not free the leader lock. A holder that releases the lock removes only the key, so the deletion must
 be another program's, such as a controller's. The holder creates the object again, and all others wait for the ttl as if it

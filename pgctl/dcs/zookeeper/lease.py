@@ -16,6 +16,8 @@ In the proof, "the leader" is the ensemble's. Suppose a renewal is sent at the t
 3. *The answer must come in time.* An answer after the last deadline proves nothing, because the session may be about to end.
    The session then counts as ended.
 
+The premises are those in `dcs.store`, and that a tick is at most two seconds (`_REPORTED_WITHIN`). A client cannot see that.
+
 Sources: SessionTrackerImpl, LearnerHandler and Leader.startZkServer of ZooKeeper 3.9; ZooKeeper Internals.
 
 kazoo keeps a session alive as long as its process lives, even if the agent is stuck. So the thread that pings watches

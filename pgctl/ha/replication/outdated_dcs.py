@@ -20,6 +20,13 @@ the promotion answered. The cluster then continues with that leader, and the lat
 
 Nothing is written back here. The next leader writes all of these keys as it always does, and its timeline claim ends this
 state. A DCS without `/status` has lost all keys, which is another situation (`ha.emptied_dcs`).
+
+The premises are these. They are the operator's, and `docs/reference/data-safety.md` names them.
+
+* A member that has recorded the last promotion answers, and the candidate runs pgctl.
+* The DCS was away for a `ttl`. The wait for the promoted member counts by the snapshot's `ttl`, which may be lower.
+* If `/sync` has changed since the snapshot without a promotion, the primary lives to write it again. No member can tell
+  that `/sync` is old, so otherwise only the answer of a standby with more WAL shows it.
 """
 
 from dataclasses import replace

@@ -14,6 +14,13 @@ So the end of the WAL decides, and never a checkpoint, which may lie long before
 A *placeholder* is a history file without switches. It stands for a number that is no ancestor of the target, because
 PostgreSQL looks for one number after the other.
 
+The premises are these:
+
+* The agent starts and promotes the server. A promotion by hand skips step 2, and may take a number that the cluster uses
+  too, so histories are compared by their switch points and never by their numbers alone (`timelines.agree`).
+* No history file arrives later that the WAL has passed. An upstream sends only those of its own ancestry, and the archive's
+  are not fetched (`cluster_timelines.guarded`), except in a standby cluster.
+
 Source: PostgreSQL 15, xlogrecovery.c (XLogFileReadAnyTLI), xlog.c (StartupXLOG), timeline.c (findNewestTimeLine).
 """
 
