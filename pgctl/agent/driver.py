@@ -65,6 +65,7 @@ from pgctl.ha.types.effects import (
     RunCallback,
     SetSlots,
     StartJob,
+    TryWrite,
     Unreadable,
     WriteConf,
 )
@@ -78,7 +79,7 @@ from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Cluster
 from pgctl.postgresql.failures import TOLERATED_S
-from pgctl.primitives.errors import ServerError, StoreUnreachable
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, ServerError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
 
@@ -95,6 +96,10 @@ _HURRIED_READ = Seconds(0.2)
 """A read of the DCS that a cycle marks as `hurried` gets only this much time."""
 _LEASE_QUESTION_WITHIN = 1.0
 """The question about the leader's lease gets this many seconds, because it must not delay a failover."""
+_TRIAL_TTL_SHARE = 1 / 8
+"""A trial write may take this share of the TTL, which leaves a leader time to ask the members."""
+_TRIALS_TOLERATED_S = 1.0
+"""Trial writes must fail for this many seconds before that is published."""
 _COMPARISON_WITHIN = Seconds(15.0)
 """The seconds for comparing the WAL here with another server's. That takes several logins, perhaps at a distant site."""
 _CYCLE_WAITS_FOR_COMPARISON_S = 2.0
@@ -116,6 +121,8 @@ class Driver:
         self._server_read_at = Instant(0)
         self._cycle_deadline = Instant(0)
         self._promise_at_begin = services.promise.read()
+        self._has_passed_trial = False
+        """A trial write has succeeded in this cycle."""
         self._logged_warnings: dict[str, str] = {}
         """The last warning by subject, which is the class name of a failed request or a note about the slots."""
         self._logged_notes: tuple[str, ...] = ()
@@ -130,6 +137,7 @@ class Driver:
         """Starts a cycle's budget: a third of the TTL, or less if a leader needs the time for an orderly stop."""
         lease = self._services.lease.read()
         self._promise_at_begin = self._services.promise.read()
+        self._has_passed_trial = False
         self._cycle_deadline = Instant(self._services.clock.now() + self.settings.ttl / 3)
         if self._has_unexpired_lease(lease):
             # The rules stop a primary when two margins of its lease are left, which is one margin before the fence would.
@@ -205,9 +213,13 @@ class Driver:
         """Removes the leader record if the change would make it false. Returns why the change must not be made, or None.
 
         A member vouches after it has promised. So a promise either finds no record, or is noticed after the removal.
+        The record is not given up for a change that the DCS would refuse.
         """
         promise = self._services.promise
         if promise.read() is self._promise_at_begin and self._may_falsify_record(change):
+            needs_trial = self._services.leader_record.read() is not None and not isinstance(change, Resign)
+            if needs_trial and not self._has_passed_trial and (problem := self._try_write()) is not None:
+                return problem
             removal = self.perform(KeepLeaderRecord(None))
             if removal.outcome is not EffectOutcome.APPLIED:
                 return removal.reason
@@ -304,6 +316,8 @@ class Driver:
         match request:
             case ReadCluster(hurried):
                 return self._read_cluster(_HURRIED_READ if hurried else self._dcs_read_budget())
+            case TryWrite():
+                return self._try_write()
             case ReadServer():
                 return self._with_prober_results(self._read_server(services.server.probe))
             case ReadJobOwnership():
@@ -429,6 +443,24 @@ class Driver:
             self._services.server.set_dynamic_section(cluster.settings.postgresql)
         leadership.end_if_lock_lost(self._services, cluster.leader)
         return cluster
+
+    def _try_write(self) -> str | None:
+        """Returns why the DCS accepts no write, or None if it does. A lasting failure is published for the verdict."""
+        services = self._services
+        budget = self._budget(min(self.settings.retry_timeout, self.settings.ttl * _TRIAL_TTL_SHARE))
+        try:
+            self._run_in_lane(lanes.DCS, partial(services.store.try_write, budget=budget), budget)
+        except (StoreUnreachable, OutcomeUnknown, StillRunning) as error:
+            failure = error if isinstance(error, PgctlError) else PgctlError("no answer in time")
+            services.server.failures.note(
+                Subject.DCS, "writes", failure, tolerated=_TRIALS_TOLERATED_S, expires_after=self.settings.ttl
+            )
+            self._warn_once(Subject.DCS, f"the DCS accepts no writes: {failure.with_hint}")
+            return str(failure)
+        services.server.failures.clear(Subject.DCS)
+        self._logged_warnings.pop(Subject.DCS, None)
+        self._has_passed_trial = True
+        return None
 
     def _with_prober_results(self, state: ServerState) -> ServerState:
         """Adds the outcome of the prober's last test login and test write to the state, and lets the prober go on."""

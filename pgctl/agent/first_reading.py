@@ -6,7 +6,7 @@ from pgctl.agent import exit_switchover, name_check
 from pgctl.agent.driver import Driver
 from pgctl.agent.services import Services
 from pgctl.ha.failover import resumption
-from pgctl.ha.types.effects import ReadServer
+from pgctl.ha.types.effects import ReadServer, TryWrite
 from pgctl.primitives.errors import ServerError, StoreUnreachable
 from pgctl.primitives.units import Seconds
 
@@ -17,7 +17,7 @@ _SHORTEST_WAIT = Seconds(0.2)
 
 
 def check_or_inherit(services: Services, driver: Driver) -> None:
-    """Checks this member's name against the cluster, or continues the previous agent's lease if the DCS does not answer.
+    """Checks this member's name against the cluster, or continues the previous agent's lease if the DCS cannot.
 
     The DCS is not asked while the previous agent's failsafe promise lasts. The promise proves that the name belongs to this
     host, and its leader needs this member's REST API before its lease ends. Raises ConfigError.
@@ -29,6 +29,10 @@ def check_or_inherit(services: Services, driver: Driver) -> None:
     try:
         cluster = services.store.read(budget=_budget(services, driver))
     except StoreUnreachable:
+        _inherit_lease(services, driver)
+        return
+    driver.begin()
+    if _time_until_fence_acts(services, driver) > 0 and driver.perform(TryWrite()) is not None:
         _inherit_lease(services, driver)
         return
     name_check.refuse_duplicate(services.name, cluster, services.client, _LONGEST_WAIT)
@@ -57,5 +61,5 @@ def _inherit_lease(services: Services, driver: Driver) -> None:
     except ServerError:  # the first cycle reports it
         return
     if resumption.may_inherit_lease(services.leader_record.read(), server):
-        log.warning("the DCS does not answer: continuing the previous agent's lease, if every other member agrees")
+        log.warning("the DCS is unavailable: continuing the previous agent's lease, if every other member agrees")
         services.lease.hold_without_dcs(services.fence.deadline, driver.settings.margin, inherited=True)

@@ -34,12 +34,14 @@ from pgctl.ha.types.effects import (
     RunCallback,
     SetSlots,
     StartJob,
+    TryWrite,
     WriteConf,
 )
 from pgctl.ha.types.view import ShowView
 
 DIRECT_REQUESTS = (
     ReadCluster,
+    TryWrite,
     ReadServer,
     ReadClock,
     ReadLeaseDeadline,

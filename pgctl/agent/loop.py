@@ -218,6 +218,7 @@ class Loop:
             host=host,
             memory=self.memory,
             lease=services.lease.read(),
+            is_renewal_failing=self._lease_renewer.is_failing,
             missed_deadline=services.fence.missed_deadline,
             job=services.jobs.latest(),
             member_request=self._executor.requests.current,

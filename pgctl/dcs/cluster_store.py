@@ -142,6 +142,10 @@ class ClusterStore:
         """Uses the credentials of `section` from the next request on. Returns False if this kind of DCS cannot do that."""
         return self._store.log_in_with(section)
 
+    def try_write(self, *, budget: Seconds) -> None:
+        """Raises StoreUnreachable or OutcomeUnknown unless the DCS accepts this login's writes. Changes no key."""
+        self._store.try_write(budget=budget)
+
     # --- the lease ---
 
     def hold_leader(

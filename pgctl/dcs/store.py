@@ -10,6 +10,14 @@ budget is spent. A `Store` is thread-safe. Keys are relative to the cluster's pa
 A lease belongs to one `Store` object, and so to one process. It carries all keys written with a `ttl`, and the leader key
 that `hold` acquires. They vanish together when it ends. Its deadline counts from before the request was sent, on this host's
 boot-time clock, so a late answer shortens it.
+
+Each kind of DCS has a proof that no other process holds those keys before the deadline. All share these premises, which only
+the operator can keep (`docs/reference/data-safety.md`):
+
+* All members use one DCS. A copy that runs beside it, as after a restore or a forced new quorum, grants a second lock.
+* Nobody but its holder deletes the leader key or ends its lease, and the DCS loses no write that it has acknowledged. If
+  that happens, `ha.early_loss` and `ha.vacancy` delay the election, but only on a member that has seen the lock before.
+* The clocks run at the same rate, within the fence's margin, and a member's clock continues while its host is paused.
 """
 
 from abc import ABC, abstractmethod
@@ -18,6 +26,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from pgctl.config.sections import StoreSection
+from pgctl.dcs import keys
 from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServers, FailoverDelay
 from pgctl.model.stored.cluster import Alarm, Revision
 from pgctl.primitives.clock import Clock
@@ -237,6 +246,13 @@ class Store(ABC):
     def removed_members(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
         """Returns those of `names` whose pods Kubernetes has removed on purpose, by scaling down."""
         return frozenset()
+
+    def try_write(self, *, budget: Seconds) -> None:
+        """Raises StoreUnreachable or OutcomeUnknown unless the DCS accepts this login's writes. Changes no key.
+
+        This sends a write whose comparison must fail. That is enough if the DCS checks its space and the permission first.
+        """
+        self._write(keys.STATUS, "{}", IMPOSSIBLE_REVISION, None, budget)
 
     def check_members_rights(self, member: str, *, budget: Seconds) -> None:
         """Raises StoreUnreachable if this login lacks a permission that the agent of `member` needs. Changes nothing."""

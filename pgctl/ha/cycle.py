@@ -8,7 +8,7 @@ from collections.abc import Generator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pgctl.ha import decide, early_loss, irreversible, readings, update_memory
+from pgctl.ha import decide, early_loss, irreversible, readings, unwritable_dcs, update_memory
 from pgctl.ha.facts.server import lease_nearly_out
 from pgctl.ha.failover import failsafe, failsafe_service, leader_records, vote
 from pgctl.ha.failover.failsafe import Topology
@@ -34,11 +34,13 @@ from pgctl.ha.types.effects import (
     Request,
     ResumeLease,
     RunCallback,
+    TryWrite,
     Unreadable,
     WriteSync,
 )
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.types.view import Decision, ShowView, View
+from pgctl.ha.types.view import Decision, ShowView, View, was_read
+from pgctl.ha.unwritable_dcs import Writes
 from pgctl.model.server.server_state import ServerState
 from pgctl.model.stored.cluster import Cluster
 
@@ -60,6 +62,7 @@ class CycleResult:
 def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
     """Runs one cycle to its end. `initial_view` holds what the agent knows before it reads anything."""
     view = yield from _read_cluster_and_server(initial_view)
+    view = yield from _check_that_dcs_accepts_writes(view)
     # A DCS that went back to an older state may have lost a promotion. The view of the cluster is corrected for that.
     view = outdated_dcs.with_lost_promotion(view)
     view = replace(view, memory=update_memory.update(view, rulebook.observers))
@@ -110,6 +113,17 @@ def _read_cluster_and_server(view: View) -> _Reading:
     )
 
 
+def _check_that_dcs_accepts_writes(view: View) -> _Reading:
+    """Returns the view without its reading of the DCS, if that accepts no writes and the reading would mislead."""
+    if not was_read(view):
+        return view
+    if unwritable_dcs.must_ask_members_first(view):
+        return unwritable_dcs.without_reading(view)
+    if unwritable_dcs.needs_trial(view):
+        return unwritable_dcs.after_trial(view, (yield TryWrite()))
+    return view
+
+
 def _ask_further_questions(view: View) -> _Reading:
     """Reads what only some views need. Whether a question is asked may depend on the answers before it."""
     question: Request[Any] | None
@@ -128,7 +142,7 @@ def _ask_further_questions(view: View) -> _Reading:
         # A read of the DCS that hung has used up seconds of the lease since the cycle began.
         deadline = yield ReadLeaseDeadline()
         now = yield ReadClock()
-        if failsafe.is_time_to_ask(view, deadline - now):
+        if failsafe.is_time_to_ask(view, deadline - now) or unwritable_dcs.needs_promises_to_start(view):
             view = replace(view, failsafe_answers=(yield failsafe.members_to_ask(view, failsafe_service.successor(view))))
     if (question := readings.upstream_history(view)) is not None:
         view = replace(view, upstream_history=(yield question), upstream_history_read=True)
@@ -170,6 +184,8 @@ def _memory_after_failure(view: View, decision: Decision, failed_index: int, ans
     asked_for_lock = isinstance(decision.effects[failed_index], HoldLease | ReclaimLease)
     if asked_for_lock and answer.outcome is EffectOutcome.REJECTED:
         memory = memory.put(LockRefusals(before.of(LockRefusals).times + 1, answer.reason))
+    if answer.outcome is EffectOutcome.UNKNOWN:
+        memory = memory.put(before.of(Writes)._replace(has_failed=True))
     if isinstance(decision.effects[failed_index], ResumeLease):
         memory = memory.put(RefusedRound(view.now, answer.reason))
     # The next cycle writes the server's configuration and sets the fence again.

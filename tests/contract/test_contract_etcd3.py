@@ -191,6 +191,8 @@ def test_space_that_ran_out_is_told_and_nothing_was_written(tmp_path: Path, open
         with pytest.raises(StoreUnreachable, match="database space exceeded") as caught:
             store.put("config", "1", budget=SOON)
         assert "defragment" in caught.value.hint
+        with pytest.raises(StoreUnreachable, match="database space exceeded"):
+            store.try_write(budget=SOON)
         refused, other = ClusterStore(store, "prod"), ClusterStore(opened([node]), "prod")
         (alarm,) = refused.read(budget=SOON).alarms
         unasked = other.read(budget=SOON)

@@ -169,6 +169,15 @@ def test_the_rights_of_the_manifest_are_enough_and_without_them_it_says_so(names
     assert values(store) == {"config": "{}"}
 
 
+def test_a_trial_write_shows_that_a_login_may_only_read(namespace: Namespace) -> None:
+    applied(namespace.open("b").hold("b", ttl=TTL, budget=SOON))
+    grant(namespace, "ha", "User", without=("configmaps", "patch"))
+    store = namespace.open("a", token="ha")
+    wait_for(lambda: works(store), within=60, what="the rights to be known")
+    with pytest.raises(StoreUnreachable, match="forbidden"):
+        store.try_write(budget=SOON)
+
+
 def test_a_service_accounts_token_is_read_again_when_it_is_refused(namespace: Namespace, tmp_path: Path) -> None:
     grant(namespace, "pgctl", "ServiceAccount")
     account = f"{namespace.path}/serviceaccounts/pgctl/token"

@@ -58,6 +58,8 @@ def test_a_missing_right_is_named(kind, tmp_path):
         with opened(reader) as store, pytest.raises(StoreUnreachable) as refusal:
             store.check_members_rights("a", budget=SOON)
         assert refusal.value.is_denial
+        with opened(reader) as store, pytest.raises(StoreUnreachable, match="refused"):
+            store.try_write(budget=SOON)
         with opened({}) as store:
             store.check_members_rights("a", budget=SOON)
             assert store.snapshot(budget=SOON).items == before

@@ -58,6 +58,18 @@ def test_an_empty_store_has_no_keys(backend: Backend) -> None:
     assert values(backend.open()) == {}
 
 
+def test_a_trial_write_changes_no_key(backend: Backend) -> None:
+    store, other = backend.open(), backend.open()
+    store.try_write(budget=SOON)
+    assert values(store) == {}
+    applied(store.put("status", "1", budget=SOON))
+    applied(store.hold("a", ttl=TTL, budget=SOON))
+    before = store.snapshot(budget=SOON).items
+    other.try_write(budget=SOON)
+    applied(store.renew(ttl=TTL, budget=SOON))
+    assert store.snapshot(budget=SOON).items == before
+
+
 def test_what_was_written_is_read_by_others(backend: Backend) -> None:
     store, other = backend.open(), backend.open()
     first = applied(store.put("config", "1", budget=SOON))

@@ -45,6 +45,17 @@ def test_a_path_after_the_hosts_holds_everything(port: int) -> None:
         store.close()
 
 
+def test_a_trial_write_shows_that_a_login_may_only_read(port: int, opened: Open) -> None:
+    acls = {f"digest:{make_digest_acl_credential('pgctl', 'secret')}": ["ALL"], "world:anyone": ["READ"]}
+    owner = opened(port, set_acls=acls, auth_data={"digest": "pgctl:secret"})
+    applied(owner.put("config", "1", budget=SOON))
+    owner.try_write(budget=SOON)
+    assert owner.log_in_with(StoreSection("zookeeper", {"hosts": [f"127.0.0.1:{port}"]}))
+    assert keys_of(owner) == {"config"}
+    with pytest.raises(StoreUnreachable, match="refused"):
+        owner.try_write(budget=SOON)
+
+
 def test_other_credentials_keep_the_lease(port: int, opened: Open) -> None:
     """As a reload gives them to a leader's store; the wrong ones first, to see that they are used."""
     rights = {"set_acls": {f"digest:{make_digest_acl_credential('pgctl', 'secret')}": ["ALL"]}}

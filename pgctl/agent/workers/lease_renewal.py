@@ -59,7 +59,7 @@ class LeaseRenewer(threading.Thread):
         self._status_at_last_renewal = self._status()
         self._stopped = threading.Event()
         self._wake = Wakeup()
-        self._is_failing = False
+        self.is_failing = False
 
     def stop(self, longest: Seconds) -> None:
         """Ends the thread; a renewal under way may take `longest`."""
@@ -157,10 +157,10 @@ class LeaseRenewer(threading.Thread):
             return Answer(EffectOutcome.UNKNOWN, str(error))
         finally:
             self._last_renewal_took_s = self._clock.now() - status.now
+        self.is_failing = False
         if isinstance(outcome, Rejected):
             self._note_lease_lost(token, outcome.reason)
             return Answer(EffectOutcome.REJECTED, outcome.reason)
-        self._is_failing = False
         if outcome.deadline is not None:
             deadline = self._ping_watchdog(outcome.deadline, ttl)
             self._move_fence(self._lease.extend(token, deadline, self._clock.now(), margin))
@@ -204,9 +204,9 @@ class LeaseRenewer(threading.Thread):
 
         That loop may have to ask the members for their failsafe promises while its lease still lasts.
         """
-        if not self._is_failing:
+        if not self.is_failing:
             lease = self._lease.read()
             log.warning("the lease could not be renewed: %s  left=%.1fs", why, lease.seconds_left(self._clock.now()))
             if lease.held:
                 self._services.wakeup.set()
-        self._is_failing = True
+        self.is_failing = True

@@ -13,6 +13,7 @@ that cannot reach the API server is unable to do so itself.
 import contextlib
 import logging
 from collections.abc import Collection, Mapping
+from http import HTTPStatus
 
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
@@ -151,6 +152,15 @@ class KubernetesStore(Store):
                 self._lease.forget_lock()
                 return rejection
         return outcome
+
+    def try_write(self, *, budget: Seconds) -> None:
+        """Changes an annotation of no meaning on the leader's object, because Kubernetes stores only a real change."""
+        change = ObjectChange({layouts.TRIAL: self._objects.stamps.token()})
+        try:
+            self._objects.write(self._layout.object_of(keys.LEADER), change, self._end_of_budget(budget))
+        except KubernetesRefusal as error:
+            if error.code not in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
+                raise
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
         watch = KubernetesWatch(self._client, self._objects, self._clock)

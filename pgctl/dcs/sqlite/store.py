@@ -3,6 +3,9 @@
 It does not survive its host. Leases are rows with a deadline on the host's boot-time clock. A member that finds an expired
 lease removes it with its keys, in one transaction, before it reads or writes anything. A write compares revisions in its own
 transaction.
+
+The premises are those in `dcs.store`, and that all members share one kernel's clock and locks: the file must not be used
+from several hosts.
 """
 
 import random
@@ -110,6 +113,12 @@ class SqliteStore(LeasedStore[int]):
                 "INSERT OR REPLACE INTO keys VALUES (?, ?, ?, ?)", (self._base + key, value, new_revision, lease_id)
             )
             return Applied(Revision(new_revision))
+
+    def try_write(self, *, budget: Seconds) -> None:
+        """Adds a lease and removes it again, because only a change needs space on the disk."""
+        with self._file.writing(self._end_of_budget(budget), durable=False) as connection:
+            connection.execute("INSERT INTO leases VALUES (-1, 0, 0)")
+            connection.execute("DELETE FROM leases WHERE id = -1")
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
         reporter = store.ChangeReporter(self._last_snapshot, since, changed)

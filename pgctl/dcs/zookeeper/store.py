@@ -33,6 +33,7 @@ from pgctl.primitives.units import Instant, Seconds
 
 _GENERAL_SESSION_TIMEOUT = Seconds(20.0)
 _WATCH_READ_WITHIN = Seconds(5.0)
+_TRIAL_NODE = ".trial"
 _WRITE_ATTEMPTS = 20
 
 
@@ -123,6 +124,9 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
             if revision is not None:
                 return Applied(revision)
         raise StoreUnreachable("ZooKeeper is too busy", detail=f"other clients wrote {key} first each time")
+
+    def try_write(self, *, budget: Seconds) -> None:
+        tree.try_creation(self._general_session(), self._base + _TRIAL_NODE, self._end_of_budget(budget))
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
         """Reads the tree, and again whenever one of its watches fires.

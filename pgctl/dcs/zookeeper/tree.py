@@ -196,6 +196,18 @@ def write_node(
     return Revision(getattr(answers[-1], "mzxid", session.last_transaction))  # the answer to a deletion has no `mzxid`
 
 
+def try_creation(session: ZookeeperSession, path: str, end: Instant) -> None:
+    """Raises StoreUnreachable or OutcomeUnknown if that node could not be created. The transaction is rolled back."""
+
+    def commit(client: Any) -> Any:
+        transaction = client.transaction()
+        transaction.create(path, b"")
+        transaction.check(path, 1)  # a new node has version 0
+        return transaction.commit_async()
+
+    session.write(commit, end)
+
+
 def _add_comparison(transaction: Any, path: str, node: Znode | None) -> None:
     """Makes the transaction fail unless `path` is still as it was read: at the version of `node`, or absent for None."""
     if node is not None:

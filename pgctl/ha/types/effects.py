@@ -74,6 +74,10 @@ class ReadCluster(Request[Cluster | Unreadable]):
     """The reading gets little time, because clients wait for this cycle and the DCS is not expected to answer."""
 
 
+class TryWrite(Request[str | None]):
+    """Tries a write to the DCS that changes no key. The answer says why it failed, or is None."""
+
+
 class ReadServer(Request[ServerState]):
     """Probes the local server once."""
 

@@ -246,6 +246,8 @@ class View:
     job: JobState | None = None
     """The job that is running, or that has ended since the last cycle."""
     lease: Lease = Lease()
+    is_renewal_failing: bool = False
+    """The last attempt to renew the lease got no answer, or an error."""
     missed_deadline: Instant | None = None
     """A lease that would have ended at this time was not extended before the fence began to stop the server."""
     member_request: MemberRequest | None = None

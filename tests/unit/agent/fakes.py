@@ -219,6 +219,7 @@ class FakeLeaseRenewer(LeaseRenewer):
 
     def __init__(self) -> None:
         self.noted: list[LoopProgress] = []
+        self.is_failing = False
 
     def note_progress(self, progress: LoopProgress) -> None:
         self.noted.append(progress)

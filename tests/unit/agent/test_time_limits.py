@@ -23,6 +23,7 @@ from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.wal.timelines import TimelineHistory
+from pgctl.postgresql.failures import Failures
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.driver_requests import requests, sample
@@ -34,6 +35,7 @@ class Stuck:
 
     def __init__(self):
         self.reached, self.released = threading.Event(), threading.Event()
+        self.failures = Failures(FakeClock())
 
     def __getattr__(self, name):
         def call(*given, **named):

@@ -1,0 +1,69 @@
+"""A DCS that answers and accepts no writes costs no more than its absence."""
+
+import pytest
+
+from pgctl.dcs.client_errors import Refusal
+from pgctl.primitives.errors import OutcomeUnknown
+from tests.sim import modes
+from tests.sim.dcs_model import MemberStore
+from tests.sim.generators import Act, Plan
+from tests.sim.history import run
+from tests.sim.modes import Mode
+from tests.sim.record import WritesBegan, WritesEnded
+from tests.sim.scheduler import sleep
+from tests.sim.shrink import shorter
+
+pytestmark = pytest.mark.sim
+
+
+@pytest.fixture(params=["renewals work", "renewals are refused", "writes hang"])
+def any_form(request, monkeypatch):
+    call = MemberStore._call
+
+    def call_or_fail(store, verb, budget, apply):
+        is_write = store._world.dcs_only_reads and verb in ("put", "hold", "delete", "renew")
+        if is_write and request.param == "renewals are refused":
+            raise Refusal("the DCS", "forbidden")
+        if is_write and request.param == "writes hang":
+            sleep(budget)
+            raise OutcomeUnknown("no answer in time")
+        return call(store, verb, budget, apply)
+
+    monkeypatch.setattr(MemberStore, "_call", call_or_fail)
+
+
+def changes_of_primary(*acts):
+    """Returns how writes ended and began again while the DCS accepted none, from second 2 on."""
+    acts = (Act(2, modes.ONLY_READS, "a", 40), *acts)
+    outcome = run(1, Plan(9.0, "", acts, Mode.FAILSAFE, beside=(Mode.SYNCHRONOUS,), first="a", after=0.0))
+    assert not outcome.violations, shorter(outcome)
+    healed_at = next(float(line.split()[0]) for line in outcome.story if "everything heals" in line)
+    changes = [event for event in outcome.record.events if isinstance(event, WritesBegan | WritesEnded)]
+    return [(event.member, event.how) for event in changes[1:] if event.at < healed_at]
+
+
+def test_the_primary_continues_and_a_new_agent_inherits_the_lease(any_form):
+    assert changes_of_primary(Act(15, "restart agent", "a", 0.5)) == []
+
+
+@pytest.mark.parametrize("away_for", [pytest.param(2, marks=pytest.mark.slow), 12])
+def test_the_last_leader_resumes_after_a_power_cut(any_form, away_for):
+    assert changes_of_primary(Act(10, "lose host", "a", away_for)) == [("a", "lost"), ("a", "started")]
+
+
+def test_a_crashed_primary_is_started_again(any_form):
+    assert changes_of_primary(Act(15, "crash server", "a")) == [("a", "crashed"), ("a", "started")]
+
+
+def test_a_leader_whose_lease_is_renewed_outlives_a_standby_and_keeps_its_record():
+    """It would take that standby out of `/sync` and `/failsafe`, and so give up its record."""
+    assert changes_of_primary(Act(5, "lose host", "b", 15), Act(30, "restart agent", "a", 0.5)) == []
+
+
+def test_no_primary_stops_for_a_scheduled_switchover():
+    assert changes_of_primary(Act(0.5, "scheduled switchover", "b", number=10)) == []
+
+
+def test_a_primary_that_has_stopped_for_a_switchover_starts_again():
+    changes = changes_of_primary(Act(1.5, "switchover", "b"))
+    assert changes == [("a", "stopped"), ("a", "started")]
