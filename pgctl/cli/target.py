@@ -7,7 +7,7 @@ names one, so the first word may be a cluster or a member. A cluster's *scope* i
 from collections.abc import Callable, Collection, Sequence
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
-from pgctl.model.members.member import Member, Role, State, is_failed_start, state_phrase
+from pgctl.model.members.member import Member, Role, State, state_phrase
 from pgctl.model.overview import acting_leader
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -146,13 +146,13 @@ def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tu
     default_role = "any" if name else "leader"
     names = (name,) if name else ()
     selected = select_members(cluster, names, role or default_role)
-    if not name and role in ("replica", "standby") and selected and all(map(_is_down, selected)):
+    if not name and role in ("replica", "standby") and selected and all(map(membership.is_down, selected)):
         states = "; ".join(f"{member.name} {state_phrase(member.state)}" for member in selected)
         raise PgctlError(
             f"{cluster.scope} has no standby whose server runs", detail=states, hint="`pgctl status` says more."
         )
     servers: list[_Server] = []
-    for member in sorted(selected, key=lambda member: (_is_down(member), member.state != State.RUNNING, member.drained)):
+    for member in sorted(selected, key=lambda each: (membership.is_down(each), each.state != State.RUNNING, each.drained)):
         if endpoint := addresses.host_port(member.conn_url or ""):
             host, port = endpoint
             servers.append((member.name, host, port))
@@ -165,10 +165,6 @@ def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tu
     if not servers:
         raise PgctlError(f"{cluster.scope} has no {name or role or 'leader'} with a known address")
     return tuple(servers)
-
-
-def _is_down(member: Member) -> bool:
-    return member.state in (State.STOPPED, State.CRASHED, State.CREATING_REPLICA) or is_failed_start(member.state)
 
 
 def leader_first(cluster: Cluster, servers: Sequence[_Server]) -> list[_Server]:

@@ -67,19 +67,9 @@ def next_start(seen: Observation, done: Sequence[Results]) -> Step[Results] | No
     return None
 
 
-def _streaming_without_primary(picture: Picture) -> list[str]:
-    """Returns the standbys that stream from a primary, although no member is one."""
-    cluster = picture.cluster
-    has_primary = cluster.leader_member is not None or any(member.role == Role.PRIMARY for member in cluster.members)
-    if has_primary or cluster.settings.standby_cluster is not None:
-        return []
-    direct_standbys = (each for each in picture.standbys if cluster.member(each.member.tags.replicatefrom or "") is None)
-    return [standby.name for standby in direct_standbys if standby.streams]
-
-
 def refuse_if_primary_is_out_of_reach(picture: Picture) -> None:
     """Raises RequestRefused if standbys stream from a primary that has no agent to stop it. Its commits may need them."""
-    if streaming := _streaming_without_primary(picture):
+    if streaming := picture.streaming_without_primary:
         raise RequestRefused(
             "the standbys are not stopped, because the primary runs and its agent does not answer",
             detail=f"WAL still reaches {show_list(streaming)}",
@@ -161,8 +151,8 @@ class ResumeWithPrimary(ChangeMaintenanceMode):
 
 
 @dataclass(frozen=True)
-class StopServers(Step[Results]):
-    """The step stops these servers at once, and ends when the DCS shows that."""
+class _StepForServers(Step[Results]):
+    """The step sends its request to all these members at once."""
 
     members: Sequence[Member]
     title: str
@@ -170,28 +160,25 @@ class StopServers(Step[Results]):
     def change(self, seen: Observation) -> Change:
         return Change(self.title, advice="`pgctl list` shows which servers run.")
 
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return Sources(Detail.KEYS)
+
+
+class StopServers(_StepForServers):
+    """The step stops these servers, and ends when the DCS shows that."""
+
     def send(self, context: CommandContext, seen: Observation) -> Results:
         timeout = (operations.STOP.within or 0.0) + DEFAULT_TIMEOUT  # so that the agent's own answer arrives
         request = DryRun(dry_run=False)
         return restart_request.send(context, seen.keys.settings, self.members, operations.STOP, request, timeout)
 
-    def sources(self, seen: Observation, request: SentRequest) -> Sources:
-        return Sources(Detail.KEYS)
-
     def end(self, seen: Observation, request: SentRequest) -> Wait | Results:
         stopped = {answer.member for answer in request.answers if answer.outcome in SUCCESSFUL}
-        late_members = [
-            member.name for member in seen.keys.members if member.name in stopped and member.state != State.STOPPED
-        ]
-        wait = (
-            seen.wait_for_details("keys", f"{late_members[0]} has not reported its stop", DEFAULT_TIMEOUT)
-            if late_members
-            else None
-        )
+        late = [member.name for member in seen.keys.members if member.name in stopped and member.state != State.STOPPED]
+        wait = seen.wait_for_details("keys", f"{late[0]} has not reported its stop", DEFAULT_TIMEOUT) if late else None
         return wait or request.answers
 
 
-@dataclass(frozen=True)
 class StopStandbys(StopServers):
     """The step stops these standbys, unless they still stream after the stop of the primary."""
 
@@ -203,7 +190,7 @@ class StopStandbys(StopServers):
                 f"the standbys are not stopped, because {leader} is the leader now, and has to stop first",
                 hint="Run the command again.",
             )
-        if streaming := _streaming_without_primary(seen.picture):
+        if streaming := seen.picture.streaming_without_primary:
             longest = seen.keys.settings.loop_wait + _STREAM_ENDS_WITHIN
             if wait := seen.wait_at_most("streams", f"WAL still reaches {show_list(streaming)}", longest):
                 return wait
@@ -211,15 +198,8 @@ class StopStandbys(StopServers):
         return None
 
 
-@dataclass(frozen=True)
-class StartServers(Step[Results]):
-    """The step starts these servers at once."""
-
-    members: Sequence[Member]
-    title: str
-
-    def change(self, seen: Observation) -> Change:
-        return Change(self.title, advice="`pgctl list` shows which servers run.")
+class StartServers(_StepForServers):
+    """The step starts these servers, unless somebody else has done so meanwhile."""
 
     def premises(self, seen: Observation) -> Premises:
         return Premises.of(seen.keys)._replace(is_down=True)
@@ -228,9 +208,6 @@ class StartServers(Step[Results]):
         settings = seen.keys.settings
         timeout = member_operations.longest_restart(settings, settings.primary_start_timeout)
         return restart_request.send(context, settings, self.members, operations.RESTART, Restart(), timeout)
-
-    def sources(self, seen: Observation, request: SentRequest) -> Sources:
-        return Sources(Detail.KEYS)
 
     def end(self, seen: Observation, request: SentRequest) -> Results:
         return [_as_started(answer) for answer in request.answers]

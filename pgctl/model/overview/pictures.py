@@ -87,6 +87,23 @@ class Picture(NamedTuple):
         """All members but the leader, also those without a key."""
         return [member for member in self.members.values() if member.name != self.cluster.leader_name]
 
+    @property
+    def lacking_stream(self) -> list[str]:
+        """The running standbys that should stream and do not. While the leader's server is down, none can."""
+        has_upstream = membership.is_leading(self.cluster.leader_member)
+        return [standby.name for standby in self.standbys if has_upstream and standby.lacks_stream]
+
+    @property
+    def streaming_without_primary(self) -> list[str]:
+        """The standbys that stream from a primary, although no member is one."""
+        cluster = self.cluster
+        has_primary = cluster.leader_member is not None or any(member.role == Role.PRIMARY for member in cluster.members)
+        if has_primary or cluster.settings.standby_cluster is not None:
+            return []
+        # Of a member without a key it is unknown from which member it streams.
+        direct = (member for member in cluster.members if cluster.member(member.tags.replicatefrom or "") is None)
+        return [member.name for member in direct if self.members[member.name].streams]
+
     def dependents(self, name: str) -> list[str]:
         """Returns the standbys that stream from this member, directly or through others."""
         chain = [name]

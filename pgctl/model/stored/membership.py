@@ -6,7 +6,7 @@ A member is *silent* if its key in the DCS has expired, but other keys still nam
 from collections.abc import Collection
 
 from pgctl.model.members.identity import ClusterId
-from pgctl.model.members.member import Member, MemberName, Role, State, slot_name
+from pgctl.model.members.member import Member, MemberName, Role, State, is_failed_start, slot_name
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 
@@ -23,6 +23,11 @@ def is_leading(member: Member | None) -> bool:
 def is_streaming(member: Member | None) -> bool:
     """Returns whether its server runs and receives WAL from its upstream."""
     return member is not None and member.state == State.RUNNING and member.replication_state == "streaming"
+
+
+def is_down(member: Member) -> bool:
+    """Returns whether its server is known not to run, and is not being started."""
+    return member.state in (State.STOPPED, State.CRASHED, State.CREATING_REPLICA) or is_failed_start(member.state)
 
 
 def publishes_replication_state(version: str) -> bool:

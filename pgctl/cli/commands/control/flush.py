@@ -47,15 +47,8 @@ def flush(context: CommandContext, words: tuple[str, ...], role: str, force: boo
     if request_kind == "switchover":
         results = [_cancel_switchover(context, cluster)]
     elif request_kind == "restart":
-        results = _cancel_restarts(
-            context,
-            consent.obtain(
-                context,
-                partial(_propose_for_restarts, context, cluster.scope, names, role),
-                force=force,
-                ask=consent.ask_with_steps,
-            ),
-        )
+        propose = partial(_propose_for_restarts, context, cluster.scope, names, role)
+        results = _cancel_restarts(context, consent.obtain(context, propose, force=force, ask=consent.ask_with_steps))
     else:
         results = _cancel_reinitializations(context, cluster, names, role)
     noun = "reinitialization" if request_kind == "reinit" else request_kind

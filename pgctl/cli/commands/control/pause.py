@@ -71,10 +71,7 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
 def _await_agents(context: CommandContext, cluster: Cluster, paused: bool) -> tuple[str, ...]:
     """Waits until every agent has applied the mode. Returns the members that have not done so in time."""
 
-    late_members = tuple(str(member.name) for member in cluster.members)
-
     def why_not_applied(latest: Cluster) -> str | None:
-        nonlocal late_members
         if latest.settings.pause is not paused:
             raise PgctlError("another user has changed the mode back meanwhile")
         late_members = acting_leader.yet_to_apply_pause(latest, paused=paused)
@@ -85,6 +82,7 @@ def _await_agents(context: CommandContext, cluster: Cluster, paused: bool) -> tu
     runner.wait_until(why_not_applied, 2 * cluster.settings.loop_wait + 5)
     if runner.seen.dcs_problem is not None:
         raise OutcomeUnknown("it is not known whether the agents have applied the change", detail=runner.seen.dcs_problem)
+    late_members = acting_leader.yet_to_apply_pause(runner.seen.keys, paused=paused)
     if unreachable := sorted(membership.silent_members(cluster).keys() - late_members):
         context.warn(f"these members have no key in the DCS, and were not waited for: {', '.join(unreachable)}")
     return late_members

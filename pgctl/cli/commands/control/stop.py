@@ -103,7 +103,9 @@ def start(context: CommandContext, cluster: str | None) -> CommandOutput:
     cluster_after_start = context.read_cluster(current.scope)
     results = [_unless_started_by_agent(result, cluster_after_start) for result in results]
     context.warn(*availability.problems(pictures.draw(cluster_after_start)))
-    return member_operations.report(context, [*results, *_results_of_unasked_members(current, results)])
+    for name in [member.name for member in current.members if all(member.name != result.member for result in results)]:
+        results.append(MemberResult(name, Outcome.ALREADY, sentence=f"The server on {name} did not have to be started."))
+    return member_operations.report(context, results)
 
 
 def _was_not_tried(result: MemberResult) -> bool:
@@ -121,16 +123,6 @@ def _unless_started_by_agent(result: MemberResult, cluster: Cluster) -> MemberRe
     how = "for another request" if has_met_other_request else "by its agent, after maintenance mode had ended"
     sentence = f"The server on {result.member} was started {how}."
     return MemberResult(result.member, Outcome.DONE, "started", sentence=sentence)
-
-
-def _results_of_unasked_members(cluster: Cluster, results: list[MemberResult]) -> list[MemberResult]:
-    """Returns a result for each member that got no request to start, and so is missing from `results`."""
-    asked_names = {result.member for result in results}
-    return [
-        MemberResult(member.name, Outcome.ALREADY, sentence=f"The server on {member.name} did not have to be started.")
-        for member in cluster.members
-        if member.name not in asked_names
-    ]
 
 
 def _check_can_stop(context: CommandContext, cluster: Cluster, statuses: tuple[PeerStatus, ...]) -> None:

@@ -43,7 +43,7 @@ def down_members(context: CommandContext, seen: Observation) -> dict[str, str]:
     for member in cluster.members:
         if member.state != State.RUNNING and member.state not in restarts.IN_TRANSITION:
             down[member.name] = f"{member.name} {state_phrase(member.state)}"
-    return down | {name: f"{name} does not stream" for name in _not_streaming(seen)}
+    return down | {name: f"{name} does not stream" for name in seen.picture.lacking_stream}
 
 
 def unreachable_members(seen: Observation) -> dict[str, str]:
@@ -54,16 +54,9 @@ def unreachable_members(seen: Observation) -> dict[str, str]:
 
 def await_streams(seen: Observation) -> Wait | None:
     """Gives a standby time to stream again. Another host's cron job may just have restarted it, which needs no warning."""
-    names = _not_streaming(seen)
+    names = seen.picture.lacking_stream
     longest = _RECONNECT_TIMEOUT + seen.keys.settings.loop_wait
     return seen.wait_at_most("streams", f"{names[0]} does not stream", longest) if names else None
-
-
-def _not_streaming(seen: Observation) -> list[str]:
-    """Returns the running standbys that should stream and do not. While the leader's server is down, none can."""
-    if not membership.is_leading(seen.picture.cluster.leader_member):
-        return []
-    return [standby.name for standby in seen.picture.standbys if standby.lacks_stream]
 
 
 def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:

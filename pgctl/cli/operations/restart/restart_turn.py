@@ -160,10 +160,7 @@ def current_cluster(seen: Observation) -> Cluster:
 
 
 def _await_dcs(seen: Observation) -> Wait | str | None:
-    """Waits while the DCS is unreachable, and returns the reason once the time is up. Returns None if it answers.
-
-    Without the DCS it is unknown who the leader is, and who else restarts.
-    """
+    """Waits for the DCS, without which it is unknown who the leader is, and who else restarts."""
     reason = seen.dcs_problem
     return None if reason is None else seen.wait("DCS", reason, seen.keys.settings.ttl).or_else(reason)
 
@@ -273,11 +270,8 @@ class RestartServer(Step[Turn]):
         """Waits until the members that have restarted stream again, so that no two are out of service at once."""
         had_turn = {turn.result.member for turn in self.earlier if turn.result.outcome in SUCCESSFUL}
         awaited = (had_turn | seen.restarted) - {self.member.name, *self.broken}
-        without_stream = [
-            standby.name for standby in seen.picture.standbys if standby.name in awaited and standby.lacks_stream
-        ]
-        # While the leader's server is down no standby can stream, so waiting would not help.
-        if not without_stream or not membership.is_leading(seen.picture.cluster.leader_member):
+        without_stream = [name for name in seen.picture.lacking_stream if name in awaited]
+        if not without_stream:
             return None
         reason = f"{without_stream[0]} does not stream"
         wait = seen.wait("stream", reason, outcome.NO_PROGRESS_TIMEOUT, distances=outcome.replay_lags(seen), blames=True)
@@ -295,11 +289,7 @@ class RestartServer(Step[Turn]):
 
     def _changes_tried_by(self, name: str) -> set[tuple[str, str]]:
         """Returns the pending changes with which that member has restarted in this run."""
-        tried: set[tuple[str, str]] = set()
-        for turn in self.earlier:
-            if turn.result.member == name:
-                tried |= turn.tried
-        return tried
+        return {change for turn in self.earlier if turn.result.member == name for change in turn.tried}
 
     def _await_lowered_limits(self, seen: Observation, member: Member) -> Wait | Turn | None:
         """Waits until a standby has replayed the leader's lowered limits. A start before that would keep the former ones."""

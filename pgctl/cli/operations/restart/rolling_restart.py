@@ -69,26 +69,14 @@ def check_no_failure(cluster: Cluster, members: Sequence[Member], options: Resta
         raise RequestRefused(f"nothing is restarted: {why}", hint="Or remove the cause, and try again with --insist.")
 
 
-class SpareNewLeader(RestartServer):
-    """This step skips a standby that has become the leader meanwhile. The user has not agreed to that write downtime."""
-
-    def precondition(self, seen: Observation) -> Turn:
-        name = self.member.name
-        leader = current_cluster(seen).leader_member
-        if self.options.pending and leader is not None and not leader.pending_restart:
-            return Turn.not_needed(name)
-        return Turn.skipped(name, "it has become the leader meanwhile. Run the command again")
-
-
 @dataclass(frozen=True, kw_only=True)
 class Skip(RestartServer):
-    """This step skips a member that could restart, because the user has not agreed to that."""
+    """This step ends a turn without a request, because the user has not agreed to that restart."""
 
-    why: str
-    result: Outcome = Outcome.SKIPPED
+    turn: Turn
 
     def precondition(self, seen: Observation) -> Turn:
-        return Turn(MemberResult(self.member.name, self.result, self.why))
+        return self.turn
 
 
 @dataclass(frozen=True)
@@ -121,26 +109,28 @@ class RollingRestart:
         options = self.options
         if any(turn.result.member == member.name for turn in turns):  # a second turn is only for what is still pending
             options = replace(options, pending=True, version=None)
+        name = member.name
         if self._has_become_leader(seen, member) and not self._may_still_restart_leader(turns):
-            return SpareNewLeader(member, options, turns, later_names)
+            leader = current_cluster(seen).leader_member
+            if options.pending and leader is not None and not leader.pending_restart:
+                return Skip(member, options, turn=Turn.not_needed(name))
+            return Skip(
+                member, options, turn=Turn.skipped(name, "it has become the leader meanwhile. Run the command again")
+            )
         # With --switchover the leader gives its role up for its restart.
         if not options.switchover and not target.has_role(seen.keys, member, options.role):
-            return Skip(member, options, why=f"it no longer has the role {options.role}")
+            return Skip(member, options, turn=Turn.skipped(name, f"it no longer has the role {options.role}"))
         if options.scheduled_at is not None:
             return ScheduleRestart(member, options, turns, later_names)
         step_class = RestartBySwitchover if options.switchover and member.name == seen.keys.leader_name else RestartServer
         step = step_class(member, options, turns, later_names, broken=self.not_streaming)
         # While the reason for skipping it lasts, the step itself reports that reason.
-        if member.name in self.skipped and not isinstance(step.precondition(seen), Turn):
-            if seen.answer(member.name).answered:
-                return Skip(member, options, why="that was announced. It could be restarted by now")
+        if name in self.skipped and not isinstance(step.precondition(seen), Turn):
+            if seen.answer(name).answered:
+                return Skip(member, options, turn=Turn.skipped(name, "that was announced. It could be restarted by now"))
             # A frozen agent would carry the request out later, and another agent would accept a switchover.
-            return Skip(
-                member,
-                options,
-                why=seen.answer(member.name).problem or self.skipped[member.name],
-                result=Outcome.UNREACHABLE,
-            )
+            result = MemberResult(name, Outcome.UNREACHABLE, seen.answer(name).problem or self.skipped[name])
+            return Skip(member, options, turn=Turn(result))
         return step
 
     @property
