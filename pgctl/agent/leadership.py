@@ -258,7 +258,7 @@ def resume(services: Services, request: ResumeLease, settings: Settings, budget:
         answers = ask_members(services, request.round, budget)
         if answers.refused:
             return Answer(EffectOutcome.REJECTED, "; ".join(f"{name}: {why}" for name, why in answers.refused))
-        services.lease.hold_without_dcs(Instant(answers.sent + settings.ttl), settings.margin)
+        services.lease.hold_without_dcs(Instant(answers.sent + request.round.ping.ttl), settings.margin)
         arm(services, settings)
     finally:
         services.promise.end_attempt()

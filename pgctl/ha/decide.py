@@ -30,6 +30,7 @@ from pgctl.ha.types.effects import (
     StartJob,
     WriteConf,
     WriteFailsafe,
+    WriteStatus,
 )
 from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.ha.types.memory import Memory
@@ -107,7 +108,9 @@ def _remember_effects(memory: Memory, effects: tuple[Request[Answer], ...]) -> M
             case PublishMember(member):
                 memory = memory._replace(published=member)
             case WriteFailsafe(members, revision):
-                memory = memory.put(Topology(members, written_upon=revision))
+                memory = memory.put(Topology(members, written_upon=revision, ttl=memory.of(Topology).ttl))
+            case WriteStatus(status) if status.failsafe_ttl:
+                memory = memory.put(memory.of(Topology)._replace(ttl=status.failsafe_ttl))
             case RequestCheckpoint(timeline):
                 memory = memory.put(CheckpointRequest(timeline))
             case NudgeStandbys():

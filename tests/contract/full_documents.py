@@ -34,6 +34,7 @@ STATUS = Status(
     retain_members=("pg3",),
     lost_slots=("invoices",),
     local_commits="the role batch",
+    failsafe_ttl=30,
     current_site="north",
 )
 SYNC = SyncState("pg1", ("pg2", "pg3"), quorum=1)

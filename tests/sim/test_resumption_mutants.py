@@ -3,6 +3,7 @@
 In all of them a is the leader. The numbers are those of the proof.
 """
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -11,11 +12,11 @@ from pgctl.agent import leadership
 from pgctl.agent.driver import Driver
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.dcs.store import Applied
-from pgctl.ha.failover import candidates, failsafe_service, leader_records, resumption
+from pgctl.ha.failover import candidates, failsafe, failsafe_service, leader_records, resumption
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import HoldLease, Resign, WriteFailsafe, WriteSync
 from pgctl.model.failover import election
-from pgctl.model.stored.failsafe import Promise
+from pgctl.model.stored.failsafe import Promise, configured_ttl
 from tests.sim import modes
 from tests.sim.agent import PromiseFile
 from tests.sim.checks.failsafe import RESUMES
@@ -46,6 +47,17 @@ def without_dcs(members, since):
 
 REBOOT = Act(20, "lose host", "a", 2)
 NO_DCS = Act(0, "cut store from all", "a")
+
+
+def boot_after(**changes):
+    """The leader, which lacks the DCS, is isolated after these settings have changed. Its only standby boots then."""
+    acts = (
+        Act(1, "cut store", "a", 90), Act(34, modes.SET, "b", other=json.dumps(changes)), Act(35, modes.ISOLATE, "a", 56),
+        Act(36, "lose host", "b", 1),
+    )  # fmt: skip
+    return replace(plan(*acts, members=("a", "b")), ttl=30.0)
+
+
 C_IS_UNLISTED = Act(1, "kill agent", "c", 14)
 PLANS = {
     "the leader reboots": plan(*without_dcs("abc", 3), REBOOT, mode=Mode.SYNCHRONOUS),
@@ -92,6 +104,8 @@ PLANS = {
         *without_dcs("a", 3), Act(15, "cut link", "a", 20, "b"), Act(15, "lose host", "b", 0.2),
         Act(15.4, "restart agent", "b", 0.1), members=("a", "b"),
     ),
+    "the ttl is lowered before a boot": boot_after(**modes.timing(5.0)),
+    "failsafe mode is turned off before a boot": boot_after(failsafe_mode=False),
     "the leader's disk is set back": plan(*without_dcs("abc", 3), Act(8, "snapshot", "a", 2, number=15.0)),
     "the disk of a leader that is listed alone is set back": plan(
         Act(1, "kill agent", "b", 14), Act(10, "snapshot", "a", 2, number=75.0), *without_dcs("ab", 24), members=("a", "b")
@@ -158,6 +172,7 @@ def inherit_longer(sound, lease, deadline, margin, *, inherited=False):
 
 
 ROUND_NEEDS_NO_VOUCHING = wrapped(leadership, "ask_members", ask_without_vouching)
+TRUSTS_SETTINGS = [(failsafe, "longest_promise", lambda view: configured_ttl(view.settings))]
 MUTANTS = {
     "1: the record survives a write of /sync": (
         record_survives(WriteSync),
@@ -200,6 +215,16 @@ MUTANTS = {
         wrapped(PromiseFile, "save", lambda sound, file, promise: sound(file, promise if promise.ping else Promise(0))),
         "a member boots, and its agent starts twice",
         "failsafe promises kept",
+    ),
+    "4: a boot shortens a promise to the present ttl": (
+        TRUSTS_SETTINGS,
+        "the ttl is lowered before a boot",
+        "one writable server",
+    ),
+    "4: a boot ends a promise outside failsafe mode": (
+        TRUSTS_SETTINGS,
+        "failsafe mode is turned off before a boot",
+        "one writable server",
     ),
     "5: a member may have more WAL": (ignores_obstacle("has WAL that"), "the leader's disk is set back", RESUMES),
     "a leader needs no witness": (

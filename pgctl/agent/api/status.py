@@ -166,7 +166,7 @@ def status(
         withdrawn=own_status.withdrawn,
         unready_slots=own_status.unready_slots,
         restored_to=_restored_to(view),
-        may_lead_in_s=round(snapshot.promise.unknown_for(view.settings, now), 3) if snapshot.promise is not None else 0.0,
+        may_lead_in_s=round(failsafe.wait_after_boot(view, snapshot.promise, now), 3),
         current_lsn=has_current_lsn if detailed else vote.is_cast_while_attached(view, has_current_lsn=has_current_lsn),
         data_unverified=(server.phase is Phase.STANDBY and own_status.data_unverified) or None,
         confirmed_wal=confirmed_wal if confirmed_wal.positions and not view.leads else None,

@@ -144,7 +144,7 @@ def resume(view: View) -> Plan:
     """
     record = view.leader_record
     assert record is not None
-    ping = Ping(view.me, view.host.conn_url, view.host.api_url, ttl=view.settings.ttl)
+    ping = Ping(view.me, view.host.conn_url, view.host.api_url, ttl=record.failsafe_ttl or view.settings.ttl)
     conf = upstreams.primary_conf(view)
     timeout = server_jobs.start_job_timeout(view)
     job = (

@@ -227,13 +227,17 @@ def _state_without_positions(server: ServerState) -> tuple[object, ...]:
 def write_failsafe_key(view: ReadView) -> Effects:
     """Writes `/failsafe` if failsafe mode is on and the list of members has changed.
 
-    A new leader writes it once even if it is correct. The proof in `failover.failsafe` needs that.
+    A new leader writes it once even if it is correct. Before that, `/status` must say for how long this leader asks for
+    promises. The proof in `failover.failsafe` needs both.
     """
-    topology = failsafe.topology_to_write(view)
-    is_current = view.recall(Topology).stored == view.cluster.failsafe == topology
-    if is_current or not view.settings.failsafe_mode:
+    if not view.settings.failsafe_mode:
         return ()
-    return (WriteFailsafe(topology, view.cluster.revision("failsafe")),)
+    status = view.cluster.status._replace(failsafe_ttl=view.settings.ttl)
+    status_write = () if status == view.cluster.status else (WriteStatus(status),)
+    topology = failsafe.topology_to_write(view)
+    if view.recall(Topology).stored == view.cluster.failsafe == topology:
+        return status_write
+    return (*status_write, WriteFailsafe(topology, view.cluster.revision("failsafe")))
 
 
 def update_slots(view: ReadView, *, leading: bool) -> Effects:

@@ -20,17 +20,17 @@ the leader gets the same promise from every member that could take the key.
    Another member may lead as soon as a lease has ended. So a leader counts as new unless it is seen to have the lock again
    before its promises end. A lease that has ended is never extended, but `resumption` may give its leader a new one.
 
-3. What is promised. A member that accepts at time t does not create or take over the leader key before t + TTL. That is the
-   longer of its own TTL and the one that the leader sends. `agent.shared.failsafe_promise` keeps promises and attempts to
-   acquire the lock apart: no promise is made during an attempt or while the lock is held, and no attempt while a promise
-   lasts. An attempt whose answer was lost may still create the key later. But the member does not act on that key, because
-   reclaiming it is an attempt too.
+3. What is promised. A member that accepts at time t does not create or take over the leader key before t + TTL, or longer if
+   its own TTL is longer. The leader sends the TTL that it has put into `/status` (`promise_ttl`), and changes that only
+   while it holds the lock. `agent.shared.failsafe_promise` keeps promises and attempts to acquire the lock apart: no promise
+   is made during an attempt or while the lock is held, and no attempt while a promise lasts. An attempt whose answer was
+   lost may still create the key later. But the member does not act on that key, because reclaiming it is an attempt too.
 
    A file in the run directory keeps the promise across a restart of the agent. After a boot that file proves nothing, so
-   the member does not acquire the lock for a TTL. It need not wait if the last leader that this agent has seen answers that
-   it is no longer the leader (`has_former_leader_given_up`). Promises to earlier leaders had ended before that one could
-   take the key, its own leadership is over, and any later leader has asked this agent since it started. A leader that hands
-   over gives that answer even if its agent is ending (`agent.exit_switchover`).
+   the member waits for the TTL in `/status`, whatever `/config` says by now (`longest_promise`). It need not wait if the
+   last leader that this agent has seen answers that it is no longer the leader (`has_former_leader_given_up`). Promises to
+   earlier leaders had ended before that one could take the key, its own leadership is over, and any later leader has asked
+   this agent since it started. A leader that hands over gives that answer even if its agent ends (`agent.exit_switchover`).
 
 4. What the leader believes. If all accept in a round that was sent at time s, each did so at s or later. So none takes the
    key before s + TTL, which is the new deadline. If one member refuses, is unreachable or replies too late, the deadline
@@ -47,7 +47,14 @@ the leader gets the same promise from every member that could take the key.
    promised to another leader, or before its agent started, still binds it (`Promise.to_others_until`). A leader that has
    resigned never resumes.
 
-7. Clocks need to agree only in their rates, as for every lease. The fence's margin covers the difference.
+The premises, which `docs/reference/data-safety.md` names for operators, and `tests/mutants/failsafe.pml` assumes:
+
+* Clocks agree in their rates, as for every lease. The fence's margin covers the difference.
+* No operator lets an unlisted member lead, by turning failsafe mode off or emptying the DCS, while a leader continues that
+  this member cannot reach. One that it can reach is asked (`candidates.electorate`).
+* Patroni forgets its promises when it restarts. An earlier release knows nothing of the TTL in `/status`, and its unlisted
+  member takes over once all listed ones answer that they have no part in failsafe mode. It must not stall before it asks.
+* No write of `/status`, which is unconditional, arrives so late that the TTL was raised since, and is then lowered again.
 
 The cost. One unreachable member ends the leadership, because it may be the one that could take the key. A promise binds for
 at most a TTL after the last round, which is no longer than the key of a lost leader would have lasted. A leader that has the
@@ -69,7 +76,7 @@ from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Revision
-from pgctl.model.stored.failsafe import HandoverReport, Ping, Promise
+from pgctl.model.stored.failsafe import HandoverReport, Ping, Promise, configured_ttl
 from pgctl.model.wal import confirmed
 from pgctl.model.wal.confirmed import ConfirmedWal
 from pgctl.primitives.units import Instant
@@ -93,6 +100,8 @@ class Topology(NamedTuple):
     """The last write expected the key to have this revision. It may still arrive as long as the key has it."""
     promised_until: Instant | None = None
     """The members' promises last until this time, and the leader has not been seen with the lock since it needed them."""
+    ttl: float = 0.0
+    """This is `failsafe_ttl` in `/status`, as this leader has last read or written it."""
 
 
 def observe(view: View) -> Topology:
@@ -103,15 +112,17 @@ def observe(view: View) -> Topology:
     if _have_promises_ended(view, last):
         return Topology()
     if lease.failsafe:  # a leader by promises must keep asking the same members
-        if last.stored is None and view.leader_record is not None and view.leader_record.is_leaders:
-            last = Topology(view.leader_record.members)  # the key was written under an earlier lease
+        record = view.leader_record
+        if last.stored is None and record is not None and record.is_leaders:
+            last = Topology(record.members, ttl=record.failsafe_ttl)  # the keys were written under an earlier lease
         return last._replace(promised_until=lease.deadline)
     if lease.held:
         last = last._replace(promised_until=None)
     if cluster is None:
         return last
-    if not view.leads:
+    if not view.leads or not view.settings.failsafe_mode:
         return Topology()
+    last = last._replace(ttl=cluster.status.failsafe_ttl)
     if last.written_upon is None or cluster.revision("failsafe") == last.written_upon:
         return last
     # The key has changed since the last write, so no earlier write can arrive any more, and the stored value is certain.
@@ -195,11 +206,16 @@ def members_to_ask(view: View, successor: str = "") -> AskMembers:
         host.conn_url,
         host.api_url,
         slots=confirmed.highest(wanted_slots.positions(view), view.recall(ConfirmedWal).positions),
-        ttl=view.settings.ttl,
+        ttl=promise_ttl(view),
         has_all_promises=view.lease.failsafe and not view.lease.inherited,
         successor=successor,
     )
     return AskMembers(other_members(view), ping)
+
+
+def promise_ttl(view: View) -> float:
+    """Returns the seconds for which this leader asks for promises (3). A record of an earlier release does not say."""
+    return view.recall(Topology).ttl or view.settings.ttl
 
 
 def other_members(view: View) -> tuple[tuple[str, str], ...]:
@@ -212,7 +228,7 @@ def extend_lease(view: View) -> tuple[ExtendLease, ...]:
     answers = view.failsafe_answers
     if answers is None:
         return ()
-    return (ExtendLease(Instant(answers.sent + view.settings.ttl)),)
+    return (ExtendLease(Instant(answers.sent + promise_ttl(view))),)
 
 
 def should_await_renewal(view: View) -> bool:
@@ -277,7 +293,20 @@ def promise_left(view: View) -> float:
         return 0.0
     if _is_forgotten(promise) and has_former_leader_given_up(view):
         return 0.0
-    return max(0.0, promise.end(view.settings) - view.now)
+    return max(0.0, promise.end(longest_promise(view)) - view.now)
+
+
+def longest_promise(view: View) -> float:
+    """Returns the seconds that a promise from before a boot can last. Patroni and earlier releases publish no TTL."""
+    published = view.last_read.status.failsafe_ttl if view.last_read is not None else 0.0
+    return max(published, configured_ttl(view.settings))
+
+
+def wait_after_boot(view: View, promise: Promise | None, now: Instant) -> float:
+    """Returns the seconds for which this member may not take over, because it does not remember its promises."""
+    if promise is None or not _is_forgotten(promise):
+        return 0.0
+    return max(0.0, promise.end(longest_promise(view)) - now)
 
 
 def _is_forgotten(promise: Promise) -> bool:

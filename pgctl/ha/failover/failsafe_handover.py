@@ -12,6 +12,7 @@ Such a leader cannot read `/failover`. So once its leader lock has expired, the 
 Invariant: such a switchover loses nothing. The leader resigns for one revision of `/failover`, after it has seen that the
 candidate has all of its WAL. So the candidate has every commit, and may add itself to `/sync`, as the leader would have
 done. That write is conditional, and no server commits again before its member has written `/sync` for a promotion.
+The premises are those of `failsafe`, and that the server has shut down cleanly, which `may_resign` checks.
 
 A *promise* is a member's answer to that leader that it will not take over for a TTL. The leader asks all members for one in
 each *round*. Its *report* is the part of its status that says how far its handover is. The leader does not see the request

@@ -173,6 +173,7 @@ def _record_of(view: ReadView, conf: ServerConfig | None) -> LeaderRecord | None
         sync=cluster.sync,
         identifier=identifier,
         timeline=timeline or 0,
+        failsafe_ttl=view.recall(Topology).ttl if view.leads else 0.0,
         without_record=tuple(member.name for member in others if not member.keeps_leader_record),
         replication=_replication_settings(view, conf),
     )

@@ -40,12 +40,12 @@ fence's deadline is that agent's lease, which has not ended, and by 1 the record
 agent is in the state of a leader that has not read the DCS for a moment, and ordinary promises are enough. If the
 predecessor was an earlier release, the record is discarded.
 
-The proof has two premises:
+The premises are those of `failsafe`, and these, which `docs/reference/data-safety.md` names for operators:
 
 * No operator overrules `/failsafe` unseen by all of its members, as by turning failsafe mode off, or with an empty DCS.
-* A disk keeps what was flushed, and only agents that keep a record manage the member. Otherwise a record may be outdated,
-  and only the other members' checksums and WAL show that. A leader that is listed alone has no such witness, so it does not
-  resume. Nor does one whose list has Patroni or an earlier release, which keep no record.
+* The record is current: a disk keeps what was flushed, and another program that manages the member leaves a trace
+  (`agent.predecessor`). Otherwise only the other members' checksums and WAL show that it is outdated. So L does not resume
+  if it is listed alone, or if its list has Patroni or an earlier release, which keep no record.
 
 A round binds the members even if it fails. So L first asks for their status, and lets an election go first if any of them
 reaches the DCS: a leader with the DCS can replace a lost standby, and L cannot.

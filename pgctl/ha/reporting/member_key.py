@@ -18,6 +18,7 @@ from pgctl.ha.types.view import JobState, ReadView, View
 from pgctl.model.failover import holdups, sync_eligibility
 from pgctl.model.members.member import BackendCrashes, Member, ProblemKind, Role, State
 from pgctl.model.server.server_state import Phase
+from pgctl.model.stored import failsafe
 from pgctl.model.stored.cluster import Status
 from pgctl.model.wal import replay
 from pgctl.primitives.units import is_in_future, show_bytes
@@ -285,6 +286,7 @@ def status(view: ReadView) -> Status:
         lost_slots=lost_slots.names(view),
         local_commits=view.server.local_commits if view.server.lsn and not view.server.problem else stored.local_commits,
         current_site=view.host.site,
+        failsafe_ttl=failsafe.configured_ttl(view.settings),
     )
 
 

@@ -12,6 +12,7 @@ from pgctl.model.documents.member_document import write_member as write_member
 from pgctl.model.features.upgrade import UpgradePlan
 from pgctl.model.members.member import MemberName
 from pgctl.model.settings import settings_document
+from pgctl.model.stored import failsafe
 from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
@@ -57,6 +58,7 @@ def read_status(text: str) -> Status:
         local_commits=json_values.text(document.get("local_commits")) or "",
         current_site=json_values.name(document.get("current_site")),
         retain_members=json_values.texts(document.get("retain_members")),
+        failsafe_ttl=failsafe.read_ttl(document.get("failsafe_ttl")),
         confirmed=_read_positions(document.get("confirmed")),
     )
 
@@ -86,6 +88,8 @@ def write_status(status: Status) -> str:
         document["local_commits"] = status.local_commits
     if status.current_site:
         document["current_site"] = status.current_site
+    if status.failsafe_ttl:
+        document["failsafe_ttl"] = status.failsafe_ttl
     return json_values.dump(document)
 
 

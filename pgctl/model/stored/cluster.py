@@ -36,6 +36,8 @@ class Status(NamedTuple):
     """The site of the last leader."""
     retain_members: tuple[str, ...] = ()
     """The members that have no slot in `retain_slots`. They stay listed for as long as such a slot would."""
+    failsafe_ttl: float = 0.0
+    """The seconds for which the last leader asks for promises in failsafe mode. It may have missed a change of `/config`."""
     confirmed: Mapping[str, int] = MappingProxyType({})
     """What synchronous standbys had confirmed, by slot name, where that is more than the leader sees them to have."""
 

@@ -43,7 +43,7 @@ class Promise:
 
     - A known promise has the `ping` that asked for it, and ends at `until`.
     - A forgotten promise has no `ping`: the machine was rebooted, so the member does not know what it has promised. Then
-      `until` is the latest time at which it can have made a promise, and any such promise ends one TTL later.
+      `until` is the latest time at which it can have made a promise, and `end` says when any such promise ends.
     """
 
     until: Instant
@@ -53,15 +53,20 @@ class Promise:
     released: bool = False
     """The sender of `ping` has stopped being the leader, so `until` was moved to an earlier time."""
 
-    def end(self, settings: Settings) -> Instant:
-        """Returns when the promise ends. That is time 0 for a forgotten promise outside failsafe mode."""
-        if self.ping is not None:
-            return self.until
-        return Instant(self.until + settings.ttl) if settings.failsafe_mode else Instant(0)
+    def end(self, longest_promise: float) -> Instant:
+        """Returns when the promise ends, if no leader asks for more than `longest_promise` seconds."""
+        return self.until if self.ping is not None else Instant(self.until + longest_promise)
 
-    def unknown_for(self, settings: Settings, now: Instant) -> float:
-        """Returns the seconds for which this member may not take over, because it does not remember its promises."""
-        return max(0.0, self.end(settings) - now) if self.ping is None else 0.0
+
+def configured_ttl(settings: Settings) -> float:
+    """Returns the seconds that a promise lasts under these settings, which is 0 outside failsafe mode."""
+    return settings.ttl if settings.failsafe_mode else 0.0
+
+
+def read_ttl(value: object) -> float:
+    """Returns the seconds for which a leader asks for promises, or 0 if the value is absent or unusable."""
+    ttl = json_values.seconds(value) or 0.0
+    return ttl if ttl < IMPLAUSIBLE_TTL_S else 0.0
 
 
 class Offer(NamedTuple):
@@ -116,13 +121,12 @@ def read(body: Mapping[str, object]) -> Ping | None:
     slots = json_values.fields(body.get("slots"))
     positions = {slot: lsn for slot, value in slots.items() if (lsn := json_values.position(value)) is not None}
     own_fields = json_values.fields(body.get("pgctl"))
-    ttl = json_values.seconds(own_fields.get("ttl")) or 0.0
     return Ping(
         name,
         conn_url,
         api_url,
         slots=positions,
-        ttl=ttl if ttl < IMPLAUSIBLE_TTL_S else 0.0,
+        ttl=read_ttl(own_fields.get("ttl")),
         has_all_promises=json_values.flag(own_fields.get("has_all_promises")),
         successor=json_values.text(own_fields.get("successor")) or "",
     )

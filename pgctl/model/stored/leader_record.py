@@ -39,6 +39,8 @@ class LeaderRecord(NamedTuple):
     identifier: str = ""
     timeline: int = 0
     """Only the leader records its timeline."""
+    failsafe_ttl: float = 0.0
+    """Only the leader records this field of `/status`."""
     without_record: tuple[str, ...] = ()
     """These listed members run Patroni or an earlier release, and so keep no record."""
     objectors: tuple[str, ...] = ()

@@ -8,7 +8,6 @@ import pytest
 from pgctl.agent.shared import failsafe_promise
 from pgctl.agent.shared.failsafe_promise import PromiseFile, SharedPromise
 from pgctl.agent.shared.lease import SharedLease
-from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import failsafe
 from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.primitives.errors import ServerError
@@ -117,10 +116,9 @@ def test_after_a_boot_or_a_torn_write_nothing_is_known(tmp_path: Path, spoiled: 
     own = cell(record)
     assert own.read() == Promise(NOW)
     assert own.begin_attempt(NOW) is None
-    assert Promise(NOW).end(Settings(failsafe_mode=True, ttl=20)) == NOW + 20
-    assert Promise(NOW).end(Settings()) == 0
+    assert Promise(NOW).end(20) == NOW + 20
     again = cell(record).read()
-    assert again is not None and again.end(Settings(failsafe_mode=True, ttl=20)) == NOW + 20
+    assert again is not None and again.end(20) == NOW + 20
 
 
 def test_a_run_directory_that_cannot_be_written_is_told(tmp_path: Path) -> None:
