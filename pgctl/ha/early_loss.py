@@ -8,13 +8,17 @@ once, but a frozen or partitioned leader continues to accept writes.
 So a standby asks the DCS now and then how long the leader's lease will last at least. If the lock is gone before that time,
 the lease may have been renewed until a moment ago, and no member is promoted for one TTL. The wait ends earlier if:
 
-* the former leader's agent answers;
+* the former leader's agent answers that it has noticed, or that its server is a primary, for which the election waits;
 * the former leader's server is known to be stopped, as it is whenever the leader releases the lock itself; or
 * the former leader cannot commit without this member, which is the proof of fast failover (`sync.host_loss`).
+
+The TTL is the one that the former leader may still use (`vacancy.former_ttl`). The premises: the DCS can say how long a
+lease lasts, which only etcd v3 does, and this agent has run since before the lock vanished.
 """
 
 from typing import NamedTuple
 
+from pgctl.ha import vacancy
 from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import ReadLeaderLease
 from pgctl.ha.types.view import ReadView, View, was_read
@@ -95,13 +99,13 @@ def time_to_wait(view: View) -> float:
         return 0.0
     if _answers_or_has_stopped(view, former_leader) or _is_fenced_by_synchronous_commit(view, former_leader):
         return 0.0
-    return max(0.0, vanished_at + view.settings.ttl - view.now)
+    return max(0.0, vanished_at + vacancy.former_ttl(view) - view.now)
 
 
 def _answers_or_has_stopped(view: ReadView, former_leader: str) -> bool:
-    """Returns whether the former leader's agent answers, or its server is known to be stopped.
+    """Returns whether the former leader's agent rules out unnoticed writes, or its server is known to be stopped.
 
-    An agent that answers says whether its server is still a primary, and the election waits for that (rule race.60).
+    If its server is still a primary, the election waits for that (rule race.60).
     """
     member = view.cluster.member(former_leader)
     if member is not None and member.state in _NOT_WRITABLE:
@@ -112,8 +116,11 @@ def _answers_or_has_stopped(view: ReadView, former_leader: str) -> bool:
     if answer.unserved:
         # Its host is up, but no agent listens. If its server had stopped, the host would have closed the WAL stream.
         return view.server.replication_state != "streaming"
-    # Either is an answer from its agent, which knows the state of its server.
-    return answer.reachable or answer.has_probed
+    if answer.reachable and answer.primary:
+        return True
+    # An agent that lacks the DCS still believes in its lease, and lets a start or a promotion go on.
+    has_noticed = answer.report.cluster_unlocked is not False
+    return (answer.reachable or answer.has_probed) and (has_noticed or answer.state in _NOT_WRITABLE)
 
 
 def _is_fenced_by_synchronous_commit(view: ReadView, former_leader: str) -> bool:

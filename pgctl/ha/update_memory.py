@@ -30,6 +30,7 @@ Observer = Callable[[View], tuple[Any, ...]]
 """An observer returns its updated part of the memory. All see the last cycle's memory, so their order does not matter."""
 
 OBSERVERS: tuple[Observer, ...] = (
+    vacancy.observe_ttl,
     vacancy.observe,
     early_loss.observe,
     superseded.observe,

@@ -40,6 +40,27 @@ class Vacancy(NamedTuple):
     """The cluster was last known to be paused at this time."""
 
 
+class LeaderTtl(NamedTuple):
+    """A leader that lacks the DCS does not learn of a lower TTL. So the agent remembers the one that it may still use."""
+
+    seconds: float = 0.0
+    seen_at: Instant = Instant(0)
+
+
+def observe_ttl(view: View) -> LeaderTtl:
+    """Returns the memory of the TTL. A leader that has kept its lock for twice the former TTL has read the new one."""
+    last = view.recall(LeaderTtl)
+    has_leader = view.cluster is not None and view.cluster.leader is not None
+    if view.settings.ttl >= last.seconds or (has_leader and view.since(last.seen_at) > 2 * last.seconds):
+        return LeaderTtl(view.settings.ttl, view.now)
+    return last
+
+
+def former_ttl(view: View) -> float:
+    """Returns the seconds that the former leader's lease may last after its last renewal."""
+    return max(view.settings.ttl, view.recall(LeaderTtl).seconds)
+
+
 def observe(view: View) -> Vacancy:
     """Returns the memory of the time without a leader for this cycle."""
     cluster = view.cluster
@@ -54,7 +75,7 @@ def observe(view: View) -> Vacancy:
     if last_cluster is not None and last_cluster.leader is not None:
         # The leader key has just vanished. If the leader's WAL position in `/status` went with it, all keys were lost.
         keys_lost = last_cluster.status.optime and not cluster.status.optime
-        vacancy = vacancy._replace(former_lease_until=Instant(view.now + last_cluster.settings.ttl) if keys_lost else None)
+        vacancy = vacancy._replace(former_lease_until=Instant(view.now + former_ttl(view)) if keys_lost else None)
     awaiting_since = None if cluster.settings.pause else vacancy.awaiting_since
     return vacancy._replace(since=_leaderless_since(view, vacancy), awaiting_since=awaiting_since)
 
@@ -75,7 +96,7 @@ def former_leader_may_write(view: View) -> bool:
     lease_end = vacancy.former_lease_until
     former_leader = vacancy.former_leader
     if view.lost_promotion:  # this names the member whose promotion the DCS has lost
-        lease_end = Instant(_leaderless_since(view, vacancy) + view.settings.ttl)
+        lease_end = Instant(_leaderless_since(view, vacancy) + former_ttl(view))
         former_leader = view.lost_promotion
     if lease_end is None or view.now >= lease_end or former_leader == view.me:
         return False
@@ -90,7 +111,7 @@ def former_leader_may_be_unfenced(view: View) -> bool:
     Its leader key would then have vanished within two TTLs of the pause.
     """
     vacancy = view.recall(Vacancy)
-    return vacancy.paused_at is not None and _leaderless_since(view, vacancy) - vacancy.paused_at < 2 * view.settings.ttl
+    return vacancy.paused_at is not None and _leaderless_since(view, vacancy) - vacancy.paused_at < 2 * former_ttl(view)
 
 
 def former_leader_lsn(view: ReadView) -> Lsn | None:

@@ -21,3 +21,13 @@ def test_the_election_believes_it_only_after_a_cycle(rule, is_believed):
     assert failsafe.has_former_leader_given_up(view) is is_believed
     assert failover_outcome.is_primary_retired(view.cluster, view.peers) is is_believed
     assert (early_loss.time_to_wait(view) == 0) is is_believed
+
+
+@pytest.mark.parametrize(("state", "role"), [("starting", "demoted"), ("running", "promoted")])
+@pytest.mark.parametrize("has_noticed", [True, False])
+def test_a_former_leader_that_still_believes_in_its_lock_may_open_its_server(state, role, has_noticed):
+    report = MemberReport(
+        state=state, role=role, pgctl_version="1", looked_age_s=0.2, rule="job.90", cluster_unlocked=has_noticed
+    )
+    view = replace(reader.read(LEADERLESS), peers=(schema.status_from_report("a", report),))
+    assert (early_loss.time_to_wait(view) == 0) is has_noticed
