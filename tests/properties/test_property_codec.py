@@ -111,7 +111,17 @@ def test_a_patch_applied_twice_changes_nothing_more(stored: dict[str, object], p
 SORTED_NAMES = st.sets(NAMES).map(lambda found: tuple(sorted(found)))
 
 
-@given(st.builds(Status, LSNS, st.dictionaries(NAMES, LSNS), SORTED_NAMES, current_site=st.none() | NAMES))
+@given(
+    st.builds(
+        Status,
+        LSNS,
+        st.dictionaries(NAMES, LSNS),
+        SORTED_NAMES,
+        current_site=st.none() | NAMES,
+        failsafe_ttl=st.integers(0, 10**6),
+        confirmed=st.dictionaries(NAMES, LSNS),
+    )
+)
 def test_status_reads_back(status: Status) -> None:
     assert cluster_documents.read_status(cluster_documents.write_status(status)) == status
 

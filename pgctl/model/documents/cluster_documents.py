@@ -12,7 +12,6 @@ from pgctl.model.documents.member_document import write_member as write_member
 from pgctl.model.features.upgrade import UpgradePlan
 from pgctl.model.members.member import MemberName
 from pgctl.model.settings import settings_document
-from pgctl.model.stored import failsafe
 from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
@@ -58,7 +57,7 @@ def read_status(text: str) -> Status:
         local_commits=json_values.text(document.get("local_commits")) or "",
         current_site=json_values.name(document.get("current_site")),
         retain_members=json_values.texts(document.get("retain_members")),
-        failsafe_ttl=failsafe.read_ttl(document.get("failsafe_ttl")),
+        failsafe_ttl=json_values.seconds(document.get("failsafe_ttl")) or 0.0,
         confirmed=_read_positions(document.get("confirmed")),
     )
 

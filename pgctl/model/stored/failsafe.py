@@ -63,12 +63,6 @@ def configured_ttl(settings: Settings) -> float:
     return settings.ttl if settings.failsafe_mode else 0.0
 
 
-def read_ttl(value: object) -> float:
-    """Returns the seconds for which a leader asks for promises, or 0 if the value is absent or unusable."""
-    ttl = json_values.seconds(value) or 0.0
-    return ttl if ttl < IMPLAUSIBLE_TTL_S else 0.0
-
-
 class Offer(NamedTuple):
     """A member's offer to take over from a leader in failsafe mode, which cannot read the request in `/failover` itself."""
 
@@ -121,12 +115,13 @@ def read(body: Mapping[str, object]) -> Ping | None:
     slots = json_values.fields(body.get("slots"))
     positions = {slot: lsn for slot, value in slots.items() if (lsn := json_values.position(value)) is not None}
     own_fields = json_values.fields(body.get("pgctl"))
+    ttl = json_values.seconds(own_fields.get("ttl")) or 0.0
     return Ping(
         name,
         conn_url,
         api_url,
         slots=positions,
-        ttl=read_ttl(own_fields.get("ttl")),
+        ttl=ttl if ttl < IMPLAUSIBLE_TTL_S else 0.0,
         has_all_promises=json_values.flag(own_fields.get("has_all_promises")),
         successor=json_values.text(own_fields.get("successor")) or "",
     )
