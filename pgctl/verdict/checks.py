@@ -152,6 +152,7 @@ CHECKS = (
           members.leader_partitioned, _RISK),
     Check("leader", _ERROR, "Writes fail meanwhile.", dcs_outage.missing_primary, _PROBLEM),
     Check("commits", _ERROR, "Clients that write hang.", commits.waiting_commits, _RISK),
+    Check("commits", _ERROR, "Clients that write hang.", commits.strict_mode_without_standby, _RISK),
     Check("commits", _ERROR, "Clients that write hang.", dcs_outage.waiting_commits, _PROBLEM),
     Check("probe", _ERROR, "New clients cannot connect, or cannot commit.", serving.probes, _RISK, needs="pgctl_version"),
     Check("proxy", _ERROR, _NO_SERVER, proxies.unreached_members, _RISK),

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from pgctl.model.failover import sync_eligibility, ways_out
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_duration
@@ -53,6 +54,20 @@ def would_wait_without(cluster: Cluster, primary: PeerStatus, *absent: str) -> b
     remaining = [name for name in listed if name not in absent]
     # If too few standbys are connected already, only the loss of a further one counts.
     return not cluster.settings.synchronous and len(remaining) < min(len(listed), standbys_needed(cluster, primary))
+
+
+def strict_mode_without_standby(reading: Reading) -> Iterator[Finding]:
+    """Reports commits that wait in strict mode, if no member is up that could become the synchronous standby."""
+    cluster = reading.cluster
+    primary = reading.leader_answer
+    if cluster is None or cluster.leader is None or primary is None or not primary.primary:
+        return
+    if sync_eligibility.leaves_commits_waiting(cluster, primary.name) and (problem := why_waiting(cluster, primary)):
+        remedy = (
+            "bring back a standby that may be synchronous. Its agent must reach the DCS, or it does not learn of a new "
+            f"primary. If you cannot wait, {ways_out.end_strict_mode(cluster.scope)}"
+        )
+        yield Finding(problem, "synchronous_mode_strict is on", remedy, primary.name)
 
 
 def waiting_commits(reading: Reading) -> Iterator[Finding]:

@@ -7,7 +7,7 @@ agents report. A step that loses data is never advised without a condition or an
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from pgctl.model.failover import election, failover_outcome, ways_out
+from pgctl.model.failover import election, failover_outcome, sync_eligibility, ways_out
 from pgctl.model.failover.election import Assume, Election, Reason
 from pgctl.model.members.member import Role, State, Tags
 from pgctl.model.overview import agent_advice, forecast, upgrade_status
@@ -210,7 +210,11 @@ def _promotion_steps(cluster: Cluster, reading: Reading, statuses: Mapping[str, 
 
 
 def _loss(cluster: Cluster, statuses: Mapping[str, PeerStatus], name: str) -> str:
-    return forecast.of_switchover(cluster, FailoverRequest(candidate=name), statuses, "failover").loss
+    """Returns sentences on what a failover to that member would lose, and on commits that would wait afterwards."""
+    loss = forecast.of_switchover(cluster, FailoverRequest(candidate=name), statuses, "failover").loss
+    if not sync_eligibility.leaves_commits_waiting(cluster, name):
+        return loss
+    return waits.sentences(loss, f"Commits then wait for a standby, unless you {ways_out.end_strict_mode(cluster.scope)}")
 
 
 def _without_eligible_member(cluster: Cluster, reading: Reading) -> str:

@@ -21,6 +21,7 @@ from tests.sim.world import World
 
 pytestmark = pytest.mark.sim
 TTL = 9.0
+CHECKS = ("leader", "standby", "remote-primary", "commits")
 
 
 class Operator:
@@ -41,9 +42,18 @@ class Operator:
     def advice(self, member=""):
         """Returns the fix for that member, or for the missing leader."""
         verdict = json.loads(self.run("status", "-f", "json").stdout.getvalue())
-        findings = (each for each in verdict["findings"] if each["check"] in ("leader", "standby", "remote-primary"))
+        findings = (each for each in verdict["findings"] if each["check"] in CHECKS)
         (remedy,) = (each["remedy"] for each in findings if each["member"] == member)
         return remedy
+
+    def forecast(self):
+        return json.loads(self.run("status", "-f", "json").stdout.getvalue())["failover"]["text"]
+
+    def commits(self):
+        """Returns whether a commit is acknowledged within the next seconds."""
+        before = len(self.world.record.acknowledged)
+        self.wait(5)
+        return len(self.world.record.acknowledged) > before
 
     def follow(self, advice, *commands):
         """Runs these commands, as the advice spells them."""
@@ -215,6 +225,48 @@ def test_failsafe_mode_does_not_list_the_last_member(start):
     assert op.primaries(after=5) == ["b"]
 
 
+def lose_standby_of_strict_leader_without_dcs(start):
+    op = start(mode=Mode.STRICT, count=1, beside=(Mode.FAILSAFE,))
+    op.a.cut_from_store = True
+    op.wait(2 * TTL)
+    assert op.forecast().startswith("possible, to b")
+    return op
+
+
+@pytest.mark.parametrize("loss", ["lose_host", "kill_agent"])
+def test_in_strict_mode_a_winner_without_a_standby_lets_the_last_leader_resume(start, loss):
+    op = lose_standby_of_strict_leader_without_dcs(start)
+    getattr(op.b, loss)()
+    assert not op.primaries(after=2 * TTL)
+    op.b.start_agent() if op.b.host_up else op.b.boot()
+    assert op.primaries(after=4 * TTL) == ["a"] and op.commits()
+
+
+@pytest.mark.parametrize("way", ["restore the DCS", "end strict mode"])
+def test_in_strict_mode_the_former_leader_returns_without_the_dcs_after_a_failover(start, way):
+    op = lose_standby_of_strict_leader_without_dcs(start)
+    op.lose(op.a)
+    op.boot(op.a)
+    assert op.primaries() == ["b"] and not op.commits()
+    advice = op.advice("b")
+    if way == "restore the DCS":
+        assert "must reach the DCS" in advice
+        op.a.cut_from_store = False
+    else:
+        op.follow(advice, "edit-config")
+    assert op.primaries(after=2 * TTL) == ["b"] and op.commits()
+
+
+def test_in_strict_mode_the_advice_to_promote_the_last_member_lets_it_commit(start):
+    op = start(mode=Mode.STRICT, count=1, members=("a", "b", "c"), tags=(("c", "nosync", True),))
+    op.lose(op.a, op.b)
+    advice = op.advice()
+    op.run(*shlex.split(re.search(r"`pgctl (failover [^`]*)`", advice)[1]))
+    assert op.primaries() == ["c"] and not op.commits()
+    op.follow(advice, "edit-config")
+    assert op.commits()
+
+
 def test_check_timeline_keeps_out_the_last_member(start):
     op = start(members=("a", "b", "c"))
     assert op.run("edit-config", "-s", "check_timeline=true", "--force").code == 0
@@ -262,7 +314,7 @@ def test_a_member_with_more_wal_does_not_finish_its_recovery(start, is_patient):
     op.a.server.dirty = 1000.0
     op.boot(op.a, op.b)
     advice = op.advice()
-    assert "b waits for a" in advice
+    assert "b waits for a" in advice and op.forecast().startswith("held up: b waits for a")
     if is_patient:
         op.wait_as_told(advice)
     else:

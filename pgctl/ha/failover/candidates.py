@@ -141,6 +141,7 @@ def _automatic_election(view: ReadView) -> Election:
         former_leader=former_leader if another_has_left else None,
         seen_leader=former_leader,
         remembered_voters=emptied_dcs.remembered_voters(view),
+        resumable_leader=election.resumable_leader(view.peers or ()),
     )
 
 

@@ -63,6 +63,8 @@ class Election(NamedTuple):
     """A *source* is a standby that may not be promoted, but whose WAL a candidate can fetch."""
     voters_reduced: bool = False
     """The election is held after the leader has taken the unreachable standbys out of its quorum."""
+    resumable_leader: str | None = None
+    """The last leader, if it answers that it lacks the DCS, and may resume in failsafe mode (`ha.failover.resumption`)."""
 
 
 class Reason(Enum):
@@ -147,6 +149,7 @@ def blocker(election: Election, member: PeerStatus, assume: Assume = Assume.NOTH
     blockers = (
         *_member_blockers(election, member, data),
         *_replication_blockers(election, member, data),
+        *_resumption_blockers(election, member),
         *_switchover_harm_blockers(election, member),
     )
     return next((blocker for blocker in blockers if blocker.reason not in assume.value), None)
@@ -260,7 +263,13 @@ def from_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: 
         # No agent will act on this manual failover before the leader lock expires, so the election has no leader.
         cluster = cluster._replace(leader=None)
         leader = None
-    return Election(cluster, request, leader, seen_leader=cluster.leader_name)
+    resumable = resumable_leader(statuses.values())
+    return Election(cluster, request, leader, seen_leader=cluster.leader_name, resumable_leader=resumable)
+
+
+def resumable_leader(statuses: Iterable[PeerStatus]) -> str | None:
+    """Returns the member that answers that it may resume as the leader without the DCS, if any."""
+    return next((status.name for status in statuses if status.report.may_resume), None)
 
 
 def after_waiting(election: Election) -> Election:
@@ -386,13 +395,23 @@ def _failsafe_handover_blockers(election: Election, leader: PeerStatus, member: 
     if not leader.knows_failsafe_handover or not member.knows_failsafe_handover:
         text = f"has promised {leader.name} not to take over in failsafe mode, which ends only when that agent is stopped"
         yield Blocker(Reason.PROMISED, text)
-    is_strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
-    others = (other for other in cluster.members if other.name not in (leader.name, member.name))
-    has_standby = any(
-        other.state == State.RUNNING and sync_eligibility.may_confirm(cluster, other, member.name) for other in others
-    )
-    if is_strict and not has_standby and not _accepts_losses(election):
-        yield Blocker(Reason.PROMISED, f"would have no synchronous standby in strict mode while {leader.name} lacks the DCS")
+    if sync_eligibility.leaves_commits_waiting(cluster, member.name, without=leader.name) and not _accepts_losses(election):
+        yield Blocker(Reason.PROMISED, _text_without_standby(leader.name))
+
+
+def _resumption_blockers(election: Election, member: PeerStatus) -> Iterator[Blocker]:
+    """Yields a blocker if the member could not commit as the primary, whereas the last leader may resume with its help.
+
+    A promotion would rule that out, and the last leader cannot follow a new primary without the DCS.
+    """
+    last_leader = election.resumable_leader
+    is_automatic = election.request is None and election.cluster.leader is None
+    if last_leader and is_automatic and sync_eligibility.leaves_commits_waiting(election.cluster, member.name, last_leader):
+        yield Blocker(Reason.NO_STANDBY, _text_without_standby(last_leader))
+
+
+def _text_without_standby(leader: str) -> str:
+    return f"would have no synchronous standby in strict mode while {leader} lacks the DCS"
 
 
 def _replication_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:

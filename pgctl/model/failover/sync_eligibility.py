@@ -49,6 +49,16 @@ def indispensable_standby(cluster: Cluster) -> Member | None:
     return standbys[0] if is_strict and len(standbys) == 1 else None
 
 
+def leaves_commits_waiting(cluster: Cluster, primary: str, without: str = "") -> bool:
+    """Returns whether strict mode would keep that primary from committing, as no other member runs that may confirm.
+
+    `without` is left out. So is a member without a key, because a standby needs the DCS to follow a new primary.
+    """
+    is_strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
+    others = (member for member in cluster.members if member.name not in (primary, without))
+    return is_strict and not any(other.state == State.RUNNING and may_confirm(cluster, other, primary) for other in others)
+
+
 def why_sites_leave_no_standby(cluster: Cluster, primary: str) -> str | None:
     """Returns a text, to follow the primary's name, if `synchronous_cross_site` leaves it no standby in strict mode."""
     settings = cluster.settings

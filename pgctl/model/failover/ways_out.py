@@ -49,6 +49,12 @@ def prevent_resumption(cluster: Cluster) -> str | None:
     )
 
 
+def end_strict_mode(scope: str) -> str:
+    """Returns how a primary gets to commit without the synchronous standby that strict mode makes it wait for."""
+    turn_off = command(scope, "edit-config", "-s", "synchronous_mode_strict=false")
+    return f"run `{turn_off}`. The primary then commits alone, and has the only copy of those commits"
+
+
 def give_up_leader(scope: str, name: str) -> str:
     """Returns sentences for a leader whose server does not come up. It keeps the leader lock if no standby is eligible."""
     return (
