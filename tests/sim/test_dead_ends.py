@@ -295,14 +295,78 @@ def test_an_emptied_dcs_needs_the_vote_of_a_lost_member(start, winner):
     assert len(op.primaries(after=5)) == 1
 
 
-def test_the_last_member_is_on_a_foreign_timeline(start):
-    op = start()
+@pytest.mark.parametrize("mode", [Mode.ASYNCHRONOUS, Mode.SYNCHRONOUS, Mode.QUORUM])
+def test_the_last_member_is_on_a_foreign_timeline(start, history_files, mode):
+    op = start(mode=mode, count=1)
     op.lose(op.a, op.b)
     op.b.server.restore(7, op.world.replication.of_another_cluster())
     op.boot(op.b)
-    assert "`pg_ctl promote`" in op.advice()
-    op.b.server.promote()
+    assert not op.primaries(after=TTL)
+    op.follow(op.advice(), "failover")
     assert op.primaries(after=2 * TTL) == ["b"]
+
+
+def test_the_last_member_is_on_a_foreign_timeline_and_has_the_tag_nofailover(start):
+    op = start(nofailover="b")
+    op.lose(op.a, op.b)
+    op.b.server.restore(7, op.world.replication.of_another_cluster())
+    op.boot(op.b)
+    assert "remove the tag nofailover" in op.advice()
+    op.b.tags = Tags()
+    op.restart_agent(op.b)
+    op.follow(op.advice(), "failover")
+    assert op.primaries(after=2 * TTL) == ["b"]
+
+
+@pytest.fixture
+def history_files(monkeypatch):
+    """Lets the agents read their server's timeline history, which the model shows only after a clone."""
+    look = Server.look
+    monkeypatch.setattr(Server, "look", lambda server, *args: replace(look(server, *args), history=server.history()))
+
+
+@pytest.mark.parametrize("mode", [Mode.SYNCHRONOUS, Mode.QUORUM])
+def test_the_synchronous_standby_is_promoted_by_hand_when_the_leader_is_lost(start, history_files, mode):
+    op = start(mode=mode, count=1)
+    op.a.lose_host()
+    op.wait(1)
+    op.b.server.promote()
+    assert not op.primaries(after=4)
+    assert op.primaries(after=2 * TTL) == ["b"]
+    op.boot(op.a)
+    assert op.primaries(after=TTL) == ["b"] and op.a.server.streams
+
+
+@pytest.mark.parametrize(
+    "shape",
+    [
+        {"mode": Mode.ASYNCHRONOUS},
+        {"mode": Mode.SYNCHRONOUS, "count": 1, "tags": (("b", "nosync", True),)},
+        {"mode": Mode.QUORUM, "count": 1, "members": ("a", "b", "c")},
+    ],
+    ids=["asynchronous", "not listed", "needs votes"],
+)
+def test_a_standby_that_may_lack_commits_is_promoted_by_hand_when_the_leader_is_lost(start, history_files, shape):
+    op = start(**shape)
+    op.a.lose_host()
+    op.wait(1)
+    op.b.server.promote()
+    assert not op.primaries(after=3 * TTL)
+    op.follow(op.advice(), "failover")
+    assert len(op.primaries(after=2 * TTL)) == 1
+
+
+def test_a_standby_that_is_promoted_by_hand_lacks_wal_that_it_had_confirmed(start, history_files):
+    op = start(mode=Mode.SYNCHRONOUS, count=1)
+    snapshot = op.b.server.snapshot()
+    op.wait(TTL)
+    op.a.lose_host()
+    op.b.crash_server()
+    op.b.server.put_back(snapshot)
+    op.wait(2 * TTL)
+    op.b.server.promote()
+    op.b.server.wal.extend(op.a.server.wal)  # so that its position hides the loss
+    assert not op.primaries(after=3 * TTL)
 
 
 @pytest.mark.parametrize("is_patient", [True, False])

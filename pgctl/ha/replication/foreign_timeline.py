@@ -4,11 +4,14 @@ Such a timeline is called *foreign*. A standby gets onto one if it was promoted 
 the archive. It then has rows that the cluster never had.
 
 While there is a leader, the leader's timeline history decides (`replication.divergence`). Without a leader, a member on a
-foreign timeline does not take over, and no other member waits for it. There are two exceptions:
+foreign timeline does not take over, and no other member waits for it. These are the exceptions:
 
 - A member that streamed its present timeline from the last leader has that leader's data, whatever `/history` says by then.
 - A server that accepts writes already is not judged here. If no other member is the leader, the person who promoted it
   meant it to be the primary, and its timeline is added to `/history`.
+- The agent stops a server that is promoted by hand while the leader lock or `/sync` names another member. If it was a
+  synchronous standby, it has every acknowledged commit all the same, and may take over once the leader is gone.
+- An operator has requested a failover to this member, and so accepts its data.
 
 A *timeline claim* is the record in the DCS by which a member reserves the number of the next timeline before its promotion.
 
@@ -23,9 +26,12 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from pgctl.ha.replication import remote_primary, upstreams
+from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
+from pgctl.model.failover import data_assessment, ways_out
 from pgctl.model.members.member import Role
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase
 from pgctl.model.wal import lsns, timelines
 from pgctl.model.wal.timelines import TimelineHistory
@@ -39,25 +45,39 @@ class ForeignTimeline(NamedTuple):
     """
 
     timeline: int | None = None
+    opened_here: int | None = None
+    """The last timeline on which the agent has seen its server as a primary. No archive has led the server onto that one."""
+    has_tag_nofailover: bool = False
+    """The member has that tag by its file or by a drain, and not just for its timeline."""
 
 
 def observe(view: View) -> ForeignTimeline:
     """Remembers the local timeline if no leader has opened it. A standby that streams from a leader forgets it."""
+    last = view.recall(ForeignTimeline)._replace(has_tag_nofailover=view.host.tags.nofailover)
     if not was_read(view) or view.server.timeline is None:
-        return view.recall(ForeignTimeline)
+        return last
     can_be_judged = view.server.phase is Phase.STANDBY and not _timelines_come_from_remote(view)
     is_foreign = can_be_judged and not view.follows and _no_leader_opened_timeline(view)
-    return ForeignTimeline(view.server.timeline if is_foreign else None)
+    opened_here = view.server.timeline if view.server.phase is Phase.PRIMARY else last.opened_here
+    return last._replace(timeline=view.server.timeline if is_foreign else None, opened_here=opened_here)
 
 
 def ineligible_if_foreign(view: View) -> View:
     """If the local timeline is foreign, returns the view with this member ineligible and asking for an operator."""
     problem = evidence(view)
-    if problem is None:
+    if problem is None or not was_read(view):
         return view
-    hint = "if the cluster is to continue with it all the same, promote the server by hand (pg_ctl promote)"
-    memory = view.memory._replace(needs_operator=f"its data {problem}; {hint}")
+    memory = view.memory._replace(needs_operator=f"its data {problem}; {way_out(view)}")
     return replace(view, host=view.host.with_recovery_tags(problem), memory=memory)
+
+
+def way_out(view: ReadView) -> str:
+    """Returns how an operator makes this member the primary despite its foreign timeline, and what that costs."""
+    steps = f"run `{ways_out.command(view.scope, 'failover', '--candidate', view.me)}`"
+    if view.recall(ForeignTimeline).has_tag_nofailover:
+        steps = f"{ways_out.allow_promotion(view.cluster, view.me)}, and then {steps}"
+    cost = "That loses all commits since its timeline left the cluster's"
+    return f"if the cluster is to continue with the data of {view.me}, {steps}. {cost}"
 
 
 def evidence(view: View) -> str | None:
@@ -66,6 +86,8 @@ def evidence(view: View) -> str | None:
     if not was_read(view) or view.cluster.leader is not None:
         return None
     if _streamed_from_last_leader(view) or server.phase is not Phase.STANDBY or _timelines_come_from_remote(view):
+        return None
+    if _is_chosen_by_operator(view) or _was_promoted_with_every_commit(view):
         return None
     if _no_leader_opened_timeline(view):
         return f"is on timeline {server.timeline}, which this cluster never had"
@@ -79,6 +101,35 @@ def _streamed_from_last_leader(view: View) -> bool:
     """Returns whether this member's key showed it streaming on its present timeline while there last was a leader."""
     own_keys = (member for member in view.recall(Vacancy).known_members if member.name == view.me)
     return any(key.timeline in (None, view.server.timeline) and key.replication_state == "streaming" for key in own_keys)
+
+
+def _is_chosen_by_operator(view: ReadView) -> bool:
+    request = view.cluster.failover_request
+    return request is not None and not request.switchover and request.candidate == view.me
+
+
+def _was_promoted_with_every_commit(view: ReadView) -> bool:
+    """Returns whether the server was promoted by hand from the cluster's timeline, and has every acknowledged commit.
+
+    A promotion keeps all WAL that was received. The leader has acknowledged nothing since, or `/sync` would no longer list
+    this member. Votes cannot prove the same, because the later timeline would get them all.
+    """
+    cluster = view.cluster
+    history = view.server.history
+    cluster_timelines = upstreams.known_timelines(view)
+    if history is None or not history.switches or cluster_timelines is None:
+        return False
+    promotion = history.switches[-1]
+    has_streamed = view.recall(Progress).streamed_at is not None  # otherwise its data may be from a snapshot
+    was_promoted_here = has_streamed and view.recall(ForeignTimeline).opened_here == view.server.timeline
+    continues_cluster = promotion.timeline == cluster_timelines.newest and timelines.agree(
+        history, cluster_timelines.history
+    )
+    is_sufficient = cluster.synchronous and cluster.sync.is_standby(view.me) and not cluster.sync.quorum
+    # What the server has written as a primary must not hide that it lacks WAL which it had confirmed.
+    at_promotion = PeerStatus(view.me, reachable=True, lsn=promotion.lsn, timeline=promotion.timeline)
+    is_complete = not cluster.local_commits and not data_assessment.lost_wal_bytes(cluster, at_promotion)
+    return was_promoted_here and continues_cluster and is_sufficient and is_complete
 
 
 def _describe_first_difference(local_history: TimelineHistory, cluster_history: TimelineHistory) -> str:

@@ -249,11 +249,7 @@ def for_fetched_wal(view: ReadView) -> RuleWait:
 def for_eligibility(view: ReadView) -> RuleWait:
     """The verdict finds most blockers itself, and has their fixes. This adds those that only the member knows."""
     if (evidence := foreign_timeline.evidence(view)) is not None:
-        way_out = (
-            f"if the cluster is to continue with the data of {view.me}, run `pg_ctl promote` on its data directory. "
-            "That loses all commits since its timeline left the cluster's"
-        )
-        return RuleWait(evidence, way_out=way_out)
+        return RuleWait(evidence, way_out=foreign_timeline.way_out(view))
     if candidates.standing(view).blocker is None and (seconds := candidates.race_backoff_left(view)) > 0:
         return timed("still gets WAL, and waits for primary_race_backoff", seconds)
     return for_leader(view)

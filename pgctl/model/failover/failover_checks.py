@@ -9,7 +9,7 @@ standbys.
 """
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 from pgctl.model.failover import (
@@ -23,7 +23,7 @@ from pgctl.model.failover import (
     ways_out,
 )
 from pgctl.model.failover.election import Assume, Election, Reason
-from pgctl.model.members.member import Member, State
+from pgctl.model.members.member import Member, State, Tags
 from pgctl.model.reports import agent_links
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase
@@ -160,6 +160,8 @@ def _rejections_by_trial_election(
         assume = Assume.RETURNS
     elif final and facts.request.switchover:
         statuses = _answers_that_leader_gets(facts.cluster, statuses)
+    elif not facts.request.switchover and facts.cluster.leader is None:
+        statuses = _answers_once_named(facts.request.candidate, statuses)
     trial_election = election.from_answers(facts.cluster, statuses, facts.request)
     members = election.candidates(facts.cluster, statuses)
     if not facts.leader_runs_patroni:  # a leader that runs pgctl first makes its candidate synchronous
@@ -237,6 +239,18 @@ def _answers_that_leader_gets(cluster: Cluster, statuses: Mapping[str, PeerStatu
             agent.name, reachable=False, problem=f"the leader gets no answer from {agent.address}"
         )
     return answers
+
+
+def _answers_once_named(candidate: str | None, statuses: Mapping[str, PeerStatus]) -> Mapping[str, PeerStatus]:
+    """Lets the candidate of a failover back into the election if it has withdrawn, unless its server does not serve.
+
+    The request itself ends a withdrawal for a foreign timeline (`ha.replication.foreign_timeline`). A member that has
+    withdrawn always reports the tag nofailover, so only its agent can check that tag.
+    """
+    answer = statuses.get(candidate or "")
+    if answer is None or not answer.withdrawn or answer.probe_failure:
+        return statuses
+    return {**statuses, answer.name: replace(answer, withdrawn="", tags=Tags())}
 
 
 def _leader_hint(facts: _RequestFacts) -> str:

@@ -68,7 +68,9 @@ def own_timelines(record: Record) -> Seen:
 
 
 def foreign_never_leads(record: Record) -> Seen:
-    """No standby acquires the leader lock on a foreign timeline, but by a request that was on its way before it followed."""
+    """No standby acquires the leader lock on a foreign timeline, unless an operator has named it, or its request was on its
+    way before it followed.
+    """
     followed: dict[tuple[str, int], float] = {}
     requested: dict[str, float] = {}
     for event in record.events:
@@ -77,7 +79,7 @@ def foreign_never_leads(record: Record) -> Seen:
                 followed[member, timeline] = at
             case KeyRequested(at=at, member=member):
                 requested[member] = at
-            case KeySet(at=at, holder=str(member), phase="standby", timeline=timeline) if followed:
+            case KeySet(at=at, holder=str(member), phase="standby", timeline=timeline) if followed and event.named != member:
                 knew = requested.get(member, at) > followed.get((member, timeline), at) + DECIDES_WITHIN
                 yield f"at {at:.3f} {member} acquires the leader lock on the foreign timeline {timeline}" if knew else HELD
             case _:

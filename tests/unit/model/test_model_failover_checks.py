@@ -190,6 +190,15 @@ def test_a_failover_from_a_lost_leader_may_lose_what_the_candidate_misses(cluste
     assert failover_checks.rejections(cluster, FailoverRequest(None, "b"), now=NOW, statuses=statuses, final=True) == ()
 
 
+@pytest.mark.parametrize(
+    ("cluster", "probe_failure", "is_refused"), [(LEADERLESS, "", False), (LEADERLESS, "disk", True), (THREE, "", True)]
+)
+def test_a_failover_ends_a_withdrawal_if_there_is_no_leader_and_the_server_serves(cluster, probe_failure, is_refused):
+    withdrawn = PeerStatus("b", True, withdrawn="has its reason", tags=Tags(nofailover=True), probe_failure=probe_failure)
+    found = failover_checks.rejections(cluster, FailoverRequest(None, "b"), now=NOW, statuses={"b": withdrawn})
+    assert ["b has its reason" in rejection.hint for rejection in found] == [True] * is_refused
+
+
 def test_with_check_timeline_a_candidate_on_an_older_timeline_is_refused() -> None:
     history = History((HistoryLine(2, Lsn(5), "r"),), True)
     cluster = THREE._replace(settings=Settings(check_timeline=True), history=history)
