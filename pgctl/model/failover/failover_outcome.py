@@ -39,6 +39,16 @@ Premises of the votes:
 * A voter says whether it has stopped receiving. Patroni does not, which docs/reference/data-safety.md names.
 * A member that has lost WAL shows one of the two signs. It shows none if the loss is later than the last position that
   anybody has kept (`ha.replication.confirmed_wal`), and no member with more WAL answers. That page names this too.
+
+Premises of the election as a whole:
+
+* Each acknowledged commit was flushed by the listed standbys, so that a winner's lag holds none. If the leader reports
+  `local_commits`, or lists no standby, maximum_lag_on_failover applies again. That page names the other cases.
+* Only the listed member confirms under its name. The leader checks that (`ambiguous_names`), and that page names the delay.
+* A later timeline has the commits of the earlier ones. A member on a timeline that no leader has opened withdraws, unless
+  it has every commit (`ha.replication.foreign_timeline`).
+* Only the winner is promoted. An agent stops a server that was promoted by hand while `/sync` names another leader
+  (race.15). A requested failover skips the proof on purpose.
 """
 
 from collections.abc import Collection, Mapping
