@@ -14,6 +14,7 @@ covers. Each difference between `reported` and the present state is a missing ev
 In an event, `source` is the former leader, `target` the new one, and `refused` the write downtime as a range of seconds.
 """
 
+import math
 from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
@@ -330,7 +331,7 @@ def _with_former_primary_reports(all_events: tuple[Event, ...], skipped_timeline
         if may_end_downtime and not event.failed:
             earlier = all_events[:index]
             later = all_events[index + 1 :]
-            refused = _narrowed_downtime(event, earlier)
+            refused = _narrowed_downtime(event, earlier, later)
             lost = event.lost if event.timeline in skipped_timelines else _counted_lost_wal(event, later)
             completed.append(event._replace(refused=refused, lost=lost))
         else:
@@ -401,7 +402,7 @@ def _has_counted_commits(event: Event) -> bool:
     return event.lost is not None and event.lost.commits is not None
 
 
-def _narrowed_downtime(event: Event, earlier: tuple[Event, ...]) -> WriteDowntime | None:
+def _narrowed_downtime(event: Event, earlier: tuple[Event, ...], later: tuple[Event, ...] = ()) -> WriteDowntime | None:
     """Returns the event's write downtime, narrowed by the former primary's event of its stop, if there is one.
 
     If the former primary handed over, the downtime is exactly the time since the stop. Otherwise its server may have
@@ -418,7 +419,8 @@ def _narrowed_downtime(event: Event, earlier: tuple[Event, ...]) -> WriteDowntim
         return refused
     standby_wait = event.waited or WriteDowntime(0.0, 0.0)
     downtime_since_stop = downtime.plus_standby_wait(WriteDowntime(seconds_since_stop, seconds_since_stop), standby_wait)
-    max_s = refused.min_s + _MAX_STOP_AGE if refused.max_s is None else refused.max_s
+    max_stop_age = math.inf if _has_stayed_down(event, stop, (*earlier, *later)) else _MAX_STOP_AGE
+    max_s = refused.min_s + max_stop_age if refused.max_s is None else refused.max_s
     # A leader lock that vanishes early leaves a primary running, so the downtime may have begun later than a standby saw.
     # A synchronous standby has better evidence than the lock: no commit was acknowledged without it.
     ran_until_stop = stop.what == EventKind.DEMOTION and not stop.noticed and not event.synchronous
@@ -434,6 +436,18 @@ def _narrowed_downtime(event: Event, earlier: tuple[Event, ...]) -> WriteDowntim
         return refused  # another primary may have served in between, whose event was lost with its host
     min_s_by_stop = min(downtime_since_stop.min_s, max_s)
     return refused._replace(min_s=max(refused.min_s, min_s_by_stop))
+
+
+def _has_stayed_down(event: Event, stop: Event, other_events: tuple[Event, ...]) -> bool:
+    """Returns whether the stopped primary is known not to have served again before `event`, however long that took.
+
+    Its next start as a standby shows that by the same shutdown checkpoint. A primary that was stopped and started on request
+    was in maintenance mode meanwhile, in which no agent starts it.
+    """
+    was_paused = event.what == EventKind.START and bool(event.by and stop.by)
+    starts = (each for each in other_events if each.what == EventKind.START and each.member == stop.member)
+    checkpoints = {start.shutdown_checkpoint for start in starts if start.shutdown_checkpoint}
+    return was_paused or stop.shutdown_checkpoint in checkpoints
 
 
 def _may_have_run_since_stop(event: Event, stop: Event) -> bool:

@@ -432,6 +432,27 @@ def test_a_start_counts_from_an_earlier_stop_only_if_the_server_was_meant_to_sta
     assert [event.refused.min_s for event in journal.events if event.what == "start"] == [least]
 
 
+@pytest.mark.parametrize(("checkpoint", "least"), [((1, 500), 240.0), ((1, 900), 1.4), (None, 1.4)])
+@pytest.mark.parametrize(("what", "member", "started_at"), [("promotion", "b", 1239), ("failover", "c", 1250)])
+def test_a_downtime_counts_from_an_old_stop_if_the_primary_has_not_run_since(what, member, started_at, checkpoint, least):
+    stop = Event(events.stamp(1000), "demotion", "b", rule=events.AT_AGENT_EXIT, shutdown_checkpoint=(1, 500))
+    start = Event(events.stamp(started_at), "start", "b", shutdown_checkpoint=checkpoint)
+    promotion = Event(events.stamp(1240), what, member, source="b", refused=WriteDowntime(1.4, None))
+    reports = (stop, start, promotion)
+    members = (Member(name, recent_events=tuple(each for each in reports if each.member == name)) for name in "bc")
+    cluster = Cluster("prod", members=tuple(members))
+    journal = event_history.with_missing_events(replace(view(), host=replace(view().host, name="a")), cluster, "")
+    assert [event.refused for event in journal.events if event.what == what] == [WriteDowntime(least, None)]
+
+
+def test_a_requested_start_counts_from_the_requested_stop_however_old():
+    stop = Event(events.stamp(1000), "demotion", "b", by="alice")
+    start = Event(events.stamp(1240), "start", "b", by="alice", refused=WriteDowntime(1.4, None))
+    cluster = Cluster("prod", members=(Member(MemberName("b"), recent_events=(stop, start)),))
+    journal = event_history.with_missing_events(replace(view(), host=replace(view().host, name="a")), cluster, "")
+    assert [event.refused for event in journal.events if event.what == "start"] == [WriteDowntime(240, 240)]
+
+
 @pytest.mark.parametrize(("what", "least"), [("demotion", 7.0), ("stop", 0.5)])
 def test_a_promotion_does_not_count_from_the_stop_of_a_standby(what, least):
     stop = Event(events.stamp(1000), what, "b", rule=events.AT_AGENT_EXIT)
