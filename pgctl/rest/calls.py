@@ -1,5 +1,6 @@
 """This module describes a call to a member's REST API, and says what its result means. It does no I/O."""
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
@@ -40,6 +41,8 @@ class ApiCall:
     may_change_something: bool = False
     is_question: bool = False
     """The call is for an operation that changes nothing, so it is sent again if its connection breaks."""
+    usually_within: float = math.inf
+    """A question is also sent again after so many seconds without an answer."""
     premises: Premises | None = None
     """What the agent is to check before it acts."""
 
@@ -53,7 +56,12 @@ class ApiCall:
     def for_operation(cls, member: Member, operation: Operation[Q, Any], request: Q) -> "ApiCall":
         call = cls.for_path(member, operation.method, operation.path, operation.write_request(request))
         may_change_something = operation.may_change_something(request)
-        return replace(call, may_change_something=may_change_something, is_question=not may_change_something)
+        return replace(
+            call,
+            may_change_something=may_change_something,
+            is_question=not may_change_something,
+            usually_within=operation.usually_within,
+        )
 
     @property
     def asks_for_status(self) -> bool:

@@ -453,7 +453,7 @@ class MemberClient:
             response = http.request(
                 call.method,
                 call.url,
-                timeout=Seconds(deadline - self._clock.now()),
+                timeout=Seconds(min(deadline - self._clock.now(), call.usually_within if call.is_question else math.inf)),
                 body=body,
                 headers=headers if call.is_poll else {**headers, "connection": "close"},
                 limit=_ANSWER_LIMIT,

@@ -7,6 +7,7 @@ The type of a request or an answer is usually a named tuple with the fields of t
 `Form`, which has a function to read the body and one to write it.
 """
 
+import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
@@ -57,6 +58,8 @@ class Operation(Generic[Q, A]):
     """If the API has no accounts, it accepts this operation only from its own host."""
     is_question: bool = False
     """It changes nothing, whatever its method is."""
+    usually_within: float = math.inf
+    """After so many seconds without an answer a question is asked once more, because the answer was probably lost."""
 
     def is_meant_by(self, body: Document) -> bool:
         """Returns whether the body has this operation's verb. Raises ValueError if a field of the verb has a wrong type."""

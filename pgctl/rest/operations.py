@@ -227,7 +227,14 @@ STOP = Operation("POST", "/stop", Level.OPERATE, DryRun, str, within=300)
 REINITIALIZE = Operation("POST", schema.REINITIALIZE, Level.OPERATE, _REINITIALIZE, str)
 CANCEL_REINITIALIZE = Operation("DELETE", schema.REINITIALIZE, Level.OPERATE, NO_BODY, str)
 PLAN_CLONE = Operation(
-    "POST", schema.REINITIALIZE_CHECK, Level.OPERATE, _REINITIALIZE, _PLAN, within=clone_plan.ANSWER_WITHIN, is_question=True
+    "POST",
+    schema.REINITIALIZE_CHECK,
+    Level.OPERATE,
+    _REINITIALIZE,
+    _PLAN,
+    within=clone_plan.ANSWER_WITHIN,
+    is_question=True,
+    usually_within=20,
 )
 SWITCHOVER = Operation("POST", schema.SWITCHOVER, Level.OPERATE, _SWITCHOVER, str)
 FAILOVER = Operation("POST", schema.FAILOVER, Level.OPERATE, _SWITCHOVER, str)

@@ -1,6 +1,7 @@
 """Reads all that the checks need: the leader's databases, and what every member's host has. Changes nothing."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
 
 from pgctl.cli.context import CommandContext
 from pgctl.cli.procedures import member_operations
@@ -18,6 +19,7 @@ from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.operations import CheckHost
 
 _QUERY_TIMEOUT = 60.0
+_MINOR_REPORT_WITHIN = 20.0
 _DEFAULT_DATABASES = ("postgres", "template1")
 """The databases to try for the first session. An administrator may have dropped `postgres`."""
 
@@ -123,7 +125,9 @@ def read_hosts(
     members = sorted(
         (member for member in membership.with_silent(cluster) if member.name not in excluded), key=lambda member: member.name
     )
-    results = member_operations.send(context, members, operations.CHECK_HOST, CheckHost(to))
+    # Only the report on another major version runs pg_upgrade --check, which may take minutes.
+    operation = operations.CHECK_HOST if to else replace(operations.CHECK_HOST, usually_within=_MINOR_REPORT_WITHIN)
+    results = member_operations.send(context, members, operation, CheckHost(to))
     return {result.member: _report_or_reason(result) for result in results}
 
 

@@ -233,6 +233,13 @@ def test_an_order_without_an_answer_may_have_been_carried_out(start: Start) -> N
         CLIENT.call(ApiCall("b", start(silent).url, "POST", "/restart"), budget=Seconds(1))
 
 
+def test_a_short_question_is_asked_again_long_before_its_budget_ends(start: Start) -> None:
+    behaviours = iter((silent, answers(200, "a plan")))
+    member = start(lambda wire: next(behaviours)(wire))
+    call = ApiCall("a", member.url, "POST", "/reinitialize-check", is_question=True, usually_within=0.3)
+    assert CLIENT.call(call, budget=FOREVER).text == "a plan"
+
+
 def test_a_question_without_an_answer_has_no_outcome(start: Start) -> None:
     with pytest.raises(PeerError):
         CLIENT.get(at("a", start(silent).url), "/config", budget=Seconds(0.3))
