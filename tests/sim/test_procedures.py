@@ -217,3 +217,9 @@ def test_a_standby_that_hides_its_failed_start_is_noticed(monkeypatch):
 )
 def test_the_operator_takes_only_an_unconditional_fix_for_advice(advice, fixes):
     assert [" ".join(words[1:]) for words in fixes_in(advice)] == fixes
+
+
+def test_recover_does_not_wait_out_the_check_of_the_archive_if_its_request_is_lost():
+    act = Act(2, modes.RECOVER_ALL, "b", 20, caller=Caller(trouble=callers.REQUEST_LOST, step=1))
+    first_run, *_ = (each for each in play(busy_plan(act, first="a", after=0.0)) if isinstance(each, Ran))
+    assert first_run.code == 3 and first_run.idle < 60

@@ -39,7 +39,7 @@ from pgctl.rest.client import PendingCall
 _ANSWER_WITHIN = Seconds((operations.RECOVER.within or 0.0) + 5.0)
 """The answer comes when the member has checked the archive, or when the agent's own time for that is over."""
 _ARRIVES_WITHIN = 30.0
-"""Seconds for a request whose answer was lost to show in the member's status."""
+"""Seconds for a request without an answer to show in the member's status."""
 
 
 class Recovery(NamedTuple):
@@ -159,16 +159,16 @@ class _RequestRecovery(Step[JobState]):
     def end(self, seen: Observation, request: SentRequest) -> Wait | JobState:
         name = self.recovery.member.name
         explanation = seen.explanations[name]
-        if not request.answers:
-            wait = seen.wait("answer", f"{name} has not answered", _ANSWER_WITHIN + _ARRIVES_WITHIN)
+        has_begun = has_recovery_target(seen.answer(name), self.recovery.to) or _own_event(self.recovery, explanation)
+        if not request.answers:  # the member checks the archive in a job, so without a job the request was probably lost
             job = member_operations.describe_job(explanation)
-            if isinstance(wait, Wait):
-                return wait._replace(reason=f"{name}: {job}") if job else wait
-            return Outcome.UNKNOWN, wait.reason
+            reason = f"{name}: {job}" if job else f"{name} has not answered"
+            wait = seen.wait("answer", reason, _ARRIVES_WITHIN, is_at_work=job is not None)
+            return wait.or_else((Outcome.STARTED, "") if has_begun else (Outcome.UNKNOWN, reason))
         (answer,) = request.answers
         if answer.outcome is not Outcome.UNKNOWN:
             return answer.outcome, answer.text
-        if has_recovery_target(seen.answer(name), self.recovery.to) or _own_event(self.recovery, explanation):
+        if has_begun:
             return Outcome.STARTED, ""
         wait = seen.wait("arrival", f"{name} has not confirmed the request", _ARRIVES_WITHIN)
         return wait.or_else((Outcome.UNKNOWN, answer.text))
