@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from pgctl.model.members.member import Member, ProblemKind
 from pgctl.model.overview import agent_advice
+from pgctl.model.stored.cluster import Cluster
 from pgctl.verdict import members
 from pgctl.verdict.reading import Reading
 
@@ -89,6 +90,7 @@ _MEANINGS: Mapping[str, Meaning] = {
         "correct the value with `{edit_config}`, or in its configuration file if it is set there",
     ),
 }
+_LASTING = (ProblemKind.LOST_SLOT, ProblemKind.ABANDONED_DATA, ProblemKind.NAME, ProblemKind.WRAPAROUND)
 _CAUSES_OF_ABSENCE = (ProblemKind.RESTORED, ProblemKind.NEEDS_DECISION, ProblemKind.HELD_REPLAY, ProblemKind.FULL_DISK)
 """These kinds of problem can explain why a member is out of service: why it neither streams nor runs as the leader."""
 _REPLAY_WAIT = "SELECT wait_event_type, wait_event FROM pg_stat_activity WHERE backend_type = $$startup$$"
@@ -118,6 +120,15 @@ def may_be_lost_writes(member: Member | None, sentence: str) -> bool:
 def _is_about_member_in_service(member: Member | None, sentence: str) -> bool:
     """Returns whether the sentence has the form "NAME: PROBLEM", which only a member in service gets."""
     return member is not None and sentence.startswith(f"{member.name}: ")
+
+
+def is_lasting(cluster: Cluster, sentence: str) -> bool:
+    """Returns whether the sentence only quotes a member's problem that will not pass by itself."""
+    return any(
+        kind in _LASTING and sentence == f"{member.name}: {problem}"
+        for member in cluster.members
+        for problem, kind in _problems_with_kinds(member)
+    )
 
 
 def _problems_with_kinds(member: Member | None) -> list[tuple[str, str]]:

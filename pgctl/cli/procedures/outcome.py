@@ -22,7 +22,7 @@ from pgctl.model.server import error_messages
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal import lsns
-from pgctl.verdict import availability, judge
+from pgctl.verdict import availability, judge, reported
 from pgctl.verdict.reading import Reading
 
 NO_PROGRESS_TIMEOUT = 60.0
@@ -77,7 +77,8 @@ def judge_service(before: Cluster, started: Collection[str], seen: Observation) 
         return wait
     problems = _new_problems(before, seen.keys, seen.reading, started)
     report_timeout = max(2 * seen.keys.settings.loop_wait + _REPORT_TIMEOUT, _MIN_REPORT_WAIT)
-    if problems and (wait := seen.wait_for_details("reports", problems[0], report_timeout)):
+    passing = [problem for problem in problems if not reported.is_lasting(seen.keys, problem)]
+    if passing and (wait := seen.wait_for_details("reports", passing[0], report_timeout)):
         return wait
     if _had_no_standby_for_commits(before) and not (writes := judge.writes(seen.reading)).work:
         problems.append(f"as before the command, {writes.why}")
@@ -125,7 +126,7 @@ def _had_no_standby_for_commits(before: Cluster) -> bool:
 
 
 def _new_problems(before: Cluster, latest: Cluster, reading: Reading, started: Collection[str]) -> list[str]:
-    """Returns the problems that the command has caused, and that should pass by themselves."""
+    """Returns the problems that the command has caused. Most of them pass by themselves."""
     earlier_problems = _earlier_problems(before, reading, started)
     answering = {answer.name for answer in reading.answers if answer.answered}
     were_down = {member.name for member in before.members if member.state != State.RUNNING and member.name not in started}

@@ -51,6 +51,14 @@ def test_a_standby_that_does_not_come_back_is_no_success(prod, impatient):
     assert result.exit_code == 3 and "b does not stream" in result.stderr
 
 
+def test_a_new_problem_that_needs_a_person_is_named_and_not_waited_for(prod, while_waiting):
+    lost_slot = {"problems": ["logical slot feed is lost"], "problem_kinds": ["lost slot"]}
+    on_request(prod, "b", "/restart", lambda: prod.member("a", "primary", pgctl=lost_slot))
+    while_waiting(lambda: 1 / 0)
+    result = prod.run("restart", "b", "--force")
+    assert (result.exit_code, result.stderr) == (0, "warning: a: logical slot feed is lost\n")
+
+
 def test_what_was_wrong_before_is_not_waited_for(prod, while_waiting):
     prod.member("c", replication_state=None)
     on_request(prod, "b", "/restart", lambda: None)
