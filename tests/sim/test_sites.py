@@ -81,3 +81,12 @@ def test_with_local_only_a_failover_stays_in_the_site_and_a_switchover_may_leave
 def test_the_swarm_draws_every_mode():
     plans = (swarm.plan(cross_site.FIRST_SEED + seed, Mode.SWARM) for seed in range(100))
     assert {plan.cross_site for plan in plans} == {"", *CrossSite}
+
+
+@pytest.mark.parametrize("command", ["pgctl upgrade", "pgctl drain MEMBER"])
+def test_the_primary_is_moved_although_its_synchronous_standby_has_the_tag_nofailover(command):
+    sites = (("a", "west"), ("b", "west"), ("c", "north"))
+    acts = (Act(4, "install binaries", "a", 1), Act(5, command, "a", 5))
+    plan = Plan(9.0, "b", acts, Mode.SYNCHRONOUS, 1, first="a", sites=sites, cross_site="prefer_local")
+    outcome = run(1, plan)
+    assert not outcome.violations and primaries(outcome)[:2] == ["a", "c"]

@@ -7,8 +7,9 @@ as usual again.
 """
 
 from pgctl.model.event_history.events import BY_AGENT_EXIT
-from pgctl.model.failover import sync_eligibility
+from pgctl.model.failover import cross_site, sync_eligibility
 from pgctl.model.members.member import Member
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 
@@ -38,3 +39,25 @@ def is_awaited(cluster: Cluster, request: FailoverRequest | None) -> bool:
     unlisted = (member for member in cluster.members if not cluster.sync.lists(member.name))
     allowed = (member for member in unlisted if sync_eligibility.site_allows(cluster, member.name))
     return any(sync_eligibility.obstacle(cluster, member) is None for member in allowed)
+
+
+def request_to_hand_over(cluster: Cluster, leader: str | None) -> FailoverRequest:
+    """Returns the switchover for a command that must move the primary, no matter to which standby.
+
+    Usually it names no candidate, and a synchronous standby takes over. But `synchronous_cross_site` may prefer the site of
+    a standby with the tag nofailover. The leader then makes another one synchronous only if the request names it.
+    """
+    mode = cluster.settings.synchronous_cross_site
+    if mode is None or leader is None or not cluster.synchronous:
+        return FailoverRequest(leader)
+    streaming = (member for member in cluster.members if member.name != leader and membership.is_streaming(member))
+    allowed = (member for member in streaming if sync_eligibility.site_allows(cluster, member.name))
+    standbys = sorted(
+        (member for member in allowed if sync_eligibility.obstacle(cluster, member) is None),
+        key=lambda member: (member.tags.nofailover, bool(member.hazard), -member.tags.failover_priority, member.name),
+    )
+    site_ranks = cross_site.sort_keys(mode, cluster.site_of(leader), [member.site for member in standbys])
+    is_first_choice_ineligible = bool(standbys) and standbys[site_ranks.index(min(site_ranks))].tags.nofailover
+    if not is_first_choice_ineligible or standbys[0].tags.nofailover:
+        return FailoverRequest(leader)
+    return FailoverRequest(leader, standbys[0].name)

@@ -15,12 +15,11 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations.drain import drain_conditions as conditions
 from pgctl.cli.operations.drain import drain_marks
 from pgctl.cli.operations.switchover import switchover
-from pgctl.cli.operations.switchover.switchover import StepBySwitchover, Switchover
+from pgctl.cli.operations.switchover.switchover import StepBySwitchover
 from pgctl.cli.procedures import member_operations, outcome
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused
 from pgctl.primitives.units import show_count, show_duration, show_list
 from pgctl.rest import operations
@@ -159,8 +158,8 @@ class MovePrimary(StepBySwitchover[Reached], DrainStep):
     reaches = Stage.MOVED
 
     @property
-    def switchover_step(self) -> Switchover:
-        return Switchover(FailoverRequest(self.name))
+    def leader(self) -> str:
+        return self.name
 
     def precondition(self, seen: Observation) -> Wait | Reached | None:
         obstacle = self.await_replay(seen) if self.options.may_switch_over else _BECAME_LEADER
@@ -170,7 +169,7 @@ class MovePrimary(StepBySwitchover[Reached], DrainStep):
         return (Outcome.DONE if result.stage is Stage.MOVED else Outcome.FAILED), ""
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Reached:
-        result = self.switchover_step.end(seen, request)
+        result = self.switchover_step(seen, request).end(seen, request)
         if isinstance(result, Wait):
             return result
         problem = switchover.describe(seen.keys.scope, "switchover", result)

@@ -13,15 +13,14 @@ from dataclasses import dataclass
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.operations.restart.restart_turn import RestartServer, Turn, current_cluster
 from pgctl.cli.operations.switchover import switchover
-from pgctl.cli.operations.switchover.switchover import StepBySwitchover, Switchover
+from pgctl.cli.operations.switchover.switchover import StepBySwitchover
 from pgctl.cli.operations.switchover.switchover_course import SwitchoverResult
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Again, Observation, SentRequest, Wait
 from pgctl.model.event_history.events import EventKind, WriteDowntime
-from pgctl.model.failover import sync_eligibility
+from pgctl.model.failover import sync_candidate, sync_eligibility
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.membership import is_streaming
 from pgctl.model.wal import lsns
 from pgctl.primitives.errors import PgctlError
@@ -41,8 +40,8 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
     """The step that restarts the leader's server as a standby."""
 
     @property
-    def switchover_step(self) -> Switchover:
-        return Switchover(FailoverRequest(self.member.name))
+    def leader(self) -> str:
+        return self.member.name
 
     def change(self, seen: Observation) -> Change:
         return RestartServer.change(self, seen)._replace(once_accepted=Outcome.UNDER_WAY)
@@ -65,7 +64,7 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
     def end(self, seen: Observation, request: SentRequest) -> Wait | Again | Turn:
         """Waits for the switchover to end, and turns its result into that of a restart."""
         name = self.member.name
-        result = self.switchover_step.end(seen, request)
+        result = self.switchover_step(seen, request).end(seen, request)
         if isinstance(result, Wait):
             return result
         if result.outcome is Outcome.DONE:
@@ -101,7 +100,7 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
 
 def blocker(seen: Observation) -> str | None:
     """Returns why a switchover is not possible, or None if it is."""
-    request = FailoverRequest(seen.keys.leader_name)
+    request = sync_candidate.request_to_hand_over(seen.keys, seen.keys.leader_name)
     try:
         switchover.check_request(seen.keys, request, seen.reading.answer_by_name, seen.reading.now)
     except PgctlError as error:
@@ -115,6 +114,8 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
     standbys = [member for member in cluster.members if member.name != cluster.leader_name and not member.tags.nofailover]
     has_synchronous_standby = any(is_streaming(member) and cluster.sync.is_standby(member.name) for member in standbys)
     eligible = [member for member in standbys if sync_eligibility.may_confirm(cluster, member)]
+    if sync_candidate.request_to_hand_over(cluster, cluster.leader_name).candidate:  # the request makes it synchronous
+        return None
     # Waiting cannot help if no promotable standby may be synchronous, without synchronous mode, or in maintenance mode.
     if has_synchronous_standby or not eligible or not cluster.synchronous or cluster.settings.pause:
         return None

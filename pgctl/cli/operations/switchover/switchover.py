@@ -21,7 +21,7 @@ from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Detail, Observation, R, SentRequest, Sources, Step, Wait
 from pgctl.cli.procedures.runner import Runner
 from pgctl.dcs.store import Rejected
-from pgctl.model.failover import election, failover_checks
+from pgctl.model.failover import election, failover_checks, sync_candidate
 from pgctl.model.members.member import Member
 from pgctl.model.overview import forecast
 from pgctl.model.overview import switchover_phases as phases
@@ -204,28 +204,32 @@ class StepBySwitchover(Step[R]):
 
     @property
     @abstractmethod
-    def switchover_step(self) -> Switchover:
-        """The switchover that this step sends and follows."""
+    def leader(self) -> str:
+        """The member that is to hand over."""
+
+    def switchover_step(self, seen: Observation, request: SentRequest | None = None) -> Switchover:
+        """Returns the switchover that this step has sent as `request`, or else would send now."""
+        return Switchover(sync_candidate.request_to_hand_over(request.keys if request else seen.keys, self.leader))
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
-        return self.switchover_step.send(context, seen)
+        return self.switchover_step(seen).send(context, seen)
 
     def change(self, seen: Observation) -> Change:
-        return self.switchover_step.change(seen)
+        return self.switchover_step(seen).change(seen)
 
     def await_replay(self, seen: Observation) -> Wait | str | None:
         """Waits for the switchover's own precondition, and returns why it is refused if that fails."""
-        obstacle = self.switchover_step.precondition(seen)
+        obstacle = self.switchover_step(seen).precondition(seen)
         return obstacle.detail if isinstance(obstacle, SwitchoverResult) else obstacle
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
-        return self.switchover_step.sources(seen, request)
+        return self.switchover_step(seen, request).sources(seen, request)
 
     def phases(self, seen: Observation, request: SentRequest) -> Mapping[str, str]:
-        return self.switchover_step.phases(seen, request)
+        return self.switchover_step(seen, request).phases(seen, request)
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
-        return self.switchover_step.withdrawal(seen, request)
+        return self.switchover_step(seen, request).withdrawal(seen, request)
 
 
 def _send(

@@ -25,13 +25,13 @@ from pgctl.cli.operations.switchover import switchover
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.config import distribution
+from pgctl.model.failover import sync_candidate
 from pgctl.model.features.backups import READ_ONLY_MARK, Ordinal
 from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import (
     ConfigError,
     OutcomeUnknown,
@@ -314,7 +314,7 @@ def _check_leader(context: CommandContext, cluster: Cluster, answers: Sequence[P
     acting_leader.require_answer(cluster, answers)
     if cluster.leader_name == name:
         try:
-            switchover.rehearse(context, cluster, FailoverRequest(leader=name, candidate=None), "switchover")
+            switchover.rehearse(context, cluster, sync_candidate.request_to_hand_over(cluster, name), "switchover")
         except RequestRefused as error:
             error.hint = f"{error.hint} {_FORGET_HINT}".strip()
             raise
@@ -483,7 +483,7 @@ def _is_running(member: Member) -> bool:
 
 
 def _switch_over(context: CommandContext, cluster: Cluster) -> None:
-    request = FailoverRequest(leader=cluster.leader_name, candidate=None)
+    request = sync_candidate.request_to_hand_over(cluster, cluster.leader_name)
     result = switchover.run(context, cluster, request, member_operations.ask_cluster(context, cluster))
     if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown("this host is still a member: the outcome of the switchover is not known", detail=result.detail)
