@@ -4,7 +4,6 @@ It prints each plan that comes out clearly worse with the remedy, and the totals
 """
 
 import argparse
-import math
 import random
 import sys
 from collections.abc import Callable, Mapping
@@ -19,8 +18,8 @@ from tests.sim.modes import HOT_PAGES, RETRIED_QUERY, Mode
 from tests.sim.record import ActBegan, JobStarted
 from tests.sim.swarm import SETUP_TTL
 
-NOTICED = 0.5
-"""A pause between two commits counts as downtime from so many seconds on."""
+NOTICED = 0.75
+"""A longer pause between two commits is downtime. A healthy primary acknowledges them up to 0.55 s apart."""
 CLEARLY_LONGER = 5.0
 """Seconds of downtime. The two histories draw different delays, and so differ by a cycle or two by chance."""
 
@@ -95,10 +94,8 @@ class Cost(NamedTuple):
     def __str__(self) -> str:
         return f"{self.lost} commits lost, {self.clones} clones, {self.downtime:.1f} s down"
 
-    def clearly_exceeds(self, other: "Cost", plans: int = 1) -> bool:
-        """Both may be sums over several plans. What chance adds to a sum grows with the square root of their number."""
-        is_longer = self.downtime > other.downtime + CLEARLY_LONGER * math.sqrt(plans)
-        return self.lost > other.lost or self.clones > other.clones or is_longer
+    def clearly_exceeds(self, other: "Cost") -> bool:
+        return self.lost > other.lost or self.clones > other.clones or self.downtime > other.downtime + CLEARLY_LONGER
 
 
 def cost(outcome: Outcome) -> Cost:

@@ -2,10 +2,11 @@
 
 import pytest
 
+from pgctl.ha.failover import crash_recovery
 from tests.sim import remedies
 from tests.sim.generators import NAMES
 from tests.sim.modes import Mode
-from tests.sim.record import WritesBegan
+from tests.sim.record import WritesBegan, WritesEnded
 from tests.sim.remedies import cost
 
 pytestmark = pytest.mark.sim
@@ -28,15 +29,21 @@ def test_a_remedy_shortens_the_outage_that_it_is_for(remedy, seed):
     assert cost(with_remedy).downtime < cost(without).downtime - 1
 
 
-def test_a_retried_query_moves_the_primary_only_once():
-    """The downtime of so many crashes varies by seconds either way. So three plans are compared together."""
-    comparisons = [remedies.compare("failover_on_crash", seed, **USUAL) for seed in (0, 7, 14)]
-    for comparison in comparisons:
-        assert [(len(promotions(outcome)), outcome.violations) for outcome in comparison] == [(1, [])] * 2
-    without, with_remedy = (
-        remedies.Cost(*map(sum, zip(*map(cost, outcomes), strict=True))) for outcomes in zip(*comparisons, strict=True)
-    )
-    assert not with_remedy.clearly_exceeds(without, len(comparisons))
+def failover_downtime(outcome):
+    (promotion,) = promotions(outcome)
+    ends = (event.at for event in outcome.record.events if isinstance(event, WritesEnded))
+    return promotion.at - max(at for at in ends if at < promotion.at)
+
+
+@pytest.mark.parametrize("seed", [0, 7, 14])
+def test_a_retried_query_moves_the_primary_once_and_the_remedy_costs_only_its_try_of_crash_recovery(seed):
+    """Without the remedy the third crash moves the primary, and every other crash is recovered in place either way.
+
+    So the remedy gains nothing here. It loses FAILOVER_DURATION, for which it first lets crash recovery run.
+    """
+    without, with_remedy = compared("failover_on_crash", seed)
+    extra_downtime = failover_downtime(with_remedy) - failover_downtime(without)
+    assert extra_downtime == pytest.approx(crash_recovery.FAILOVER_DURATION, abs=0.3)
 
 
 @pytest.mark.parametrize(
