@@ -194,6 +194,8 @@ class Session:
             except SqlError as error:
                 if self._outcome is Outcome.UNKNOWN:
                     raise OutcomeUnknown("the SQL may have taken effect, wholly or in part", detail=str(error)) from error
+                if self._outcome is Outcome.UNFINISHED:
+                    raise OutcomeUnknown("the SQL has failed, but may have committed a part", detail=str(error)) from error
                 raise
             finally:
                 request.outcome = self._outcome
@@ -219,7 +221,7 @@ class Session:
         finally:
             if self._outcome is Outcome.REFUSED:
                 is_undone = count is not None and self._count_transactions() in (count + 1, count + 2)  # counting takes one
-                self._outcome = Outcome.REFUSED if is_undone else Outcome.UNKNOWN
+                self._outcome = Outcome.REFUSED if is_undone else Outcome.UNFINISHED
 
     def _count_transactions(self) -> int | None:
         """Rolls an open transaction back, and returns the server's count of this session's transactions, if it gives one."""

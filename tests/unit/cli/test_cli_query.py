@@ -357,6 +357,7 @@ def test_a_frozen_server_does_not_hold_the_cancel(prod, server):
 def test_status_1_means_that_nothing_was_committed(prod, server, sql, code, rows):
     result = prod.run(*ARGUMENTS, "-c", sql)
     assert (result.exit_code, count(server, "bookings")) == (code, rows), result.stderr
+    assert "may still happen" not in result.stderr
 
 
 @pytest.mark.pg(">= 13")
