@@ -76,8 +76,9 @@ def _print_ending(result: Result, context: CommandContext) -> int:
 
 def _as_error(result: Result) -> PgctlError | None:
     received = signals.state.received
-    # A signal inside a wait of `threading` can become a RuntimeError, which the client of a DCS takes for no answer.
-    hides_signal = received is not None and isinstance(result, (RuntimeError, StoreUnreachable))
+    # A signal inside an import or a wait of `threading` can become another error, and a DCS's client takes that for silence.
+    is_unforeseen = isinstance(result, Exception) and not isinstance(result, PgctlError)
+    hides_signal = received is not None and (is_unforeseen or isinstance(result, StoreUnreachable))
     if hides_signal or isinstance(result, (click.Abort, KeyboardInterrupt)):
         return Interrupted(f"interrupted by {received.name}" if received and received.name != "SIGINT" else "interrupted")
     match result:

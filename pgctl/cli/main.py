@@ -20,8 +20,8 @@ def main() -> str:
         from pgctl.cli import signals
 
         signals.install_handlers()
-        from pgctl.cli.program import cli
-
+        with signals.deferred():
+            from pgctl.cli.program import cli
         cli()
     except KeyboardInterrupt:  # only during the import: later the program handles Ctrl-C itself
         return "error: interrupted, and nothing was changed"

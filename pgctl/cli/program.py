@@ -99,9 +99,10 @@ class Program(click.Group):
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Imports the command. Its options need the real `CommandContext`, so that now replaces the lazy one."""
-        if isinstance(ctx.obj, _LazyContext):
-            ctx.obj = ctx.obj.context()
-        return load_command(cmd_name)
+        with signals.deferred():
+            if isinstance(ctx.obj, _LazyContext):
+                ctx.obj = ctx.obj.context()
+            return load_command(cmd_name)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]

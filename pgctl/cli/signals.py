@@ -13,12 +13,15 @@ import atexit
 import math
 import signal
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from pgctl.primitives.clock import SystemClock
 
 _SERVICE = ["proxy", "follow"]
 """systemd runs this command. It takes an end by SIGTERM for a clean stop, and the exit status 1 for a failure."""
+_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _CLEANUP_TIMEOUT = 15.0
 _SAME_SIGNAL_WITHIN = 1.0
 """timeout(1) and a closing terminal each send their signal twice. The second one must not cut the cleanup short."""
@@ -40,10 +43,20 @@ def install_handlers() -> None:
         return
     vars(state).update(vars(State()))
     sys.unraisablehook = _repeat_lost_interrupt
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+    for number in _SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, _interrupt)
             atexit.register(signal.signal, number, signal.SIG_IGN)  # or a late signal would replace the exit status
+
+
+@contextmanager
+def deferred() -> Iterator[None]:
+    """Encloses imports that the ending needs too, because an interrupted one cannot be repeated. No thread may run yet."""
+    former_mask = signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, former_mask)
 
 
 def ignore_further_signals() -> None:

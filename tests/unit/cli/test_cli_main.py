@@ -87,6 +87,22 @@ def test_ctrl_c_while_the_program_loads_is_one_line(monkeypatch: pytest.MonkeyPa
     assert message == "error: interrupted, and nothing was changed"
 
 
+INTERRUPTED_IN_AN_IMPORT = """
+import signal, sys
+from pgctl.cli import main
+
+signal.signal(signal.SIGTERM, signal.SIG_DFL)
+sys.addaudithook(lambda event, given: event == "import" and given[0] == "yaml.cyaml" and signal.raise_signal(signal.SIGTERM))
+main.main()
+"""
+
+
+def test_a_signal_leaves_no_module_half_imported(prod):
+    command = [sys.executable, "-c", INTERRUPTED_IN_AN_IMPORT, "-c", str(prod.config), "list"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (1, "error: interrupted by SIGTERM, and nothing was changed\n")
+
+
 def test_a_fault_of_ours_is_one_line_and_debug_tells_all(prod: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(command_table.CORE, "list", ("inspect.list:no_such_command", ""))
     result = prod.run("list")
