@@ -208,7 +208,8 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
     was_primary = events.last_running_phase is Phase.PRIMARY and not had_ended_writes
     what = EventKind.DEMOTION if was_primary else EventKind.STOP
     stopped_at = event_time(view, last_stop.writes_refused_at)
-    return _with_event(events, Event(stopped_at, what, view.me, timeline=view.server.timeline, rule=AT_AGENT_EXIT))
+    stop = Event(stopped_at, what, view.me, timeline=view.server.timeline, rule=AT_AGENT_EXIT)
+    return _with_event(events, stop._replace(shutdown_checkpoint=_shutdown_checkpoint(view)))
 
 
 def _has_begun_shutdown(job_state: JobState) -> bool:

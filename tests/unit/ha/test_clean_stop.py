@@ -7,8 +7,8 @@ import pytest
 from pgctl.ha.reporting import own_events
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import StartJob
-from pgctl.ha.types.jobs import Promote, Restart
-from pgctl.ha.types.view import RequestedStop
+from pgctl.ha.types.jobs import Promote, Restart, Stop
+from pgctl.ha.types.view import JobState, RequestedStop
 from pgctl.model.event_history import event_text, events, leader_change
 from pgctl.model.event_history.events import Event, EventHistory, EventKind, WriteDowntime
 from pgctl.model.overview import forecast
@@ -33,6 +33,13 @@ def test_a_requested_stop_names_who_asked():
     (event,) = own_events.observe(replace(view, requested_stop=RequestedStop("alice"))).recent_events
     assert event_text.describe(EventHistory(), event) == "The primary on a was stopped. Requested by alice."
     assert own_events.observe(view).recent_events[0].noticed
+
+
+def test_the_stop_at_an_agents_exit_has_the_checkpoint_by_which_the_next_start_is_compared():
+    view = with_events(reader.read(["host a", SHUT_DOWN]), OwnEvents(last_running_phase=Phase.PRIMARY))
+    stop = JobState(Stop(), view.now, True, True, writes_refused_at=view.now)
+    (event,) = own_events.at_exit(view, stop, interrupted=False).recent_events
+    assert event.shutdown_checkpoint == (view.server.control.last_timeline, 0x5000060)
 
 
 def test_the_restart_of_a_server_that_is_down_is_a_start():
