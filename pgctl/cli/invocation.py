@@ -6,7 +6,6 @@ from contextlib import suppress
 
 import click
 
-from pgctl.cli import signals
 from pgctl.cli.changes import ending
 from pgctl.cli.changes.ending import Ending
 from pgctl.cli.context import CommandContext
@@ -14,6 +13,7 @@ from pgctl.cli.output import messages
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.config import privileges
 from pgctl.model.stored.cluster import Cluster
+from pgctl.primitives import signals
 from pgctl.primitives.errors import ExitCode, Interrupted, PgctlError, StoreUnreachable, UsageError
 from pgctl.primitives.units import Seconds
 

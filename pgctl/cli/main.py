@@ -6,6 +6,9 @@ import io
 import os
 import sys
 
+_SERVICE = ["proxy", "follow"]
+"""systemd runs this command. It takes an end by SIGTERM for a clean stop, and the exit status 1 for a failure."""
+
 
 def main() -> str:
     """Runs one command and exits. Returns the exit message only if Ctrl-C came before the command began."""
@@ -17,9 +20,10 @@ def main() -> str:
         from pgctl.config import privileges
 
         privileges.enable_protection()
-        from pgctl.cli import signals
+        from pgctl.primitives import signals
 
-        signals.install_handlers()
+        if sys.argv[1:3] != _SERVICE:
+            signals.install_handlers()
         with signals.deferred():
             from pgctl.cli.program import cli
         cli()

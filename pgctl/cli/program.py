@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 import pgctl
-from pgctl.cli import signals
 from pgctl.cli.command_table import CORE, all_commands, load_command, sections
 from pgctl.cli.parameter_types import PATH, Duration
+from pgctl.primitives import signals
 from pgctl.primitives.errors import ExitCode, UsageError
 from pgctl.primitives.spelling import did_you_mean
 

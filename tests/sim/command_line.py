@@ -22,7 +22,7 @@ from urllib.parse import urlsplit
 import click.globals
 from greenlet import getcurrent
 
-from pgctl.cli import context, program, signals
+from pgctl.cli import context, program
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.procedures.consent import Proposal
@@ -32,6 +32,7 @@ from pgctl.dcs import keys
 from pgctl.dcs.store import Applied, Listener, Snapshot, Store, WriteResult
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored.cluster import Revision
+from pgctl.primitives import signals
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.net import Response
 from pgctl.primitives.units import Seconds

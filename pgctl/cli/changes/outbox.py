@@ -12,11 +12,11 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from pgctl.cli import signals
 from pgctl.cli.changes.record import SUCCESSFUL, Change, Entry, Outcome, Record, Request, Result, outcome_of
 from pgctl.dcs import keys
 from pgctl.dcs.store import Applied, WriteResult
 from pgctl.model.stored.premises import Premises
+from pgctl.primitives import signals
 from pgctl.primitives.errors import ChangeFailed, NoReply, OutcomeUnknown, PgctlError, TimeIsUp
 
 if TYPE_CHECKING:

@@ -132,7 +132,7 @@ def test_naming_the_commands_imports_none(words: list[str], variables: dict[str,
     done = subprocess.run(command, capture_output=True, text=True, check=True, cwd=ROOT, env=os.environ | variables)
     assert set(command_table.all_commands()) <= set(done.stdout.replace(",", " ").split())
     of_command_line = {name.partition(".cli.")[2] for name in done.stderr.split() if ".cli." in name}
-    assert of_command_line == {"main", "signals", "program", "command_table", "parameter_types", "table"}
+    assert of_command_line == {"main", "program", "command_table", "parameter_types", "table"}
     assert not {"pgctl.model", "pgctl.dcs", "yaml"} & set(done.stderr.split())
 
 
@@ -229,7 +229,8 @@ def test_ctrl_c_is_not_lost_in_a_finalizer() -> None:
 SIGNALLED_COMMAND = """
 import signal, sys, threading
 from contextlib import suppress
-from pgctl.cli import invocation, main, program, signals
+from pgctl.cli import invocation, main, program
+from pgctl.primitives import signals
 
 def send(number=signal.SIGTERM):
     signal.raise_signal(number)
@@ -295,3 +296,17 @@ def test_a_signal_ends_the_command_wherever_it_is_raised(command):
     done = subprocess.run([sys.executable, "-c", SIGNALLED_COMMAND, command], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (1, "error: interrupted by SIGTERM, and nothing was changed\n")
     assert done.stdout == ("cleaned up\n" if command == "gets_it_twice" else "")
+
+
+@pytest.mark.parametrize(("verb", "is_handled"), [("follow", False), ("remove", True)])
+def test_the_service_of_the_proxies_leaves_sigterm_to_the_system(verb, is_handled):
+    script = """
+import signal
+from pgctl.cli import main, program
+
+signal.signal(signal.SIGTERM, signal.SIG_DFL)
+program.cli = lambda: print(callable(signal.getsignal(signal.SIGTERM)))
+main.main()
+"""
+    done = subprocess.run([sys.executable, "-c", script, "proxy", verb], capture_output=True, text=True, check=True)
+    assert done.stdout == f"{is_handled}\n"

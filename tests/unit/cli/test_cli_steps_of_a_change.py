@@ -1,13 +1,10 @@
 """What the ending says of a change that the command carries out itself, step by step."""
 
 import math
-import signal
-import sys
 from contextlib import suppress
 
 import pytest
 
-from pgctl.cli import signals
 from pgctl.cli.changes import ending
 from pgctl.cli.changes.outbox import Outbox
 from pgctl.cli.changes.record import Change
@@ -48,14 +45,3 @@ def test_the_steps_after_an_inner_change_belong_to_the_outer_one():
         ("the setting", 1),
     ]
     assert ending.decide(outbox, None, None).code is ExitCode.DONE
-
-
-def test_the_service_of_the_proxies_leaves_sigterm_to_the_system(monkeypatch):
-    handled = []
-    monkeypatch.setattr(signal, "signal", lambda number, _handler: handled.append(number))
-    monkeypatch.setattr(sys, "argv", ["pgctl", "proxy", "follow", "--until-applied"])
-    signals.install_handlers()
-    assert not handled
-    monkeypatch.setattr(sys, "argv", ["pgctl", "proxy", "remove"])
-    signals.install_handlers()
-    assert signal.SIGTERM in handled

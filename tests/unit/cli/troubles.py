@@ -15,10 +15,10 @@ from unittest.mock import patch
 
 from click.testing import CliRunner
 
-from pgctl.cli import signals
 from pgctl.cli.output import messages, prompt
 from pgctl.cli.program import cli
 from pgctl.dcs import keys
+from pgctl.primitives import signals
 from pgctl.primitives.errors import OutcomeUnknown
 from pgctl.rest.calls import CallResult
 from tests.unit.cli.fake_cluster import FakeCluster

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import click
 
-from pgctl.cli import signals, watch
+from pgctl.cli import watch
 from pgctl.cli.commands.inspect import list as list_command
 from pgctl.cli.context import CommandContext
 from pgctl.cli.demo import files, plan, supervisor
@@ -25,6 +25,7 @@ from pgctl.cli.demo.plan import KINDS, SUPERUSER, Plan
 from pgctl.config import load, privileges
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
+from pgctl.primitives import signals
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ExitCode, PgctlError, ServerError, UsageError, explained
 

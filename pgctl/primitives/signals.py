@@ -19,8 +19,6 @@ from dataclasses import dataclass
 
 from pgctl.primitives.clock import SystemClock
 
-_SERVICE = ["proxy", "follow"]
-"""systemd runs this command. It takes an end by SIGTERM for a clean stop, and the exit status 1 for a failure."""
 _SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _CLEANUP_TIMEOUT = 15.0
 _SAME_SIGNAL_WITHIN = 1.0
@@ -39,8 +37,6 @@ state = State()
 
 def install_handlers() -> None:
     """Handles the three signals, except one that the caller has chosen to ignore, as nohup does."""
-    if sys.argv[1:3] == _SERVICE:
-        return
     vars(state).update(vars(State()))
     sys.unraisablehook = _repeat_lost_interrupt
     for number in _SIGNALS:
