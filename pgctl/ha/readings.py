@@ -87,7 +87,7 @@ def _choose_peers(view: View) -> AskPeers | None:
         return switchover.members_to_ask(view)
     restarts_in_pause = situation_now in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
     is_about_to_start = situation_now is Situation.LAME or restarts_in_pause
-    if is_about_to_start and own_data.may_have_lost_wal(view):
+    if is_about_to_start and (own_data.may_have_lost_wal(view) or own_data.has_lost_own_wal(view)):
         # The former primary's data may be stale. Before it starts, the others must show whether they have more WAL.
         return AskPeers(candidates.electorate(view), current=True)
     failover_beats_crash_recovery = crash_recovery.time_until_failover_is_quicker(view) == 0

@@ -37,9 +37,11 @@ from pgctl.ha.types.jobs import Restart, StartPrimary, StartStandby
 from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import election
+from pgctl.model.failover.election import Assume
 from pgctl.model.members.member import Role, slot_name
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import UNKNOWN_END, Phase, WalEnd
+from pgctl.model.stored import membership
 from pgctl.model.wal import lsns
 
 
@@ -67,8 +69,9 @@ def members(view: ReadView) -> tuple[PeerStatus, ...]:
     if view.peers is None:
         return ()
     asked_names = {peer.name.lower() for peer in view.peers} | {view.me.lower()}
-    # A synchronous standby without a member key could not be asked. It counts as unreachable.
-    unasked_names = (name for name in view.cluster.sync.standbys if name.lower() not in asked_names)
+    # A member without a key could not be asked. It counts as unreachable.
+    known_names = dict.fromkeys((*view.cluster.sync.standbys, *membership.silent_members(view.cluster)))
+    unasked_names = (name for name in known_names if name.lower() not in asked_names)
     unasked = (PeerStatus(name, reachable=False) for name in unasked_names)
     return tuple(peer for peer in (*view.peers, *unasked) if _must_wait_for(view, peer))
 
@@ -77,7 +80,10 @@ def _must_wait_for(view: ReadView, peer: PeerStatus) -> bool:
     """Returns whether the peer may have more WAL, still has time, and could take over or supply that WAL."""
     if not _may_have_more_wal(view, peer) or _time_left(view, peer) <= 0:
         return False
-    return election.worth_waiting_for(candidates.election_for(view), peer) or _may_fetch_wal_from(view, peer)
+    automatic_election = candidates.election_for(view)
+    if view.cluster.synchronous and _was_found_stale(view):  # then it fetches WAL from any member, whatever the settings
+        return election.blocker(automatic_election, peer, Assume.STAYS_STANDBY) is None
+    return election.worth_waiting_for(automatic_election, peer) or _may_fetch_wal_from(view, peer)
 
 
 def _may_fetch_wal_from(view: ReadView, peer: PeerStatus) -> bool:
@@ -119,12 +125,13 @@ def _may_be_stale_and_all_peers_lag(view: ReadView) -> bool:
 def _is_sync_standby_without_position(view: ReadView, peer: PeerStatus) -> bool:
     """Returns whether `/sync` names the peer, and the peer has data, but has not reported its WAL position.
 
-    If all standbys in `/sync` have lost their data, any member may have the last copy of a commit.
+    Any member may have the last copy of a commit if all standbys in `/sync` have lost their data, or if `/sync` has none
+    and the data here is stale.
     """
     sync = view.cluster.sync
     without_data = {other.name for other in view.peers or () if other.role == Role.UNINITIALIZED}
-    all_standbys_lost_data = bool(sync.standbys) and without_data.issuperset(sync.standbys)
-    may_have_commits = sync.is_standby(peer.name) or all_standbys_lost_data
+    any_member_counts = without_data.issuperset(sync.standbys) if sync.standbys else _was_found_stale(view)
+    may_have_commits = sync.is_standby(peer.name) or any_member_counts
     return view.cluster.synchronous and may_have_commits and not peer.position and peer.name not in without_data
 
 

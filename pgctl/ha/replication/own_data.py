@@ -54,11 +54,15 @@ def _assess(view: ReadView) -> Assessment:
 
 
 def _evidence_of_lost_wal(view: ReadView) -> str | None:
-    """Returns the evidence that this member was the last primary and has less WAL than it wrote, or None."""
+    """Returns the evidence that this member was the last leader and has less WAL than it had, or None."""
     local_end = wal_end(view)
-    if local_end is None or not _was_promoted_last(view):
+    if local_end is None or not _was_last_leader(view):
         return None
-    known_end = _known_end_of_primary_wal(view, local_end)
+    if _was_promoted_last(view):
+        known_end = _known_end_of_primary_wal(view, local_end)
+    else:  # it was elected for the WAL that it had as a standby
+        confirmed_lsn = data_assessment.confirmed_lsn(view.cluster, view.me)
+        known_end = WalEnd(local_end.timeline, _end_of_records(view, local_end, confirmed_lsn))
     if local_end >= known_end:
         return None
     present_end = f"its WAL ends at {lsns.show(local_end.lsn)} on timeline {local_end.timeline}"
@@ -98,9 +102,9 @@ def status(view: View) -> PeerStatus:
 
 
 def has_lost_own_wal(view: View) -> bool:
-    """Returns whether this member was the last primary, and lacks WAL that it wrote then."""
+    """Returns whether this member was the last leader, and lacks WAL that it had then."""
     last_read_view = as_last_read(view)
-    return last_read_view is not None and assessment(view).state is DataState.STALE and _was_promoted_last(last_read_view)
+    return last_read_view is not None and assessment(view).state is DataState.STALE and _was_last_leader(last_read_view)
 
 
 def may_have_lost_wal(view: ReadView) -> bool:
@@ -158,6 +162,12 @@ def wal_end(view: View) -> WalEnd | None:
     return None
 
 
+def _was_last_leader(view: ReadView) -> bool:
+    """Returns whether this member is the most recent primary, or was elected since and may have lost WAL after that."""
+    was_elected = view.cluster.synchronous and view.cluster.sync.leads(view.me)
+    return _was_promoted_last(view) or (was_elected and is_unverified(view))
+
+
 def _was_promoted_last(view: ReadView) -> bool:
     """Returns whether this member is the cluster's most recent primary."""
     return view.me == _last_recorded_primary(view) or bool(_unrecorded_timeline(view))
@@ -200,8 +210,11 @@ def _known_end_of_primary_wal(view: ReadView, local_end: WalEnd) -> WalEnd:
     lsn_in_dcs = Lsn(0) if unrecorded_timeline else view.cluster.status.optime
     timeline = unrecorded_timeline or local_end.timeline
     standby_lsns = [peer.position for peer in standbys if peer.timeline == timeline]
-    lsn = Lsn(max([lsn_in_dcs, *standby_lsns, *view.recall(ConfirmedWal).on(timeline).values()]))
-    ends_inside_next_record = local_end.lsn < lsn < (view.server.next_record_end or 0)
-    if ends_inside_next_record:  # no complete record is missing here
-        lsn = local_end.lsn
-    return WalEnd(max(local_end.timeline, view.cluster.history.timeline, unrecorded_timeline), lsn)
+    lsn = max([lsn_in_dcs, *standby_lsns, *view.recall(ConfirmedWal).on(timeline).values()])
+    last_timeline = max(local_end.timeline, view.cluster.history.timeline, unrecorded_timeline)
+    return WalEnd(last_timeline, _end_of_records(view, local_end, lsn))
+
+
+def _end_of_records(view: View, local_end: WalEnd, lsn: int) -> Lsn:
+    """Returns `lsn`, or the local end if `lsn` lies inside the record after that, so that no complete record is missing."""
+    return local_end.lsn if local_end.lsn < lsn < (view.server.next_record_end or 0) else Lsn(lsn)

@@ -116,7 +116,7 @@ def is_stale(cluster: Cluster, member: PeerStatus, others: Iterable[PeerStatus] 
     if not cluster.sync.leads(member.name):
         return lost_wal_bytes(cluster, member) > 0
     if was_another_last_primary(cluster, member.name):
-        return False
+        return member.lacks(confirmed_lsn(cluster, member.name)) > 0
     known_lsn = max([cluster.status.optime, *cluster.status.confirmed.values()])
     return bool(member.lacks(known_lsn) or members_ahead(cluster, member, others))
 
