@@ -4,7 +4,7 @@ The advice follows from the election's blockers, which are known for Patroni's m
 agents report. A step that loses data is never advised without a condition or an alternative.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 
 from pgctl.model.failover import election, failover_outcome, sync_eligibility, ways_out
@@ -16,7 +16,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
-from pgctl.primitives.units import show_duration, show_list
+from pgctl.primitives.units import show_list
 from pgctl.verdict import blockers, dcs_outage, waits
 from pgctl.verdict.reading import Reading
 
@@ -129,24 +129,7 @@ def _for_pending_takeover(cluster: Cluster, reading: Reading) -> str | None:
     if (own_advice := waits.advice(reading, winner)) is not None:
         return own_advice
     wait = f"wait for {' or '.join(candidates)} to take over"
-    if (failsafe_advice := _for_failsafe_list(cluster, reading, candidates)) is not None:
-        return f"{wait}. {failsafe_advice}"
     return f"{wait}. If that does not happen, `{reading.explain_command()}` says why"
-
-
-def _for_failsafe_list(cluster: Cluster, reading: Reading, names: Collection[str]) -> str | None:
-    """Returns a sentence if `/failsafe` lists none of these members. They wait for as long as the listed ones are away."""
-    listed = cluster.failsafe_members.keys()
-    if not listed or not listed.isdisjoint(names):
-        return None
-    turn_off = reading.command("edit-config", "-s", "failsafe_mode=false")
-    steps = (
-        f"If there is no leader after {show_duration(2 * cluster.settings.ttl)}, failsafe mode prevents it: make sure that "
-        f"no primary runs on {show_list(sorted(listed))}, or there would be two, and run `{turn_off}`. "
-        "Turn that mode on again afterwards"
-    )
-    precaution = ways_out.prevent_resumption(cluster)
-    return waits.sentences(steps, precaution and f"Also {precaution}")
 
 
 def _for_blocked_election(cluster: Cluster, reading: Reading) -> str:
@@ -192,7 +175,7 @@ def _manual_promotion(cluster: Cluster, reading: Reading) -> str:
         if eligible := election.eligible(_manual_election(cluster, statuses), election.candidates(cluster, statuses)):
             best = eligible[0]
             steps = _promotion_steps(cluster, reading, statuses, best)
-            return waits.sentences(steps, _loss(cluster, statuses, best), _for_failsafe_list(cluster, reading, [best]))
+            return waits.sentences(steps, _loss(cluster, statuses, best))
     return _without_eligible_member(cluster, reading)
 
 

@@ -267,6 +267,24 @@ def test_in_strict_mode_the_advice_to_promote_the_last_member_lets_it_commit(sta
     assert op.commits()
 
 
+@pytest.mark.parametrize("former_leader_returns", [False, True])
+def test_an_unlisted_member_that_is_not_synchronous_either(start, former_leader_returns):
+    op = start(mode=Mode.SYNCHRONOUS)
+    assert op.run("edit-config", "-s", "failsafe_mode=true", "--force").code == 0
+    op.lose(op.b)
+    op.lose(op.a)
+    op.boot(op.b)
+    assert not op.primaries(after=60)
+    advice = op.advice()
+    assert "make sure that no primary runs on a" in advice
+    if former_leader_returns:
+        op.boot(op.a)
+    else:
+        op.follow(advice, "edit-config")
+        op.follow(advice, "failover")
+    assert op.primaries(after=40) == ["a" if former_leader_returns else "b"]
+
+
 def test_check_timeline_keeps_out_the_last_member(start):
     op = start(members=("a", "b", "c"))
     assert op.run("edit-config", "-s", "check_timeline=true", "--force").code == 0
