@@ -30,6 +30,11 @@ class Writes(NamedTuple):
     """This says why the last trial write failed."""
 
 
+def is_suspected(view: View) -> bool:
+    """Returns whether the last trial write has failed. The DCS may have stopped answering since."""
+    return view.recall(Writes).problem is not None
+
+
 def must_ask_members_first(view: ReadView) -> bool:
     """Returns whether a leader by promises has just failed to get its lock back, whatever a trial write would show."""
     return view.recall(Writes).has_failed and view.lease.rests_on_promises(view.now) and not view.another_leads
@@ -78,4 +83,4 @@ def _has_lock(view: ReadView) -> bool:
 
 def needs_promises_to_start(view: View) -> bool:
     """Returns whether the server is down and writes fail. A leader then asks the members even if its lease is renewed."""
-    return view.recall(Writes).problem is not None and view.server.phase is Phase.DOWN
+    return is_suspected(view) and view.server.phase is Phase.DOWN

@@ -51,6 +51,14 @@ def test_the_last_leader_resumes_after_a_power_cut(any_form, away_for):
     assert changes_of_primary(Act(10, "lose host", "a", away_for)) == [("a", "lost"), ("a", "started")]
 
 
+def test_the_last_leader_awaits_no_election_that_cannot_take_place():
+    """The standbys still read its lock when it returns."""
+    acts = (Act(2, modes.ONLY_READS, "a", 30), Act(10, "lose host", "a", 1))
+    outcome = run(1, Plan(9.0, "", acts, Mode.FAILSAFE, beside=(Mode.SYNCHRONOUS,), first="a", after=0.0))
+    lost, resumed = [event for event in outcome.record.events if isinstance(event, WritesBegan | WritesEnded)][1:3]
+    assert not outcome.violations and resumed.at - lost.at < 5
+
+
 def test_a_crashed_primary_is_started_again(any_form):
     assert changes_of_primary(Act(15, "crash server", "a")) == [("a", "crashed"), ("a", "started")]
 

@@ -8,7 +8,7 @@ In failsafe mode, a leader that cannot reach the DCS stays the primary on each m
 import pgctl
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.ha import irreversible
+from pgctl.ha import irreversible, unwritable_dcs
 from pgctl.ha.failover import awaited, candidates, failsafe, failsafe_handover, failsafe_service, resumption, serving, vote
 from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.reporting import exhaustion, member_key
@@ -140,6 +140,7 @@ def status(
         pgctl_version=pgctl.__version__,
         looked_age_s=round(max(0.0, now - view.now), 3),
         dcs_awaited_s=round(now - snapshot.agent_started_at, 1) if awaits_dcs else None,
+        dcs_unwritable=unwritable_dcs.is_suspected(view) or None,
         rule=snapshot.decision.rule if snapshot.decision else None,
         archive_failure=server.archive_failure,
         disk=_disk_space(view),

@@ -162,7 +162,7 @@ def _possible_leaders(view: View) -> list[PeerStatus]:
     if failure(view) is None:
         return []
     settings = view.settings
-    with_dcs = [peer for peer in view.peers or () if peer.reachable and peer.has_read_dcs_within(settings.ttl)]
+    with_dcs = [peer for peer in view.peers or () if peer.reachable and peer.can_use_dcs(settings.ttl)]
     is_strict = settings.synchronous and settings.synchronous_mode_strict
     return [
         peer

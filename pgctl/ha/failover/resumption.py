@@ -203,6 +203,6 @@ def free_election(view: View) -> FreeElection:
 def time_for_election(view: View) -> float:
     """Returns the seconds that the members with the DCS have left to elect another leader, once none is bound."""
     ttl = view.settings.ttl
-    if not any(peer.has_read_dcs_within(ttl) for peer in view.peers or ()):
+    if not any(peer.can_use_dcs(ttl) for peer in view.peers or ()):
         return 0.0
     return max(0.0, ttl - view.since(free_election(view).since))

@@ -7,7 +7,7 @@ has one. `verdict.waits` shows it. A function returns None if the rule does not 
 
 import math
 
-from pgctl.ha import early_loss, irreversible, vacancy
+from pgctl.ha import early_loss, irreversible, unwritable_dcs, vacancy
 from pgctl.ha.facts import backup, cluster, creation, server
 from pgctl.ha.failover import awaited, candidates, failover_requests, failsafe, resumption, serving, switchover, takeover
 from pgctl.ha.failover.failover_requests import Handover
@@ -60,6 +60,8 @@ def for_lease(view: View) -> RuleWait:
 
 
 def for_dcs(view: View) -> RuleWait:
+    if unwritable_dcs.is_suspected(view):
+        return RuleWait("cannot write to the DCS", way_out="make the DCS accept writes again")
     way_out = f"restore the connection from {view.me} to the DCS: `{_command(view, 'doctor')}` there says why it fails"
     return RuleWait("cannot read the DCS", way_out=way_out)
 
@@ -71,7 +73,8 @@ def for_resumption(view: View) -> RuleWait:
             "lets the members that reach the DCS elect a leader first",
             resumption.time_for_election(view) + view.settings.ttl,
         )
-    return for_dcs(view)._replace(reason=f"cannot read the DCS, and cannot lead without it, because {obstacle}")
+    wait = for_dcs(view)
+    return wait._replace(reason=f"{wait.reason}, and cannot lead without it, because {obstacle}")
 
 
 def for_resume(view: View) -> RuleWait | None:

@@ -107,6 +107,8 @@ class MemberReport(NamedTuple):
     """The seconds since the agent last probed its server."""
     dcs_awaited_s: float | None = None
     """The seconds since the agent's start, if it has failed to read the DCS ever since."""
+    dcs_unwritable: bool | None = None
+    """The DCS answers, but has not accepted the agent's last trial write."""
     rule: str | None = None
     """The rule that the agent followed last."""
     can_rewind: bool | None = None

@@ -132,6 +132,10 @@ class PeerStatus:
         """Returns whether the member is known to have read the DCS so lately."""
         return bool(self.report.dcs_last_seen) and self.dcs_unseen_for <= seconds
 
+    def can_use_dcs(self, ttl: float) -> bool:
+        """Returns whether the member has read the DCS lately, and is not known to be unable to write to it."""
+        return self.has_read_dcs_within(ttl) and not self.report.dcs_unwritable
+
     @property
     def is_out_of_failsafe_mode(self) -> bool:
         """Whether the member has said that it is no primary, has no part in failsafe mode, and will not resume."""
