@@ -3,6 +3,7 @@
 from typing import Any
 
 from pgctl.model.server.server_state import Phase
+from tests.sim import stored
 from tests.sim.modes import Mode
 from tests.sim.record import WritesBegan
 
@@ -29,12 +30,14 @@ def of(world: Any) -> tuple[frozenset[str] | None, frozenset[str]]:
 
 def last_copies(world: Any, log: list[int]) -> int:
     """How many acknowledged commits of a discarded log are on no host that is up. Those that a failover gave up are left
-    out: the latest primary never had them. So are those of a standby that was promoted by hand, as data-safety.md says.
+    out: the latest primary never had them. So are those of a standby that was promoted by hand and does not lead,
+    as data-safety.md says.
     """
     running = (server for server in world.servers.values() if not server.vanished)
     only_here = set(log).difference(*(each for server in running for each in (server.wal, *server.kept_logs)))
     openings = (event for event in reversed(world.record.events) if isinstance(event, WritesBegan))
-    latest = next((event for event in openings if event.how != "promoted by hand"), None)
+    leader = stored.holder(world.shared_store)
+    latest = next((event for event in openings if event.how != "promoted by hand" or event.member == leader), None)
     if not only_here or latest is None or Mode.STANDBY in world.record.modes:
         return 0
     since = {number for at, number, member in world.record.acknowledged if at >= latest.at and member == latest.member}
