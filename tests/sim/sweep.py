@@ -6,7 +6,8 @@ exactly, so a disturbance that is planned for the instant before a step strikes 
 and the disturbances.
 
 A history is called PROTOCOL/SHAPE/STEP/DISTURBANCE/MEMBER. Each NAME chooses the histories that have all its parts, as in
-`failover`, `snapshot` or `switchover/quorum/pause`. If that leaves one history, its story is told.
+`failover`, `snapshot` or `switchover/quorum/pause`. If that leaves one history, its story is told. A change to the agent
+may renumber the steps, so the kind of a step's request counts as a part too, as in `failover/on/HoldLease`.
 """
 
 import argparse
@@ -135,7 +136,11 @@ def histories(names: Sequence[str] = ()) -> list[History]:
     others = {*PROTOCOLS, *SHAPES}
     chosen = (each for each in variants if any(parts & others <= set(each) for parts in wanted))
     found = (history for variant in chosen for history in _histories_of(*variant))
-    return [history for history in found if any(parts <= set(map(str, history)) for parts in wanted)]
+    return [history for history in found if any(parts <= _parts(history) for parts in wanted)]
+
+
+def _parts(history: History) -> set[str]:
+    return {*map(str, history), step_of(history).what.split()[0]}
 
 
 def _histories_of(protocol: str, shape: str) -> Iterator[History]:

@@ -21,7 +21,7 @@ FOR_GOOD = math.inf
 BEGIN = 4.0
 """Each host has a snapshot from so many seconds before the protocol begins. That is more than a `loop_wait`."""
 
-_ON = Plan(TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), first="a")
+_ON = Plan(TTL, "", (), Mode.SYNCHRONOUS, 1, beside=(Mode.FAILSAFE,), tags=(("b", "sync_priority", 2),), first="a")
 _PAIR = replace(_ON, members=NAMES[:2], voters=(*NAMES[:2], WITNESS))
 SHAPES: Mapping[str, Plan] = {
     "on": _ON,
