@@ -62,10 +62,9 @@ def _promote(node: Node) -> bool:
 def _note_opening(node: Node, delay: float) -> None:
     """Notes that the server is about to accept writes. No invariant counts it until an agent can have stopped it."""
     world = node.world
-    if stored.holder(world.shared_store) == node.name and not node.server.recovers:
-        return  # the leader's own agent would have started it too
     run = node.server.starts
-    world.note(OpenedByHand(world.now, node.name, world.now + delay + _time_to_notice(node), node.server.names_text))
+    excused_for = delay + _time_to_notice(node)
+    world.note(OpenedByHand(world.now, node.name, world.now + excused_for, node.server.names_text))
     world.note(GuardsReleased(world.now, node.name, True))
 
     def end_excuse() -> None:
@@ -73,7 +72,7 @@ def _note_opening(node: Node, delay: float) -> None:
         if not is_paused and (node.server.starts == run or not node.server.writable):
             world.note(GuardsReleased(world.now, node.name, False))
 
-    world.at(delay + _time_to_notice(node), end_excuse)
+    world.at(excused_for, end_excuse)
 
 
 def _time_to_notice(node: Node) -> float:

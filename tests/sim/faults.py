@@ -29,6 +29,7 @@ from tests.sim.world import World
 
 FENCE_MOST = 8.0
 CALM = 3.0
+OPERATOR_REACTS = 15.0
 POWER_BACK = 8.0
 RESUMES = 0.3
 """Seconds for which a server runs before its guards do, when a frozen machine resumes."""
@@ -572,3 +573,12 @@ class Injector:
                 node.agent.process.frozen_until = 0.0
                 node.agent.process.held_until.clear()
             node.start_agent()
+        if self._is_last_timeline_destroyed():
+            reverted = next(name for name, node in self._nodes.items() if node.forgotten)
+            self._world.at(OPERATOR_REACTS, self._striking(Act(0, "failover", reverted)))
+
+    def _is_last_timeline_destroyed(self) -> bool:
+        """Whether a snapshot has replaced its only copy. The cluster then waits for `pgctl failover`."""
+        latest = stored.latest_timeline(self._world.shared_store)
+        is_gone = all(node.server.timeline < latest for node in self._nodes.values())
+        return is_gone and any(node.forgotten for node in self._nodes.values())

@@ -75,18 +75,7 @@ def contained(world: Any, holder: str) -> frozenset[str]:
 
 
 def stranded(world: Any, identifier: str | None, latest: int) -> frozenset[str]:
-    """The members that could lead but for a foreign timeline, if no other has eligible data of the latest timeline.
-
-    If a snapshot has destroyed the only copy of the last primary's timeline, that member is stranded: only a person may give
-    a timeline up.
-    """
-    opened = next((event for event in reversed(world.record.events) if isinstance(event, WritesBegan)), None)
-    if (
-        opened
-        and world.nodes[opened.member].forgotten
-        and all(each.timeline < opened.timeline for each in world.servers.values())
-    ):
-        return frozenset({opened.member})
+    """The members that could lead but for a foreign timeline, if no other has eligible data of the latest timeline."""
     ours = {
         name: server.timeline
         for name, server in world.servers.items()

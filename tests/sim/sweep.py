@@ -28,7 +28,7 @@ from tests.sim.generators import Act, Plan
 from tests.sim.history import Outcome, run
 from tests.sim.record import ActBegan
 from tests.sim.record_agents import ActWithoutEffect
-from tests.sim.sweep_tables import BEGIN, DISTURBANCES, PROTOCOLS, SHAPES, Whom
+from tests.sim.sweep_tables import BEGIN, DISTURBANCES, ONE_REQUEST, PROTOCOLS, SHAPES, Whom
 
 SEED = 1
 NO_WORSE = "a lesser fault costs no more"
@@ -175,8 +175,10 @@ def play(history: History) -> tuple[Outcome, list[Finding]]:
     outcome = run(SEED, plan)
     violations = [each for each in outcome.violations if each.invariant not in disturbance.suspends]
     if (worse := disturbance.no_worse_than) and not _has_served(outcome):
-        beside_worse = run(SEED, replace(plan, acts=(*plan.acts[:-1], replace(plan.acts[-1], kind=worse))))
-        if _has_served(beside_worse):
+        # A step that the lesser fault lets pass cannot be called back, so the worse one is also tried right after the step.
+        *others, act = plan.acts
+        twins = (replace(plan, acts=(*others, replace(act, kind=worse, at=act.at + delay))) for delay in (0, ONE_REQUEST))
+        if all(_has_served(run(SEED, twin)) for twin in twins):
             violations.append(Finding(NO_WORSE, Result.NO, (f'clients commit again beside "{worse}", but not here',)))
     return outcome, violations
 

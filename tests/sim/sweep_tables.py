@@ -101,7 +101,7 @@ def _other_mode(shape: Plan) -> Mapping[str, object]:
     return {"synchronous_mode": True if shape.mode is Mode.QUORUM else "quorum"}
 
 
-_ONE_REQUEST = 0.015
+ONE_REQUEST = 0.015
 """A request is on its way for less than so many seconds."""
 _OF_DISKS = frozenset({"enters /sync with every commit", "elected with every commit"})
 """These compare `/sync` with all disks at the instant of its write. The leader cannot know what a person has just
@@ -124,8 +124,8 @@ DISTURBANCES: Mapping[str, Disturbance] = {
     "frozen-agent": Disturbance(Whom.ACTOR, _act("freeze agent", ttls=1.5)),
     "hung-directory": Disturbance(Whom.ACTOR, _act(modes.HANG_FILES, ttls=2)),
     "unwritable-directory": Disturbance(Whom.ACTOR, _act(modes.UNWRITABLE, FOR_GOOD)),
-    "late-write": Disturbance(Whom.SENDER, lambda shape: Act(0, modes.DELAY_REQUESTS, "", _ONE_REQUEST, number=shape.ttl)),
-    "lost-answer": Disturbance(Whom.SENDER, _act("lose replies", _ONE_REQUEST)),
+    "late-write": Disturbance(Whom.SENDER, lambda shape: Act(0, modes.DELAY_REQUESTS, "", ONE_REQUEST, number=shape.ttl)),
+    "lost-answer": Disturbance(Whom.SENDER, _act("lose replies", ONE_REQUEST)),
     "power-cut": Disturbance(Whom.EACH, _act("lose host", 3)),
     "snapshot": Disturbance(Whom.EACH, _act(modes.REVERT, 3), suspends=_OF_OTHER_DATA),
     "started-by-hand": Disturbance(Whom.EACH, _act(modes.START_BY_HAND), Phase.DOWN, suspends=_OF_THE_PAST),

@@ -19,6 +19,7 @@ from tests.sim.record import (
     WritesBegan,
     WritesEnded,
 )
+from tests.sim.record_agents import OpenedByHand
 
 Seen = Iterator[str]
 HELD = ""
@@ -111,10 +112,12 @@ class Watch:
     """Who accepts writes as a cluster of its own making, and has not led yet."""
     frozen: set[str] = field(default_factory=set)
     """Machines on which nothing runs. What one acknowledges as it resumes is judged by `synchronous commits kept`."""
+    by_hand: dict[str, float] = field(default_factory=dict)
+    """Servers that a person has opened, with the time until which no agent can have done anything about that."""
 
     @property
     def guarded(self) -> set[str]:
-        return self.writable - self.free - self.new - self.frozen
+        return self.writable - self.free - self.new - self.frozen - self.by_hand.keys()
 
 
 def watched(record: Record) -> Iterator[tuple[Event, Watch]]:
@@ -139,6 +142,10 @@ def watched(record: Record) -> Iterator[tuple[Event, Watch]]:
                 (now.frozen.add if frozen else now.frozen.discard)(member)
             case LeaseEndedEarly(member=member):
                 now.kept_for = member
+            case OpenedByHand(member=member, noticed_at=noticed_at):
+                now.by_hand[member] = noticed_at
             case _:
                 pass
+        if now.by_hand:
+            now.by_hand = {member: until for member, until in now.by_hand.items() if event.at < until}
         yield event, now

@@ -1,6 +1,8 @@
 """Invariants of the lease: who may accept writes, and who may hold the leader key."""
 
-from tests.sim.checks.invariant import EVERYWHERE, HELD, PRIMARIES, Invariant, Seen, watched
+import math
+
+from tests.sim.checks.invariant import EVERYWHERE, HELD, ON_ITS_WAY, PRIMARIES, Invariant, Seen, watched
 from tests.sim.modes import FREEZE, Mode
 from tests.sim.record import (
     ActBegan,
@@ -15,6 +17,7 @@ from tests.sim.record import (
     WritesBegan,
     WritesEnded,
 )
+from tests.sim.record_agents import OpenedByHand
 
 HARMLESS = {"down", "empty", "standby", "unreadable"}
 
@@ -126,11 +129,17 @@ def never_held_twice(record: Record) -> Seen:
 
 
 def given_up_harmless(record: Record) -> Seen:
-    """A holder deletes its own key only when its server cannot write; in pause also when it is another cluster's."""
+    """A holder deletes its own key only when its server cannot write; in pause also when it is another cluster's.
+
+    It cannot know that a person has started the server while the deletion was on its way.
+    """
+    opened_by_hand: dict[str, float] = {}
     for event in record.events:
-        if isinstance(event, KeyReleased) and (event.phase in HARMLESS or event.paused):
+        if isinstance(event, OpenedByHand):
+            opened_by_hand[event.member] = event.at
+        elif isinstance(event, KeyReleased) and (event.phase in HARMLESS or event.paused):
             yield HELD
-        elif isinstance(event, KeyReleased):
+        elif isinstance(event, KeyReleased) and event.at > opened_by_hand.get(event.member, -math.inf) + ON_ITS_WAY:
             yield f"at {event.at:.3f} {event.member} gives the key up while its server is {event.phase}"
 
 
