@@ -11,6 +11,7 @@ import shlex
 from collections.abc import Iterable, Sequence
 
 from pgctl.model.members.member import slot_name
+from pgctl.model.overview import agent_advice
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.observations import Sender, UndeclaredSlot
@@ -144,15 +145,12 @@ def _as_yaml(text: str) -> str:
     return text if is_plain else json.dumps(text)
 
 
-def _receiver_warnings(cluster: Cluster, stopped: Iterable[PeerStatus]) -> tuple[str, ...]:
-    """Returns a warning for each receiver that Patroni may cut off permanently, by dropping its slot after a stop."""
-    return tuple(
-        f"{sender.name or 'a client'} streams from {answer.name}, and is no member. If it uses a replication slot, Patroni "
-        "drops that, and it cannot connect again. If it is meant to be a member, start Patroni on its host"
-        for answer in stopped
-        if answer.patroni
-        for sender in _senders_without_kept_slot(cluster, answer)
-    )
+def _receivers_at_risk(cluster: Cluster, answer: PeerStatus) -> list[str]:
+    """Returns the receivers whose slot may last only while they stream, although it is not reported as undeclared."""
+    former_members = [sender for sender in streaming_former_members(cluster, answer) if sender.slot]
+    senders = (*former_members, *_senders_without_kept_slot(cluster, answer))
+    not_kept = (sender for sender in senders if sender.slot != "" and sender.slot not in cluster.settings.slots)
+    return [sender.name or "a client" for sender in not_kept]
 
 
 def stop_warnings(cluster: Cluster, stopped: Iterable[PeerStatus]) -> tuple[str, ...]:
@@ -160,7 +158,13 @@ def stop_warnings(cluster: Cluster, stopped: Iterable[PeerStatus]) -> tuple[str,
     if cluster.settings.pause:  # no slot is dropped in maintenance mode
         return ()
     stopped = tuple(stopped)
-    return _receiver_warnings(cluster, stopped) + tuple(
+    receivers = tuple(
+        f"{name} streams from {answer.name}, and is no member, so it may lose its replication slot and not connect again. "
+        f"If it is meant to be a member, start {agent_advice.describe_units(cluster, name, stopped)} on its host"
+        for answer in stopped
+        for name in _receivers_at_risk(cluster, answer)
+    )
+    return receivers + tuple(
         f"{answer.name} will drop the replication slot {slot.name}, which no setting keeps, and its client may miss "
         f"changes. To keep the slot, run `{command_to_keep(cluster, answer, slot)}`"
         for answer in stopped

@@ -2,6 +2,11 @@
 
 import pytest
 
+from pgctl.dcs.cluster_store import ClusterStore
+from pgctl.model.overview import strays
+from pgctl.model.reports.member_report import NO_REPORT
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.observations import Sender
 from pgctl.model.stored.premises import Premises
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
 from tests.unit.cli.troubles import Run, run_command
@@ -42,6 +47,14 @@ def test_a_restart_names_a_receiver_that_patroni_would_cut_off(cluster: FakeClus
     cluster.create({"slots": {name: {"type": "physical"} for name in slots}})
     lists_as_streaming(cluster, "b", "c", "gone")
     assert ("gone streams from a, and is no member" in cluster.run("restart", "--dry-run").stderr) is is_named
+
+
+@pytest.mark.parametrize(("slot", "is_named"), [("b", True), ("", False), ("of_a_client", False)])
+def test_a_restart_names_a_former_member_that_it_would_cut_off(prod: FakeCluster, slot: str, is_named: bool) -> None:
+    prod.store.delete("members/b", budget=BUDGET)
+    cluster = ClusterStore(prod.store, "prod").read(budget=BUDGET)
+    answer = PeerStatus("a", True, report=NO_REPORT._replace(senders=(Sender("b", "streaming", slot=slot),)))
+    assert any("b streams from a" in warning for warning in strays.stop_warnings(cluster, [answer])) is is_named
 
 
 def test_dsn_offers_no_standby_whose_server_is_down(prod: FakeCluster) -> None:
