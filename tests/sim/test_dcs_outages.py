@@ -22,8 +22,8 @@ def test_no_seed_breaks_an_invariant(seed):
     assert not outcome.violations, shorter(outcome)
 
 
-@pytest.mark.parametrize(("later_by", "successor"), [(4.0, "b"), (30.0, "c")])
-def test_the_first_member_back_waits_a_while_for_one_with_more_wal(later_by, successor):
+@pytest.mark.parametrize("later_by", [4.0, 30.0])
+def test_the_first_member_back_fetches_the_wal_of_one_that_still_lacks_the_dcs(later_by):
     acts = (
         Act(1, "cut store from all", "a", 25),
         Act(1.1, "cut store", "b", 25 + later_by),
@@ -32,7 +32,9 @@ def test_the_first_member_back_waits_a_while_for_one_with_more_wal(later_by, suc
     )
     outcome = run(1, Plan(5.0, "", acts, Mode.FAILSAFE, first="a", after=0.0))
     assert not outcome.violations, shorter(outcome)
-    assert [event.member for event in outcome.record.events if isinstance(event, WritesBegan)][-1] == successor
+    assert [event.member for event in outcome.record.events if isinstance(event, WritesBegan)][-1] == "c"
+    assert any("c: race.45" in line and "from b" in line for line in outcome.story)
+    assert not any("b: job rewind" in line for line in outcome.story)
 
 
 def test_no_candidate_waits_forever_for_an_agent_that_has_never_read_the_dcs():
