@@ -291,12 +291,6 @@ def with_leader(cluster: Cluster, name: str) -> Cluster:
     return cluster._replace(leader=Leader(MemberName(name), Revision(0)))
 
 
-def with_failsafe_leader(cluster: Cluster, statuses: Iterable[PeerStatus]) -> Cluster:
-    """Returns the cluster with the leader whose lock has expired, if one answers that it continues in failsafe mode."""
-    leader = next((status for status in statuses if status.primary and status.failsafe is True), None)
-    return with_leader(cluster, leader.name) if cluster.leader is None and leader is not None else cluster
-
-
 def candidates(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
     """Returns the answers of all members except the leader. A member that gave none counts as unreachable."""
     others = (member.name for member in cluster.members if member.name != cluster.leader_name)
