@@ -569,6 +569,20 @@ def test_the_synchronous_standbys_change_although_postgresql_conf_cannot_be_writ
     assert (state.altered_sync_names, state.conf_write_due, alpha.server.failures.published()) == (None, False, ())
 
 
+def test_an_unwritable_standby_gets_only_the_names_for_its_promotion(pair: tuple[Member, Member]) -> None:
+    alpha, beta = pair
+    conf = replace(beta.standby_conf(alpha), upstream=None)
+    data = Path(beta.section.data_dir)
+    data.chmod(0o500)
+    try:
+        with pytest.raises(ServerError, match="could not write"):
+            beta.server.write_conf(conf, reload=True)
+        beta.server.write_conf(replace(conf, sync_names='"c"'), reload=True)
+        wait_for(lambda: beta.look().sync_names == '"c"', what="the names")
+    finally:
+        data.chmod(0o700)
+
+
 def test_a_stop_can_be_called_off(alpha: Member) -> None:
     alpha.look()
     until = soon(0.3)

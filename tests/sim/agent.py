@@ -69,6 +69,7 @@ class LeaderRecordFile:
 
     def save(self, record: LeaderRecord) -> None:
         self._flush()
+        self._node.touch_files(writes=True)  # a removal needs no new file
         if self._node.fail_jobs:
             raise ServerError("No space left on device")
         self._node.server.leader_record = record
@@ -79,7 +80,7 @@ class LeaderRecordFile:
 
     def _flush(self) -> None:
         server = self._node.server
-        self._node.touch_files(writes=True)
+        self._node.touch_files()
         if server.slow_disk:
             sleep(server.slow_disk)
         while server.disk_hangs or (server.stalled and server.standby):

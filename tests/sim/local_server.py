@@ -267,7 +267,7 @@ class LocalServer:
             self.node.touch_files(writes=conf != self.node.server.conf or self.node.server.altered_names is not None)
         except ServerError:
             written = self.node.server.conf or conf
-            if not reload or any(each.standby or each.closed or each.read_only for each in (written, conf)):
+            if written.closed or written.read_only or not (reload and conf.serves_commits):
                 raise
             self.model.altered_names = conf.sync_names or ""  # a line can still be added to postgresql.auto.conf
             self._is_conf_incomplete = True

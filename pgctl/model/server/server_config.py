@@ -11,6 +11,7 @@ from typing import NamedTuple
 from pgctl.model.members.member import empty_mapping
 from pgctl.model.server.permissions import Permission
 from pgctl.model.server.server_state import KeptNames, WalEnd
+from pgctl.model.stored import sync
 from pgctl.model.wal.history import History
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
@@ -126,6 +127,12 @@ class ServerConfig:
     """The last line of `/history`, of which a copy is kept beside the data; None leaves it as it is."""
     kept_names: KeptNames | None = None
     """The names in `/sync` and `/status`, of which a copy is kept beside the data; None leaves the copy as it is."""
+
+    @property
+    def serves_commits(self) -> bool:
+        """Whether it is for a primary that is open to clients, or for a standby that gets its names for a promotion."""
+        standbys = set(sync.parse_sync_names(self.sync_names or "").names) - {sync.PLACEHOLDER}
+        return bool(standbys) if self.standby else not (self.closed or self.read_only)
 
 
 class OverriddenSetting(NamedTuple):

@@ -244,8 +244,8 @@ class Server:
         An empty or unreadable data directory is left alone. Raises ServerError, also for a standby's configuration while a
         server runs that may be a primary.
 
-        A primary's commits must not wait for a lost standby just because a file cannot be written. So its synchronous
-        standbys are then set in another way, and the error is only reported (`ServerState.conf_write_due`).
+        Neither commits nor a promotion must wait just because a file cannot be written. So the server then gets only
+        its synchronous standbys, in another way, and the error is reported (`ServerState.conf_write_due`).
         """
         self._configuration.dynamic = conf.postgresql
         if probe.phase_from_files(self._instance) in (Phase.EMPTY, Phase.UNREADABLE):
@@ -256,8 +256,8 @@ class Server:
         try:
             changed = self._configuration.write(conf, reload=reload)
         except ServerError as error:
-            stays_open_primary = not any(each.standby or each.closed or each.read_only for each in (previous or conf, conf))
-            if not (reload and stays_open_primary):
+            was_closed = previous is not None and (previous.closed or previous.read_only)
+            if was_closed or not (reload and conf.serves_commits):
                 raise
             changed = self._configuration.write_only_sync_names(conf, error) or conf != previous
             if changed:  # some files may have been written before the error
