@@ -272,6 +272,9 @@ def test_the_last_commits_are_fetched_from_a_member_that_may_not_be_promoted(
     cluster.lose_host(leader)
     cluster.end_lease(leader)
     cluster.start_agent(candidate)
+    if settings.get("failsafe_mode"):  # the leader has not listed the candidate
+        cluster.wait("status names the way out", lambda: "failsafe_mode=false" in cluster.pgctl("status").stdout)
+        assert cluster.pgctl("edit-config", "--force", "-s", "failsafe_mode=false").returncode == 0
     assert cluster.wait_leader(other_than=leader) == candidate
     assert cluster.query(candidate, "SELECT count(*) FROM late") == [(100,)]
     cluster.wait_healthy(names=(tagged, candidate))

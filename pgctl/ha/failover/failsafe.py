@@ -52,16 +52,9 @@ The premises, which `docs/reference/data-safety.md` names for operators, and `te
 * Clocks agree in their rates, as for every lease. The fence's margin covers the difference.
 * No operator lets an unlisted member lead, by turning failsafe mode off or emptying the DCS, while a leader continues that
   this member cannot reach. One that it can reach is asked (`candidates.electorate`).
-* Patroni forgets its promises when it restarts. An earlier release knows nothing of the TTL in `/status`, and its unlisted
-  member takes over once all listed ones answer that they have no part in failsafe mode. It must not stall before it asks.
+* The members run this release. Patroni forgets its promises when it restarts. An earlier release ignores the TTL in
+  `/status`, and may take over unlisted on the answers of all listed members, which is safe unless it stalls before it asks.
 * No write of `/status`, which is unconditional, arrives so late that the TTL was raised since, and is then lowered again.
-
-The cost. One unreachable member ends the leadership, because it may be the one that could take the key. A promise binds for
-at most a TTL after the last round, which is no longer than the key of a lost leader would have lasted. A leader that has the
-DCS again does not hand over to a bound member, so that no primary stops for a candidate that has to wait.
-
-The members are asked only once renewals have failed for a third of the TTL, so a DCS that fails for a second binds no
-member. From then on they are asked in every cycle, so that nearly all of the lease is left when an agent restarts.
 """
 
 from collections.abc import Mapping
@@ -82,7 +75,8 @@ from pgctl.model.wal.confirmed import ConfirmedWal
 from pgctl.primitives.units import Instant
 
 ASK_BELOW_TTL_SHARE = 2 / 3
-"""The leader asks the members once less than this share of the TTL is left of its lease."""
+"""The leader asks the members once less than this share of the TTL is left of its lease, so that a DCS which fails for a
+second binds nobody. It then asks in every cycle, so that nearly all of the lease is left when an agent restarts."""
 _QUICK_JOB = 3.0
 """Most starts and stops end within so many seconds."""
 _FORMER_LEADER_ANSWERS_WITHIN = 2.0
@@ -109,7 +103,8 @@ def observe(view: View) -> Topology:
     cluster = view.cluster
     last = view.recall(Topology)
     lease = view.lease
-    if _have_promises_ended(view, last):
+    promises_end_at = lease.deadline if lease.failsafe else last.promised_until
+    if promises_end_at is not None and view.now >= promises_end_at:  # even if it has the lock again by now (2)
         return Topology()
     if lease.failsafe:  # a leader by promises must keep asking the same members
         record = view.leader_record
@@ -127,12 +122,6 @@ def observe(view: View) -> Topology:
         return last
     # The key has changed since the last write, so no earlier write can arrive any more, and the stored value is certain.
     return last._replace(stored=cluster.failsafe or None, unconfirmed={})
-
-
-def _have_promises_ended(view: View, last: Topology) -> bool:
-    """Returns whether a lease by promises has run out, even if this member has the lock again by now (2)."""
-    ends_at = view.lease.deadline if view.lease.failsafe else last.promised_until
-    return ends_at is not None and view.now >= ends_at
 
 
 def after_failure(before: Topology, planned: Topology) -> Topology:
@@ -289,9 +278,7 @@ def promised_leader_status(view: View) -> PeerStatus | None:
 def promise_left(view: View) -> float:
     """Returns the seconds for which this member has promised not to take over, or may have before its agent started."""
     promise = view.promise
-    if promise is None:
-        return 0.0
-    if _is_forgotten(promise) and has_former_leader_given_up(view):
+    if promise is None or (_is_forgotten(promise) and has_former_leader_given_up(view)):
         return 0.0
     return max(0.0, promise.end(longest_promise(view)) - view.now)
 
