@@ -9,13 +9,11 @@ waited for.
 
 There are three special cases:
 
-* With synchronous replication a member that `/sync` names does not wait, because it has every acknowledged commit
-  (`sync.planner`). But its data may have become *stale* since, as when a snapshot of its host was restored. Then it waits
-  for each member that shows any sign of more WAL, and does not hold the leader lock meanwhile. No timeout ends that wait.
+* With synchronous replication the votes decide instead. But a former leader whose data are *stale*, as after a snapshot was
+  restored, waits for each member that may have more WAL, without the leader lock and without a timeout.
 * A former leader whose host has just started cannot know whether its data is complete. So it gives the synchronous
-  standbys a TTL to answer, unless a peer answers that has all WAL up to the position in `/status`. It also waits for a
-  standby that may not be promoted, until it has fetched the lost WAL from that standby. If a peer reports only an outdated
-  position, the former leader releases the leader lock, because every member probes its server again when there is no leader.
+  standbys a TTL to answer, unless a peer answers that has all WAL up to the position in `/status`. If a peer reports only an
+  outdated position, it releases the leader lock, because every member probes its server again when there is no leader.
 * If the former leader's host is up but its agent is not, this member waits for it only if this agent has seen no leader yet.
   Then both hosts have just started, as after a power cut. If only the leader's agent has ended, the others have seen it as
   the leader, and take over. A member without an agent reports nothing and may never return, so it gets only one TTL.
@@ -80,18 +78,9 @@ def _must_wait_for(view: ReadView, peer: PeerStatus) -> bool:
     """Returns whether the peer may have more WAL, still has time, and could take over or supply that WAL."""
     if not _may_have_more_wal(view, peer) or _time_left(view, peer) <= 0:
         return False
-    automatic_election = candidates.election_for(view)
-    if view.cluster.synchronous and _was_found_stale(view):  # then it fetches WAL from any member, whatever the settings
-        return election.blocker(automatic_election, peer, Assume.STAYS_STANDBY) is None
-    return election.worth_waiting_for(automatic_election, peer) or _may_fetch_wal_from(view, peer)
-
-
-def _may_fetch_wal_from(view: ReadView, peer: PeerStatus) -> bool:
-    """Returns whether the peer is this member's synchronous standby, and cannot take over, but has WAL for `catch_up`."""
-    sync = view.cluster.sync
-    is_own_standby = view.cluster.synchronous and sync.leads(view.me) and sync.is_standby(peer.name)
-    fetching_is_on = bool(view.settings.failover_catchup_timeout)
-    return is_own_standby and fetching_is_on and election.is_wal_donor(candidates.election_for(view), peer)
+    # Synchronous commits that are missing here are fetched from any member, whatever its tags and the settings say.
+    assume = Assume.STAYS_STANDBY if view.cluster.synchronous else Assume.RECOVERS
+    return election.blocker(candidates.election_for(view), peer, assume) is None
 
 
 def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
@@ -162,7 +151,8 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
         return False
     local_status = replace(own_data.status(view), wal_end=local_end)
     if peer.reachable:  # its server runs
-        return peer.timeline == local_end.timeline and peer.position > local_end.lsn and _may_fetch_wal_from(view, peer)
+        is_donor = view.cluster.synchronous and election.is_wal_donor(candidates.election_for(view), peer)
+        return is_donor and peer.timeline == local_end.timeline and peer.position > local_end.lsn
     if peer.wal_end not in (None, UNKNOWN_END):  # its server recovers, and its agent knows where the WAL ends
         return peer.wal_end.lsn > local_end.lsn
     # The peer has reported no position. It is starting if it has yet to read its WAL, or if only its host is up so far.

@@ -65,7 +65,7 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
     """Returns whether the election needs that member's answer.
 
     With synchronous replication it needs only the members in `/sync`, unless there is still a leader, a request names the
-    member, or the data here is in doubt. Any member may know that unverified data are stale.
+    member, or the data here is in doubt. Any member may then have more WAL, or know that some is missing here.
     """
     request = view.cluster.failover_request
     is_requested = request is not None and request.candidate == member.name
@@ -84,10 +84,9 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
         if not member.tags.nofailover:
             return True
         return _may_donate_wal(view, member) or member.name in emptied_dcs.remembered_voters(view)
-    own_data_in_doubt = bool(view.server.to_recover) or own_data.has_lost_own_wal(view)
-    needs_unlisted_members = view.cluster.leader is not None or is_requested or own_data_in_doubt
-    may_be_candidate = not member.tags.nofailover and needs_unlisted_members
-    may_know_more = own_data.is_unverified(view) and not view.cluster.upgrade.is_upgrade_subscriber(member.name)
+    may_be_candidate = not member.tags.nofailover and (view.cluster.leader is not None or is_requested)
+    own_data_in_doubt = bool(view.server.to_recover) or own_data.has_lost_own_wal(view) or own_data.is_unverified(view)
+    may_know_more = own_data_in_doubt and not view.cluster.upgrade.is_upgrade_subscriber(member.name)
     return view.cluster.sync.lists(member.name) or may_be_candidate or may_know_more
 
 

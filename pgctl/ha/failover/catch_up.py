@@ -10,7 +10,7 @@ that has none, as with Patroni, an asynchronous candidate waits for the key, wit
 Streaming from another standby promises nothing to a client, so it needs no lock, and several candidates may do it at once.
 """
 
-from pgctl.ha.failover import awaited, candidates, takeover
+from pgctl.ha.failover import candidates, takeover
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.view import ReadView
 from pgctl.ha.vacancy import Vacancy
@@ -34,14 +34,9 @@ def wal_source(view: ReadView) -> tuple[PeerStatus, Upstream | None] | None:
         return None
     time_is_over = view.since(view.recall(Vacancy).fetching_since) >= view.settings.failover_catchup_timeout
     wins_without_that_wal = standing.blocker is None and standing.elected
-    if time_is_over and wins_without_that_wal and not _is_awaited(view, donor):
+    if time_is_over and wins_without_that_wal:
         return None
     member = view.cluster.member(donor.name) or Member.from_addresses(view.scope, donor.name, None, donor.report.conn_url)
     upstream = upstreams.member_as_upstream(view, member, slot=False)
     awaits_key = view.cluster.member(donor.name) is None and wins_without_that_wal and not view.cluster.synchronous
     return (donor, upstream) if upstream is not None or (awaits_key and not time_is_over) else None
-
-
-def _is_awaited(view: ReadView, donor: PeerStatus) -> bool:
-    """Returns whether the election would wait for the donor anyway, because its WAL must not be given up."""
-    return any(peer.name == donor.name for peer in awaited.members(view))

@@ -245,8 +245,7 @@ def for_fetched_wal(view: ReadView) -> RuleWait:
     if standing.blocker is not None or not standing.elected:  # it cannot win without that WAL, so no timeout applies
         return wait
     time_left = view.settings.failover_catchup_timeout - view.since(view.recall(Vacancy).fetching_since)
-    seconds = max(time_left, awaited.longest_wait(view))
-    return wait if math.isinf(seconds) else timed(wait.reason, seconds, wait.way_out)
+    return timed(wait.reason, time_left, wait.way_out)
 
 
 def for_eligibility(view: ReadView) -> RuleWait:
