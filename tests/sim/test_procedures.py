@@ -91,7 +91,7 @@ def test_a_member_that_takes_over_while_the_question_waits_is_asked_about_again(
 
 def test_a_command_that_does_not_ask_again_is_noticed(monkeypatch):
     monkeypatch.setattr(asking, "objections", lambda accepted, latest: [])
-    plan = called("pgctl restart MEMBER", "b", Act(3, "switchover", "b"), has_terminal=True, answers_after=8.0)
+    plan = called("pgctl restart MEMBER", "b", Act(3, "switchover", "b"), has_terminal=True, answers_after=20.0)
     assert consent.COVERED in {each.invariant for each in run(1, plan).violations}
 
 
