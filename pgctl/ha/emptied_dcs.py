@@ -8,14 +8,13 @@ Invariant. With synchronous replication a member is elected only with the vote o
 
 The copy may be old, so being named in it proves nothing. But the leader in the copy has every commit that it acknowledged
 itself, and its successor was one of the other members in the copy. If any of those members is ahead, it goes first, and in
-turn needs the votes of the members in its own, later copy. A member *votes* for a candidate by reporting that it has no
-more WAL than the candidate.
+turn needs the votes of the members in its own, later copy. One that is not ahead reports that copy, and the candidate then
+needs those votes too. A member *votes* for a candidate by reporting that it has no more WAL than the candidate.
 
 The premises are these. Nothing enforces them, and `docs/reference/data-safety.md` names them.
 
 * The candidate has a copy. It has none if only Patroni has managed its data, or if the file could never be written.
-* The chain of copies is followed. A voter with exactly the candidate's WAL does not go first, so its later copy is not used.
-  That matters only if the candidate has streamed for a while without an agent that read the DCS.
+* The voters report their copies, which Patroni and earlier releases do not.
 * The voters still have the data that they had. With `/sync` and `/status`, the evidence against that is lost too.
 """
 
@@ -51,4 +50,12 @@ def remembered_voters(view: ReadView) -> tuple[str, ...]:
     sync_is_missing = view.settings.synchronous and not view.cluster.sync.active
     if not sync_is_missing:
         return ()
-    return tuple(name for name in lost_names(view).synchronous if name.lower() != view.me.lower())
+    copies = {peer.name.lower(): peer.report.remembered_voters or () for peer in view.peers or ()}
+    voters: dict[str, str] = {}
+    unvisited = list(lost_names(view).synchronous)
+    while unvisited:
+        name = unvisited.pop(0)
+        if name.lower() not in (*voters, view.me.lower()):
+            voters[name.lower()] = name
+            unvisited += copies.get(name.lower(), ())
+    return tuple(voters.values())

@@ -5,6 +5,7 @@ knows b 0/50  [says c]  [timeline 2]           this member remembers that b had 
 unverified c                                   after `peer c`: its agent has not yet seen its server work
 verified                                       this agent has seen its standby stream from a leader
 address c                                      after `peer c`: its answer has the address of its server
+remembers a b,c                                after `peer a`: the DCS is empty, and a last saw these in `/sync`
 """
 
 from dataclasses import replace
@@ -50,4 +51,16 @@ def address(draft, words):
     _change_report(draft, words.first(), conn_url=f"postgres://{words.first()}:5432/postgres")
 
 
-READERS = {"confirmed": confirmed, "knows": knows, "unverified": unverified, "verified": verified, "address": address}
+def remembers(draft, words):
+    words.used.add(1)
+    _change_report(draft, words.first(), remembered_voters=tuple(words.words[1].split(",")))
+
+
+READERS = {
+    "remembers": remembers,
+    "confirmed": confirmed,
+    "knows": knows,
+    "unverified": unverified,
+    "verified": verified,
+    "address": address,
+}

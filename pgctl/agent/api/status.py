@@ -8,13 +8,13 @@ In failsafe mode, a leader that cannot reach the DCS stays the primary on each m
 import pgctl
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.ha import irreversible, unwritable_dcs
+from pgctl.ha import emptied_dcs, irreversible, unwritable_dcs
 from pgctl.ha.failover import awaited, candidates, failsafe, failsafe_handover, failsafe_service, resumption, serving, vote
 from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.reporting import exhaustion, member_key
 from pgctl.ha.slots import slot_changes, wanted_slots
 from pgctl.ha.sync import first_checkpoint, slow
-from pgctl.ha.types.view import View
+from pgctl.ha.types.view import View, was_read
 from pgctl.model.documents import report_document
 from pgctl.model.failover import holdups
 from pgctl.model.members.member import Role
@@ -170,6 +170,7 @@ def status(
         may_lead_in_s=round(failsafe.wait_after_boot(view, snapshot.promise, now), 3),
         current_lsn=has_current_lsn if detailed else vote.is_cast_while_attached(view, has_current_lsn=has_current_lsn),
         data_unverified=(server.phase is Phase.STANDBY and own_status.data_unverified) or None,
+        remembered_voters=(emptied_dcs.remembered_voters(view) if was_read(view) else ()) or None,
         confirmed_wal=confirmed_wal if confirmed_wal.positions and not view.leads else None,
     )
     report = _with_leader_record(report, snapshot)

@@ -83,7 +83,7 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
         # has lost `/sync`.
         if not member.tags.nofailover:
             return True
-        return _may_donate_wal(view, member) or member.name in emptied_dcs.remembered_voters(view)
+        return _may_donate_wal(view, member) or bool(emptied_dcs.remembered_voters(view))
     may_be_candidate = not member.tags.nofailover and (view.cluster.leader is not None or is_requested)
     own_data_in_doubt = bool(view.server.to_recover) or own_data.has_lost_own_wal(view) or own_data.is_unverified(view)
     may_know_more = own_data_in_doubt and not view.cluster.upgrade.is_upgrade_subscriber(member.name)

@@ -181,6 +181,8 @@ class MemberReport(NamedTuple):
     """The WAL positions were read for this answer. Otherwise they are those of the last probe."""
     data_unverified: bool | None = None
     """Its agent has not yet seen the server work as a primary or stream from a leader, so it may have lost WAL."""
+    remembered_voters: tuple[str, ...] | None = None
+    """If the DCS has lost its keys: the other members that it last saw in `sync`."""
     confirmed_wal: ConfirmedWal | None = None
     """While it knows of no leader: the highest WAL position that it knows each member to have had."""
 
