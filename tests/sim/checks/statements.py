@@ -257,7 +257,7 @@ def _are_opposed(good: Said, bad: Said) -> bool:
     lacks_its_answer = any(name in bad.answered and name not in good.answered for name in leaders)
     leaves_it_open = lacks_its_answer and good.level == "degraded" and "accepts writes" not in good.text
     of_writes = good.level in SERVING and bad.level == "down" and not (leaves_it_open and "commits wait" in bad.text)
-    return of_writes or (good.failover.startswith("ready") and bad.failover.startswith("not possible"))
+    return of_writes or (good.failover.startswith(("ready", "possible")) and bad.failover.startswith("not possible"))
 
 
 def _is_steady(truth: Truth) -> bool:
@@ -319,6 +319,15 @@ def _is_reason_to_stay_up(text: str, asked: Questioned, record: Record) -> bool:
     return any(re.search(rf"the drain of {name}\b", text) for name in others_drained)
 
 
+def _readiness(truth: Truth, record: Record) -> set[str]:
+    """Returns what may be said of a failover. In strict mode it is only "possible" if no standby could then confirm."""
+    standbys = {name for name in truth.members if not _is_leader(truth, name)} - _drained(truth)
+    stalls = (
+        Mode.STRICT in record.modes and not record.may_confirm(name, standbys) for name in standbys - record.nofailover
+    )
+    return {"possible" if commits_wait else "ready" for commits_wait in stalls}
+
+
 def _doubts(asked: Questioned, record: Record) -> Iterator[str]:
     for said in asked.said:
         for doubt in _doubts_in(said, asked, record):
@@ -337,7 +346,8 @@ def _doubts_in(said: Said, asked: Questioned, record: Record) -> Iterator[str]:
     if found := re.search(".*unknown(?!.*no site is known).*", said.text):  # not every host is given a site
         yield f'says "{found[0]}"'
     level = "degraded" if has_true_finding(said.text) else "healthy"
-    if said.command in (STATUS, PAGE, ALERT) and not _verdict(said).startswith(f"{level}, with failover ready"):
+    expected = tuple(f"{level}, with failover {readiness}" for readiness in _readiness(asked.truth, record))
+    if said.command in (STATUS, PAGE, ALERT) and not _verdict(said).startswith(expected):
         yield f"says {_verdict(said)}"
     if said.command not in (LIST_ALL, CHECK_ALL, MAY_REBOOT, ALERT) and _roles(said).keys() != asked.truth.members.keys():
         yield f"has the members {sorted(_roles(said))}"
