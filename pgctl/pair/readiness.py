@@ -18,7 +18,7 @@ from pgctl.model.failover import hazards, promotion_losses
 from pgctl.model.failover.hazards import Hazard
 from pgctl.model.members.member import Member
 from pgctl.model.reports import partner
-from pgctl.model.reports.partner import Lag, Link, Report
+from pgctl.model.reports.partner import LINK_BROKEN_AFTER, Lag, Link, Report
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.pair_setting import Pair
 from pgctl.model.settings.settings_table import Settings
@@ -28,8 +28,6 @@ from pgctl.model.values import json_values
 from pgctl.primitives.errors import Failure
 from pgctl.primitives.units import show_duration
 
-LINK_BROKEN_AFTER = 6.0
-"""Seconds without an answer after which the link counts as broken: two exchanges have failed by then."""
 MAX_SWITCH_LAG = 5.0
 """Seconds of replay that a planned switch accepts. Writes would wait for them."""
 
@@ -94,6 +92,12 @@ def is_broken(link: Link) -> bool:
     """Returns whether the partner has stopped answering, or has never answered although it was asked."""
     has_never_answered = link.partner is None and bool(link.failure)
     return link.silent_for > LINK_BROKEN_AFTER or has_never_answered
+
+
+def unguarded_member(link: Link) -> str | None:
+    """Returns the partner's last leader if nothing would stop its server: its fence is disarmed, and its agent is silent."""
+    name = link.partner.paused_leader if link.partner is not None else ""
+    return name if name and name not in link.answering else None
 
 
 def partner_was_promoted(cluster: Cluster, link: Link | None) -> bool:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
 
 from pgctl.model.event_history.events import EventKind
-from pgctl.model.reports.partner import Link, Report
+from pgctl.model.reports.partner import LINK_BROKEN_AFTER, Link, Report
 from pgctl.model.server import error_messages
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.settings.pair_setting import Pair, Step
@@ -71,6 +71,22 @@ def _promoted_partner(reading: Reading) -> Iterator[Finding]:
         )
 
 
+def _unguarded_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
+    """Reports the partner's last leader after an emergency promotion here, if nothing is known to have stopped it."""
+    name = readiness.unguarded_member(link)
+    if name and pair.is_primary and pair.term.forced and link.own.accepts_writes and not readiness.is_broken(link):
+        yield Finding(
+            f"{name} of {pair.partner} may still accept writes",
+            f"its agent does not answer, and maintenance mode at {pair.partner} has disarmed its fence",
+            f"start the agent on {name}, which stops the server. If that host is off, run `pgctl resume` at {pair.partner}",
+        )
+
+
+def _two_primaries(reading: Reading) -> Iterator[Finding]:
+    yield from _promoted_partner(reading)
+    yield from _needing_link(_unguarded_partner)(reading)
+
+
 def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     """Reports a cluster that accepts no writes until its unreachable partner answers."""
     if link.own.accepts_writes or not readiness.is_broken(link):
@@ -122,7 +138,7 @@ def _still_gets_commits(reading: Reading, link: Link) -> bool:
     committed_at = readiness.last_commit_time(link.own)
     if committed_at is None or not link.own.streams:
         return False
-    seconds_since_break = link.silent_for - readiness.LINK_BROKEN_AFTER
+    seconds_since_break = link.silent_for - LINK_BROKEN_AFTER
     # The other site's clock has dated the commit, so the commit may be older than it seems.
     apparent_commit_age = (reading.now - committed_at).total_seconds()
     max_commit_age = apparent_commit_age + _CLOCK_SKEW
@@ -328,7 +344,7 @@ _STANDBY_CHECK = "standby"
 
 CHECKS = (
     Check("pair-promoted", _ERROR, "Both clusters may accept writes, and the commits of one will be set aside.",
-          _promoted_partner, Impact.PROBLEM, after=_DCS_ALARM_CHECK, is_outage=True),
+          _two_primaries, Impact.PROBLEM, after=_DCS_ALARM_CHECK, is_outage=True),
     Check("pair-waits", _ERROR, "No writes are accepted here meanwhile.", _needing_link(_waiting_for_partner),
           Impact.PROBLEM, after=_DCS_ALARM_CHECK, is_outage=True),
     Check("primary-cluster", _ERROR, "Clients may be unable to write to either cluster.", _needing_link(_no_primary_cluster),

@@ -19,6 +19,9 @@ from pgctl.model.values import json_codec, json_values
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
+LINK_BROKEN_AFTER = 6.0
+"""Seconds without an answer after which the link counts as broken: two exchanges have failed by then."""
+
 
 class Lag(NamedTuple):
     """How far the standby cluster is behind, as the primary measures it.
@@ -54,6 +57,8 @@ class Report(NamedTuple):
     streams: bool = False
     is_fenced: bool = False
     """The member knows that the partner has taken over, and neither its server nor its leader's is a primary any more."""
+    paused_leader: str = ""
+    """In maintenance mode: the leader, or the last one. Its fence is disarmed, so only its agent can stop its server."""
     cleared_ago: float | None = None
     """The age in seconds of the member's latest evidence that its cluster is the primary one; None if it has none."""
     obstacle: str = ""
@@ -111,6 +116,12 @@ class Contact(NamedTuple):
     """When the partner, another member or an operator last confirmed that this cluster is the primary one."""
     own: Report | None = None
     """What this member last reported."""
+    answers: Mapping[str, tuple[Instant, Report]] = MappingProxyType({})
+    """The last report of each member of the partner, with the time at which it arrived."""
+
+    def reports_since(self, moment: float) -> list[Report]:
+        """Returns the last report of each member of the partner that has answered since that moment."""
+        return [report for heard_at, report in self.answers.values() if heard_at >= moment]
 
 
 class Link(NamedTuple):
@@ -121,6 +132,8 @@ class Link(NamedTuple):
     silent_for: float = 0.0
     """Seconds since the partner last answered, or since it was first asked."""
     failure: str = ""
+    answering: tuple[str, ...] = ()
+    """The members of the partner that have answered lately. While they have a leader, only that one is asked."""
 
 
 def read_report(value: object) -> Report | None:
@@ -159,14 +172,15 @@ def link_of(contact: Contact, now: Instant) -> Link | None:
         return None
     since = contact.asked_since if contact.heard_at is None else contact.heard_at
     silent_for = 0.0 if since is None else max(0.0, now - since)
-    return Link(own=contact.own, partner=contact.report, silent_for=silent_for, failure=contact.failure)
+    answering = tuple(sorted(report.member for report in contact.reports_since(now - LINK_BROKEN_AFTER)))
+    return Link(contact.own, contact.report, silent_for, contact.failure, answering)
 
 
 def write_link(link: Link) -> dict[str, object]:
     """Returns the link for JSON, without the settings, which may hold secrets."""
     reports = {"own": link.own, "partner": link.partner}
     shown = {name: write_report(report._replace(settings=None)) for name, report in reports.items() if report is not None}
-    return {**shown, "silent_for": round(link.silent_for, 3), "failure": link.failure}
+    return {**shown, "silent_for": round(link.silent_for, 3), "failure": link.failure, "answering": list(link.answering)}
 
 
 def read_link(value: object) -> Link | None:

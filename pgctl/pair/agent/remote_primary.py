@@ -1,6 +1,7 @@
 """These handlers help to promote a standby cluster whose remote primary is not a partner, such as a plain server.
 
-Such a primary has no agent that reports on it, so the standby leader connects to the server itself.
+Such a primary has no agent that reports on it, so the standby leader connects to the server itself. It also does so for a
+partner's primary whose agent does not answer.
 """
 
 import socket
@@ -17,7 +18,9 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.config_owners import Change
+from pgctl.model.settings.pair_setting import Address, Pair
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.values import addresses
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.pair import readiness
@@ -31,6 +34,8 @@ from pgctl.primitives.units import Seconds
 from pgctl.setup.certificates import renewal
 
 _CONNECT_WITHIN = 2.0
+_CONNECT_TO_PARTNER_WITHIN = 0.5
+"""An emergency promotion loses this many seconds if the partner's site is lost."""
 _WORK_WITHIN = 10.0
 _STORE_WITHIN = Seconds(5.0)
 _CANNOT_CONNECT_NOW = "57P03"
@@ -61,6 +66,8 @@ WHERE collversion <> pg_collation_actual_version(c.oid)"""
 def examine(services: SharedServices, _command: Command[None]) -> Examination:
     """Answers whether the remote primary has stopped, whether all its WAL is here, and what a promotion would harm."""
     view = services.published_state.last_view
+    if view.settings.pair is not None:
+        return Examination(remote=_probe_partner(services, view.settings.pair))
     if remote_primary.upstream(view) is None or view.last_read is None or view.server.phase is not Phase.STANDBY:
         return _examine_remote_primary(services, view)
     hazard, losses = _hazard_and_losses(services, view.last_read)
@@ -92,6 +99,15 @@ def promote(services: SharedServices, command: Command[PromoteUnpaired]) -> Exam
         raise RequestRefused("the settings were changed at this moment", hint="Run the command again.")
     services.wakeup.set()
     return examination
+
+
+def _probe_partner(services: SharedServices, pair: Pair) -> RemoteState:
+    """Returns the state of the server of the partner's last known leader."""
+    endpoint = addresses.host_port(pair.members.get(pair.leader, Address()).conn_url)
+    if endpoint is None:
+        return RemoteState.UNKNOWN
+    state, _ = _probe_server(services.server.configured(), Upstream(pair.leader, *endpoint), _CONNECT_TO_PARTNER_WITHIN)
+    return state
 
 
 def _examine_remote_primary(services: SharedServices, view: View) -> Examination:
@@ -147,13 +163,13 @@ def _probe_all_hosts(instance: Instance, upstream: Upstream) -> tuple[RemoteStat
     return decisive_state, max(lsn for _, lsn in probes)
 
 
-def _probe_server(instance: Instance, server: Upstream) -> tuple[RemoteState, Lsn]:
+def _probe_server(instance: Instance, server: Upstream, reach_within: float = _CONNECT_WITHIN) -> tuple[RemoteState, Lsn]:
     """Returns a server's state and WAL position, which it asks for over a replication connection.
 
     The position is 0 if the server gave none.
     """
     try:
-        socket.create_connection((server.host, server.port), _CONNECT_WITHIN).close()
+        socket.create_connection((server.host, server.port), reach_within).close()
         deadline = instance.after(_CONNECT_WITHIN)
         with connection.remote_replication(instance, server, deadline) as conn:
             xlogpos = conn.row("IDENTIFY_SYSTEM", None, deadline)[_XLOGPOS_COLUMN]

@@ -31,6 +31,7 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.pair import operations, readiness
 from pgctl.pair.operations import NewTerm, Promote, Switch
+from pgctl.pair.readiness import Examination, RemoteState
 from pgctl.primitives.errors import ChangeFailed, OutcomeUnknown, PeerError, RequestRefused
 from pgctl.primitives.units import show_duration, show_moment
 from pgctl.rest import schema
@@ -167,7 +168,7 @@ def _rehearse(context: CommandContext, propose: Callable[[], Proposal[_Plan]]) -
 def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> CommandOutput:
     """Makes this cluster of a pair accept writes, without the consent of the other one. Raises PgctlError."""
     scope = cluster.scope
-    propose = partial(_propose_promotion, context, scope)
+    propose = partial(_propose_promotion, context, scope, force=force)
     cluster, pair, link, is_needed = (
         _rehearse(context, propose) if dry_run else consent.obtain_aloud(context, propose, force=force)
     )
@@ -200,8 +201,8 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     return _render("promotion", scope, "done", detail)
 
 
-def _propose_promotion(context: CommandContext, scope: str) -> Proposal[_Plan]:
-    """Reads the cluster and its link. Raises RequestRefused if it has no leader."""
+def _propose_promotion(context: CommandContext, scope: str, *, force: bool) -> Proposal[_Plan]:
+    """Reads the cluster and its link. Raises RequestRefused if it has no leader, or if two primaries are certain."""
     cluster, pair = _read_pair(context, scope)
     link = read_link(context, cluster, pair)
     warnings = promoted_partner_warnings(cluster, pair, link)
@@ -216,11 +217,18 @@ def _propose_promotion(context: CommandContext, scope: str) -> Proposal[_Plan]:
     if not is_serving:
         acting_leader.require_dcs(cluster)
         hazard = None if pair.is_primary else readiness.promotion_hazard(pair, link)
+        unstoppable = _why_partner_may_not_stop(context, cluster, pair, link, force=force)
         announcement = announcement._replace(
-            steps=tuple(_promotion_risks(cluster, pair, link)),
+            steps=tuple(_promotion_risks(cluster, pair, link, will_stop=unstoppable is None)),
             question=f"Promote {scope}?",
-            warnings=(*warnings, hazard) if hazard else warnings,  # as in a failover, writes matter more than a hazard
-            costs=(*costs, *_hazard_costs(hazard), Cost("the loss of the commits that have not arrived")),
+            # As in a failover, writes matter more than a hazard.
+            warnings=(*warnings, *filter(None, (unstoppable, hazard))),
+            costs=(
+                *costs,
+                *_hazard_costs(unstoppable),
+                *_hazard_costs(hazard),
+                Cost("the loss of the commits that have not arrived"),
+            ),
             changes=(f"the promotion of {scope}",),
         )
     elif readiness.restart_would_wait(pair, link):
@@ -233,6 +241,34 @@ def _propose_promotion(context: CommandContext, scope: str) -> Proposal[_Plan]:
             question=f"Declare {pair.partner} lost?",
         )
     return Proposal(announcement, _Plan(cluster, pair, link, is_needed=not is_serving))
+
+
+def _why_partner_may_not_stop(
+    context: CommandContext, cluster: Cluster, pair: Pair, link: Link, *, force: bool
+) -> str | None:
+    """Returns a warning if the agent of the partner's last leader does not answer, and its server may outlive that.
+
+    Raises RequestRefused if that server is seen to accept writes, unless `force` is given.
+    """
+    last_leader = cluster.member_of_pair(pair.leader)
+    if last_leader is None:
+        return None
+    # The link may be seconds old, and its report may be that of another member.
+    if _partner_answers(link) and member_operations.ask_status(context, [last_leader])[0].answered:
+        return None
+    result = member_operations.call(context, readiness.reporting_member(link.own), operations.EXAMINE, None)
+    state = (result.read(operations.EXAMINE) or Examination()).remote
+    silent_agent = f"its agent does not answer {cluster.scope}"
+    if state == RemoteState.WRITABLE:
+        problem = f"{pair.leader} still accepts writes, and cannot be stopped from here: {silent_agent}"
+        if force:
+            return problem
+        hint = f"Stop PostgreSQL on {pair.leader}, or make its agent answer. --force promotes all the same."
+        raise RequestRefused(f"no promotion of {cluster.scope}", detail=problem, hint=hint)
+    is_paused = link.partner is not None and bool(link.partner.paused_leader)
+    if is_paused and state not in (RemoteState.STOPPED, RemoteState.STANDBY):
+        return f"{pair.leader} may still accept writes: {silent_agent}, and maintenance mode has disarmed its fence"
+    return None
 
 
 def _partner_answers(link: Link) -> bool:
@@ -305,9 +341,14 @@ def _why_still_primary(cluster: Cluster) -> str | None:
     return None
 
 
-def _promotion_risks(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
+def _promotion_risks(cluster: Cluster, pair: Pair, link: Link, *, will_stop: bool) -> list[str]:
     """Returns sentences on which commits an emergency promotion loses, and on the risk of a split brain."""
     scope = cluster.scope
+    if _partner_answers(link) and not will_stop:
+        return [
+            f"{pair.partner} answers, but {pair.leader} will be stopped only when its agent returns.",
+            f"Until then both clusters may accept writes. What {pair.leader} commits meanwhile will be set aside.",
+        ]
     if _partner_answers(link):
         return [
             f"{pair.partner} answers, and will be stopped first. Commits that have not reached {scope} by then are lost.",

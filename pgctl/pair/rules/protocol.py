@@ -240,15 +240,17 @@ def _next_step(view: ReadView, pair: Pair) -> Step:
 def awaits_fencing(view: View) -> bool:
     """Returns whether an emergency promotion still waits for the partner's primary to stop.
 
-    It waits `ANSWER_WITHIN` for any agent of the partner to answer. If one does, it waits until that reports the primary as
+    It waits `ANSWER_WITHIN` for the partner's agents to answer. If any does, it waits until they report the primary as
     stopped, but for at most twice the ttl: if the primary's agent is dead, the fence there stops the server within a lease.
     """
-    contact = superseded.partner_contact(view)
     step_began_at = view.began(view.recall(StepProgress).since)
-    has_answered_in_this_step = contact.heard_at is not None and contact.heard_at >= step_began_at
-    if contact.report is None or not has_answered_in_this_step:
-        return view.now - step_began_at < ANSWER_WITHIN
-    return not contact.report.is_fenced and view.now - step_began_at < 2 * view.settings.ttl
+    reports = superseded.partner_contact(view).reports_since(step_began_at)
+    # A member without its DCS may not know that another one has become the leader. So the others' word goes first.
+    informed = [report for report in reports if report.reads_dcs]
+    is_stopped = any(report.is_fenced for report in informed or reports)
+    if reports and (not is_stopped or any(report.accepts_writes for report in reports)):
+        return view.now - step_began_at < 2 * view.settings.ttl
+    return not informed and view.now - step_began_at < ANSWER_WITHIN
 
 
 def _with_partner_addresses(pair: Pair, report: Report) -> Pair:

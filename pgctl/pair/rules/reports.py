@@ -7,7 +7,8 @@ A *term* is a numbered period in which one of the two clusters may accept writes
 has recent evidence is *cleared*. A cluster is *superseded* once the latest term names its partner.
 """
 
-from pgctl.ha import superseded
+from pgctl.ha import early_loss, superseded
+from pgctl.ha.failover import failsafe
 from pgctl.ha.replication import divergence, replay_progress
 from pgctl.ha.slots.wanted_slots import LOGICAL
 from pgctl.ha.types.view import View
@@ -49,6 +50,7 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
         accepts_writes=server.phase is Phase.PRIMARY,
         streams=server.replication_state == "streaming",
         is_fenced=_is_fenced(view),
+        paused_leader=membership.last_leader(cluster) if view.settings.pause else "",
         cleared_ago=view.since(cleared_at) if is_cleared else None,
         obstacle=_switch_obstacle(view, pair) or "",
         requests=pair.requests,
@@ -78,6 +80,9 @@ def _is_fenced(view: View) -> bool:
 
     Its own server must be down or a standby, and no running job may make it writable. The leader's key must not show a
     primary either. Without the DCS that key is unknown, so the result is then true only on the last known leader.
+
+    A missing leader lock proves that the last leader has stopped only if that one's fence has acted. It is disarmed in
+    maintenance mode, promises extend its deadline in failsafe mode, and a lock can vanish before the deadline.
     """
     server = view.server
     # A server that is still starting counts as a standby if it has standby.signal, and its data was not last a primary's.
@@ -87,8 +92,12 @@ def _is_fenced(view: View) -> bool:
         return False
     if view.cluster is None:
         return view.last_read is not None and view.last_read.leader_name == view.me
-    leader = view.cluster.leader_member
-    return not view.another_leads or (leader is not None and leader.role not in (Role.PRIMARY, Role.PROMOTED))
+    if view.another_leads:
+        leader = view.cluster.leader_member
+        return leader is not None and leader.role not in (Role.PRIMARY, Role.PROMOTED)
+    if membership.last_leader(view.cluster) == view.me:
+        return True
+    return not (view.settings.pause or failsafe.promise_left(view) or early_loss.time_to_wait(view))
 
 
 def _switch_obstacle(view: View, pair: Pair) -> str | None:
@@ -134,6 +143,7 @@ def with_partner_report(contact: Contact, pair: Pair, report: Report, now: Insta
     has_partners_latest_term = report.reads_dcs and report.term == contact.highest
     if has_partners_latest_term and pair.is_named_by(max(report.term, pair.term)):
         contact = contact._replace(vouched_at=now)
+    contact = contact._replace(answers={**contact.answers, report.member: (now, report)})
     if _keeps_leader_report(contact, report, now):
         return contact
     return contact._replace(report=report, heard_at=now, asked_since=None, failure="")

@@ -8,6 +8,8 @@ pair 2  [ends 0/50]  [forced]  [step stopping]  [by a]  [cleared 3]  [ran]  [for
 heard 3  [ends 0/50]  [forced]  [declined]  [ago 9]  [since 20]  [fenced]  [keeps 0/90]  [work_mem 8MB]
         the partner's term, and seconds since it was last and first heard; the partner has stopped; from where it keeps WAL;
         one of its settings
+        [from dr2]  [no-dcs]  [writable]: the member that reports, if not its leader dr1; it cannot read its DCS; its server
+        accepts writes. There may be a line for each member.
 """
 
 from pgctl.ha.superseded import Clearance
@@ -61,8 +63,13 @@ def heard(draft, words):
     report = report._replace(kept_from=words.lsn("keeps") or 0)
     if work_mem:
         report = report._replace(settings={"pause": True, "postgresql": {"parameters": {"work_mem": work_mem}}})
+    if name := words.value("from"):
+        report = report._replace(member=name)
+    report = report._replace(reads_dcs=not words.flag("no-dcs"), accepts_writes=words.flag("writable"))
     heard_at = NOW - (words.number("ago") or 0)
-    draft.contact = Contact("p", report, heard_at, highest=term, highest_at=NOW - (words.number("since") or 0))
+    answers = {**draft.contact.answers, report.member: (heard_at, report)}
+    highest_at = NOW - (words.number("since") or 0)
+    draft.contact = Contact("p", report, heard_at, highest=term, highest_at=highest_at, answers=answers)
 
 
 READERS = {"pair": pair, "heard": heard}

@@ -10,6 +10,7 @@ from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.ha.types.jobs import Clone
 from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.settings.pair_setting import Pair
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.failsafe import Ping
@@ -212,6 +213,11 @@ PING = {"name": "b", "conn_url": "postgres://10.0.0.2:5432/postgres", "api_url":
     [
         (REPLICA, 502, "failsafe_mode is disabled"),
         (snapshot(primary(), cluster("a", FAILSAFE), leads=True), 500, "Running as a leader"),
+        (
+            snapshot(standby(), cluster(None, FAILSAFE._replace(pair=Pair("id", "dr", first=False)))),
+            500,
+            "the partner has become the primary cluster",
+        ),
         (snapshot(standby(), cluster("c", FAILSAFE)), 500, "the DCS says that c is the leader"),
     ],
 )

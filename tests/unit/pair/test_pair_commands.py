@@ -22,7 +22,7 @@ from tests.unit.cli.troubles import Script, run_command
 PROMOTED = Term(5, forced=True)
 
 
-def show(prod, term, *, silent_for=0.0, leader="a", **fields):
+def show(prod, term, *, silent_for=0.0, leader="a", paused_leader="", **fields):
     """Makes prod and its partner dr, whose leader is x, show that term. Odd terms name prod."""
     members = {name: Address(prod.agent(name).url) for name in "abc"}
     pair = Pair("id", "dr", first=True, term=term, leader="x", members={"x": Address(prod.agent("x").url)}, **fields)
@@ -37,17 +37,19 @@ def show(prod, term, *, silent_for=0.0, leader="a", **fields):
         return Report("id", scope, name, term=term, members=addresses, reads_dcs=True, **state)
 
     own = report("prod", leader, members, pair.is_primary)
-    link = Link(own, report("dr", "x", pair.members, not pair.is_primary), silent_for)
+    link = Link(own, report("dr", "x", pair.members, not pair.is_primary)._replace(paused_leader=paused_leader), silent_for)
     prod.agent(leader).answers["GET", "/patroni"][1]["pgctl"] = {"version": "1.0.0", "pair": partner.write_link(link)}
     prod.agent("x").answers["GET", "/patroni"] = (200, {"state": "running", "patroni": {"scope": "dr", "name": "x"}})
     prod.term = term
 
 
-def paired(term, next_term=None, **fields):
+def paired(term, next_term=None, remote="unknown", **fields):
     def prepare(prod):
         prod.done = []
 
         def change_roles(body):
+            if body["action"] == "examine":
+                return 200, {"remote": remote}
             prod.done.append(body["action"])
             show(prod, next_term or term)
             return 200, {"term": prod.term.number}
@@ -105,6 +107,25 @@ def test_a_yes_does_not_cover_what_has_changed_since(prod, script, change, code,
     script.prepare(prod)
     run = run_command(prod, script.words, at_question=lambda: change(prod))
     assert (run.code, run.requests) == (code, []) and said in run.stdout + run.stderr, run
+
+
+@pytest.mark.parametrize(
+    ("words", "remote", "fields", "code", "said"),
+    [
+        ("--yes", "writable", {"paused_leader": "x"}, 1, "x still accepts writes, and cannot be stopped"),
+        ("--yes", "writable", {"silent_for": 20.0}, 1, "x still accepts writes, and cannot be stopped"),
+        ("--force", "writable", {}, 0, "warning: x still accepts writes"),
+        ("--yes", "unknown", {"paused_leader": "x"}, 0, "warning: x may still accept writes"),
+        ("--yes", "stopped", {"paused_leader": "x"}, 0, "dr answers, and will be stopped first"),
+    ],
+)
+def test_a_promotion_beside_a_primary_whose_agent_does_not_answer(prod, words, remote, fields, code, said):
+    paired(Term(2), PROMOTED, remote, **fields)(prod)
+    prod.agent("x").answers["GET", "/patroni"] = (500, "no agent")
+    run = run_command(prod, f"promote-cluster {words}")
+    output = run.stdout + run.stderr
+    assert (run.code, prod.done) == (code, [] if code else ["promote"]) and said in output, run
+    assert ("stopped first" in output) == (remote == "stopped")
 
 
 def test_a_switch_that_is_declined_has_failed(prod):

@@ -21,6 +21,7 @@ from tests.unit.verdict import readings
 
 LINK = Link(OWN, PARTNER)
 BROKEN = LINK._replace(silent_for=20.0, failure="connection refused")
+PROMOTED = PAIR._replace(term=Term(5, forced=True))
 
 
 def reading(link, pair=PAIR):
@@ -53,6 +54,9 @@ def test_a_healthy_pair_is_ready():
         ),
         (Link(OWN, PARTNER._replace(streams=False)), PAIR, ["standby-cluster"]),
         (Link(OWN._replace(lag=Lag(61.0, 1 << 30)), PARTNER), PAIR, ["standby-cluster"]),
+        (Link(OWN, PARTNER._replace(paused_leader="dr2"), answering=("dr1",)), PROMOTED, ["pair-promoted"]),
+        (Link(OWN, PARTNER._replace(paused_leader="dr2"), answering=("dr1", "dr2")), PROMOTED, []),
+        (Link(OWN, PARTNER._replace(paused_leader="dr2"), answering=("dr1",)), PAIR, []),
         (LINK, PAIR._replace(members={"A": Address()}), ["pair-names"]),
         (Link(OWN._replace(term=Term(3, forced=True)), PARTNER._replace(term=Term(3))), PAIR, ["pair-terms"]),
     ],

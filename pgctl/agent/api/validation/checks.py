@@ -11,6 +11,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.validation.request import cluster_of
 from pgctl.agent.shared.command_queue import Refused, Reply
 from pgctl.agent.shared.handlers import ChangeRequest, TimeLimit
+from pgctl.ha import superseded
 from pgctl.model.failover import holdups
 from pgctl.model.members.member import Role
 from pgctl.model.overview import restarts
@@ -116,6 +117,8 @@ def promise(change: ChangeRequest[Document]) -> Reply | Ping:
         return Reply(502, "this member has not read the DCS yet, and does not know for how long to promise")
     if api_status.role(snapshot, change.now) in (Role.PRIMARY, Role.PROMOTED):
         return Reply(500, "Running as a leader")
+    if superseded.is_superseded(snapshot.view):  # a leader without the DCS may have no other way to learn of it
+        return Reply(500, "the partner has become the primary cluster")
     cluster = api_status.known_cluster(snapshot, change.now)
     if cluster is not None and cluster.leader_name not in (None, ping.name):
         return Reply(500, f"the DCS says that {cluster.leader_name} is the leader")

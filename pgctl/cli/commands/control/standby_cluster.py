@@ -97,15 +97,15 @@ def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **
 @options.cluster
 @click.option("--allow-hazard", is_flag=True, help="Accept a leader with a hazard, such as a missing locale or library.")
 @options.dry_run
-@options.force_with("Do not ask. Without a pair, also skip the checks for split brain, missing WAL and hazards.")
+@options.force_with("Do not ask, and skip the checks for split brain, missing WAL and hazards.")
 def promote_cluster(
     context: CommandContext, cluster: str | None, allow_hazard: bool, dry_run: bool, force: bool
 ) -> CommandOutput:
     """Make a standby cluster accept writes.
 
     In a pair of clusters this is the emergency promotion: it says what will be lost, and stops the other cluster if that
-    answers. Any other remote primary is not stopped. The command refuses if that still accepts writes, or has stopped with
-    WAL that is missing here, or if the leader here has a hazard. It ends when commits work and the standbys stream.
+    answers. It refuses while a primary accepts writes that no agent would stop. Without a pair it also refuses if WAL is
+    missing here, or if the leader here has a hazard. It ends when commits work and the standbys stream.
     """
     promotion = RoleChange("promotion", Role.PRIMARY, leader_title="primary")
     return run(context, cluster, promotion, force, allow_hazard=allow_hazard, dry_run=dry_run)

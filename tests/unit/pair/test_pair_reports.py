@@ -1,0 +1,45 @@
+"""What a member reports to the partner. The views are written as scenarios."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.ha import early_loss, update_memory
+from pgctl.pair.rules import reports
+from tests.scenarios import reader
+
+SUPERSEDED = "server standby lsn 0/50; sync on published a,b; pair 4 forced"
+
+
+def view_of(text):
+    view = reader.read(text.split("; "))
+    return replace(view, memory=update_memory.update(view, update_memory.OBSERVERS))
+
+
+def report_of(text):
+    view = view_of(text)
+    return reports.own_report(view, view.settings.pair, "prod")
+
+
+@pytest.mark.parametrize(
+    ("text", "is_fenced"),
+    [
+        (f"host b; {SUPERSEDED}", True),
+        (f"host b; cluster pause; {SUPERSEDED}", False),
+        (f"host a; cluster pause; {SUPERSEDED}", True),
+        (f"host b; promise a 20; {SUPERSEDED}", False),
+        (f"host b; leader a; member a primary; {SUPERSEDED}", False),
+    ],
+)
+def test_a_missing_lock_shows_a_stopped_primary_only_if_its_fence_has_acted(text, is_fenced):
+    assert report_of(text).is_fenced is is_fenced
+
+
+def test_a_lock_that_has_vanished_early_shows_no_stopped_primary(monkeypatch):
+    monkeypatch.setattr(early_loss, "time_to_wait", lambda view: 5.0)
+    assert not report_of(f"host b; {SUPERSEDED}").is_fenced
+
+
+def test_a_paused_cluster_names_the_member_whose_fence_is_disarmed():
+    assert report_of(f"host b; cluster pause; {SUPERSEDED}").paused_leader == "a"
+    assert report_of(f"host b; {SUPERSEDED}").paused_leader == ""
