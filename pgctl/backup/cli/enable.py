@@ -186,6 +186,8 @@ class _RepositorySetup:
             self._context.print_message(
                 f"{self._repository.location} can be read and written by {', '.join(sorted(checks))}."
             )
+            for name in membership.silent_members(cluster):
+                self._context.warn(f"{name} is unreachable. It gets the keys and checks the repository when it is back")
         return checks
 
     def print_new_passphrase(self) -> None:

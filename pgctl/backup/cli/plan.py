@@ -3,7 +3,7 @@
 `to` is the recovery target. `only` means that one member is restored for reading, and is not promoted.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
@@ -26,13 +26,14 @@ from pgctl.model.members.member import Member, Role
 from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait, leader_premise
 from pgctl.model.overview.forecast import measured_downtime
+from pgctl.model.overview.pictures import Source
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.wal import lsns
-from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused, UsageError
-from pgctl.primitives.units import Wall, show_bytes, show_count, show_duration
+from pgctl.primitives.errors import OutcomeUnknown, PgctlError, RequestRefused, TimeIsUp, UsageError
+from pgctl.primitives.units import Wall, show_bytes, show_count, show_duration, show_list
 from pgctl.verdict import stop_costs
 
 
@@ -69,14 +70,16 @@ def propose(
     reading = survey.ask_members(context, cluster, poll_dcs=dcs_poll.skip)
     statuses = reading.answers
     acting_leader.require_dcs(cluster, statuses)
-    member = select_member(cluster, statuses, name, to, only=only)
+    lost = {name for name, member in reading.picture.members.items() if member.source is Source.NONE}
+    candidates = select_members(cluster, statuses, name, to, only=only, lost=lost)
+    member, recovery_plan = _first_with_backup(context, cluster, candidates, statuses, to)
     if dry_run:
         permission.check(context, (member,), operations.RECOVER.path)
     # The events are read before the status, so a recovery that the status shows cannot have its event among them.
     (explanation,) = member_operations.explain(context, member)
     (status,) = member_operations.ask_status(context, [member])
     is_resumed = follow.has_recovery_target(status, to)
-    recovery_plan = None if is_resumed else make(context, cluster, member, to)
+    recovery_plan = None if is_resumed else recovery_plan or make(context, cluster, member, to)
     if not explanation.answered:
         raise PgctlError(f"{member.name} did not say what it is doing", hint="`pgctl list` shows the members.")
     event = follow.last_recovery_event(explanation)
@@ -88,13 +91,36 @@ def propose(
         _require_other_copy(cluster, status, statuses)
     if dry_run and recovery_plan is not None:
         recovery_plan = check_archive(context, member, to, recovery_plan)
-    announcement = announce(recovery, recovery_plan, status.report.restored_to or "")
+    announcement = announce(recovery, recovery_plan, status.report.restored_to or "", lost)
     if not only:
         announcement = announcement._replace(writes=measured_downtime(cluster.event_history, EventKind.SWITCHOVER))
     if not recovery.is_on_leader:
         how_long = f"from the moment when {member.name} stops until a standby streams again"
         announcement = stop_costs.of_replacing_data(announcement, reading, (member.name,), how_long)
     return Proposal(announcement, recovery)
+
+
+def _first_with_backup(
+    context: CommandContext, cluster: Cluster, candidates: Sequence[Member], statuses: Collection[PeerStatus], to: datetime
+) -> tuple[Member, RecoveryPlan | None]:
+    """Returns the first candidate that finds a backup, with its plan, or without one if it has the target's data already.
+
+    Raises the error of the first candidate if none finds one.
+    """
+    failures: dict[str, PgctlError] = {}
+    for member in candidates:
+        if any(status.name == member.name and follow.has_recovery_target(status, to) for status in statuses):
+            return member, None
+        try:
+            recovery_plan = make(context, cluster, member, to)
+        except TimeIsUp:
+            raise
+        except PgctlError as error:
+            failures[member.name] = error
+            continue
+        context.warn(*(f"{name} is passed over: {error}" for name, error in failures.items()))
+        return member, recovery_plan
+    raise next(iter(failures.values()))
 
 
 def _require_other_copy(cluster: Cluster, status: PeerStatus, statuses: Collection[PeerStatus]) -> None:
@@ -109,34 +135,41 @@ def _require_other_copy(cluster: Cluster, status: PeerStatus, statuses: Collecti
         )
 
 
-def select_member(
-    cluster: Cluster, statuses: Collection[PeerStatus], name: str | None, to: datetime, *, only: bool
-) -> Member:
-    """Chooses the member to restore on: the named one, else one that has that data already, else the one least needed.
+def select_members(
+    cluster: Cluster,
+    statuses: Collection[PeerStatus],
+    name: str | None,
+    to: datetime,
+    *,
+    only: bool,
+    lost: Collection[str] = (),
+) -> list[Member]:
+    """Returns the members to restore on, the best first: the named one, one with that data already, the one least needed.
 
-    The leader is chosen only if it is the only member. Raises PgctlError.
+    The leader is chosen only if no other member has a key. Those in `lost` are unreachable. Raises PgctlError.
     """
     if has_only_leader(cluster) and not only and name in (None, cluster.leader_name):
-        return cluster.members[0]
+        return [cluster.members[0]]
     already_recovering = {status.name for status in statuses if follow.has_recovery_target(status, to)}
-    standbys = [member for member in cluster.members if member.name != cluster.leader_name]
+    standbys = [member for member in cluster.members if member.name not in (cluster.leader_name, *lost)]
     # The tag nofailover rules a member out only if it is to be promoted, and does not have the target yet.
     eligible = [member for member in standbys if member.name in already_recovering or only or not member.tags.nofailover]
+    way_to_a_member = "Add one that can be promoted: see docs/how-to/members.md."
+    if lost_standbys := sorted(set(lost) - {cluster.leader_name}):
+        way_to_a_member = f"Bring {show_list(lost_standbys)} back, or add a member: see docs/how-to/members.md."
     if name is not None:
         (member,) = target.select_members(cluster, (name,))
         if member not in eligible:
-            reason = (
-                cluster.why_tagged(name, "nofailover") if member in standbys else "is the leader, and continues to serve"
-            )
-            names = ", ".join(standby.name for standby in eligible)
-            hint = f"Others are {names}." if eligible else "Add a member to restore on."
+            if name == cluster.leader_name:
+                reason = "is the leader, and continues to serve"
+            else:
+                reason = cluster.why_tagged(name, "nofailover") if member in standbys else "is unreachable"
+            hint = f"Others are {', '.join(standby.name for standby in eligible)}." if eligible else way_to_a_member
             raise PgctlError(f"{name} {reason}", hint=hint)
-        return member
+        return [member]
     if not eligible:
-        raise PgctlError(
-            "no member can be restored beside the leader", hint="Add one that can be promoted: see docs/how-to/members.md."
-        )
-    answering = {status.name for status in statuses if status.answered}  # the DCS may still list a dead member
+        raise PgctlError("no member can be restored beside the leader", hint=way_to_a_member)
+    answering = {status.name for status in statuses if status.answered}  # a server may outlive its agent
 
     def unsuitability(member: Member) -> tuple[bool, bool, bool, str]:
         """Is lowest for a member that has the target already, answers, and is no synchronous standby."""
@@ -147,7 +180,7 @@ def select_member(
             member.name,
         )
 
-    return min(eligible, key=unsuitability)
+    return sorted(eligible, key=unsuitability)
 
 
 def has_only_leader(cluster: Cluster) -> bool:
@@ -236,10 +269,12 @@ def check_handover(context: CommandContext, cluster: Cluster, member: Member, to
         )
 
 
-def announce(recovery: Recovery, plan: RecoveryPlan | None, former_target: str = "") -> Announcement:
+def announce(
+    recovery: Recovery, plan: RecoveryPlan | None, former_target: str = "", lost: Collection[str] = ()
+) -> Announcement:
     """Returns what the recovery would do. `plan` is None if the member has that data already.
 
-    `former_target` is the target of an earlier recovery whose data the member has.
+    `former_target` is the target of an earlier recovery whose data the member has. The members in `lost` are unreachable.
     """
     cluster = recovery.cluster
     name = recovery.member.name
@@ -256,16 +291,16 @@ def announce(recovery: Recovery, plan: RecoveryPlan | None, former_target: str =
         steps = _describe_restore(plan, name, target_text, is_leader=recovery.is_on_leader)
         data = f"the data of {former_target} on {name}" if former_target else f"the present data of {name}"
         costs = [Cost(f"the loss of {data}")]
-        if not recovery.is_on_leader and not _has_other_candidate(cluster, name):
+        if not recovery.is_on_leader and not _has_other_candidate(cluster, (name, *lost)):
             steps.append("Meanwhile no member can take over from the leader.")
             costs.append(Cost("that no member could take over meanwhile"))
         announcement = announcement._replace(steps=tuple(steps), costs=tuple(costs))
     return _for_reading(announcement, recovery) if recovery.only else _with_handover(announcement, recovery, plan)
 
 
-def _has_other_candidate(cluster: Cluster, name: str) -> bool:
-    """Returns whether a standby besides this one streams, and may be promoted."""
-    others = (member for member in cluster.members if member.name not in (name, cluster.leader_name))
+def _has_other_candidate(cluster: Cluster, left_out: Collection[str]) -> bool:
+    """Returns whether a standby besides these streams, and may be promoted."""
+    others = (member for member in cluster.members if member.name not in (*left_out, cluster.leader_name))
     return any(membership.is_streaming(member) and not member.tags.nofailover for member in others)
 
 

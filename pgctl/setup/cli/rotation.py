@@ -47,7 +47,6 @@ _TIMEOUTS = {Step.REPORT: 45.0, Step.TAKE: 35.0, Step.SPREAD: 45.0, Step.USE: 45
 _ANSWER_WITHIN = Seconds(5.0)
 _REPLAYED_WITHIN = 30.0
 _MARK_DIGITS = 12
-_LOST_HOST_HINT = "Bring that host back, or if it is permanently lost: pgctl forget {}."
 _DISABLE_STATEMENT_LOG = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic"
 """Precedes a statement with a password's hash, which must not be in the server's log."""
 
@@ -63,21 +62,29 @@ class Rotation:
         """The mark of the new secret; empty until `run` knows it."""
         self.cluster = context.read_cluster()
         self.members = {str(member.name): member for member in _members_of_both_sites(self.cluster)}
+        self._partner_voters: Sequence[EtcdStatus] = ()
+        """The voters of the partner's etcd, as `_read_healthy_voters` last read them."""
         _check_rotation_allowed(self.cluster, secret)
         self._require_all_reachable()
         self._progress_by_member = self._request_step(Step.REPORT, *self.members)
         self.unfinished_on = progress.source_of_unfinished_change(self._progress_by_member)
         """A member that has the new secret of an unfinished rotation; None if no rotation is unfinished."""
-        self._partner_voters: Sequence[EtcdStatus] = ()
-        """The voters of the partner's etcd, as `_read_healthy_voters` last read them."""
         self._read_healthy_voters()
 
     def _require_all_reachable(self) -> None:
         for status in member_operations.ask_status(self._context, tuple(self.members.values())):
             if not status.answered:
-                hint = _LOST_HOST_HINT.format(status.name)
+                hint = self._lost_host_hint(status.name)
                 reason = status.problem if self.members[status.name].api_url else "its agent does not report to the DCS"
                 raise RequestRefused(f"{status.name} is unreachable", detail=reason, hint=hint)
+
+    def _lost_host_hint(self, name: str) -> str:
+        """Returns what to do about an unreachable host. Only its own cluster can forget it."""
+        pair = self.cluster.settings.pair
+        hint = f"Bring that host back, or if it is permanently lost: pgctl forget {name}"
+        if pair is None or name not in (*pair.members, *(voter.name for voter in self._partner_voters)):
+            return f"{hint}."
+        return f"{hint}, on a member of {pair.partner}. If all of {pair.partner} is lost, run `pgctl unpair` here."
 
     @property
     def premises(self) -> dict[str, str]:
@@ -211,7 +218,7 @@ class Rotation:
         for voter in voters:
             if voter.problem:
                 raise RequestRefused(
-                    f"etcd on {voter.name} is unreachable", detail=voter.problem, hint=_LOST_HOST_HINT.format(voter.name)
+                    f"etcd on {voter.name} is unreachable", detail=voter.problem, hint=self._lost_host_hint(voter.name)
                 )
         return voters
 
@@ -240,7 +247,8 @@ class Rotation:
         calls = [ApiCall.for_operation(self.members[name], operations.ROTATE[step], request) for name in names]
         self._context.reopen()
         answers = self._context.client.call_all(calls, budget=self._context.budget(_TIMEOUTS[step]))
-        return {answer.call.name: _parse_progress(step, member_operations.read_answer(answer)) for answer in answers}
+        results = {answer.call.name: member_operations.read_answer(answer) for answer in answers}
+        return {name: _parse_progress(step, result, self._lost_host_hint(name)) for name, result in results.items()}
 
 
 def _alter_roles(
@@ -260,7 +268,7 @@ def _members_of_both_sites(cluster: Cluster) -> list[Member]:
     return local_members + sorted(cluster.partner_members, key=lambda member: member.name)
 
 
-def _parse_progress(step: Step, result: MemberResult) -> Progress:
+def _parse_progress(step: Step, result: MemberResult, lost_host_hint: str) -> Progress:
     """Returns the progress that a member has reported. Raises PgctlError if the request failed."""
     if answer := result.read(operations.ROTATE[step]):
         return answer
@@ -270,7 +278,7 @@ def _parse_progress(step: Step, result: MemberResult) -> Progress:
     if result.outcome is Outcome.UNKNOWN:
         raise OutcomeUnknown(f"{result.member} has not confirmed the step {step}", detail=result.text)
     if result.status is None:
-        raise PgctlError(f"{result.member} is unreachable", detail=result.text, hint=_LOST_HOST_HINT.format(result.member))
+        raise PgctlError(f"{result.member} is unreachable", detail=result.text, hint=lost_host_hint)
     raise PgctlError(f"{result.member}: {result.failure}", hint=result.failure.hint)
 
 

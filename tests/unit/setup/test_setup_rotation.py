@@ -9,9 +9,13 @@ from pathlib import Path
 import pytest
 
 from pgctl.config.layout import Layout
+from pgctl.model.settings.pair_setting import Address, Pair
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.rest import certificates
 from pgctl.setup.certificates import ca, renewal
+from pgctl.setup.cli.rotation import Rotation
 from pgctl.setup.files import configuration, yaml_edit
 from pgctl.setup.files.configuration import Member
 from pgctl.setup.rotation import authority, passwords, progress, succession
@@ -224,3 +228,11 @@ def test_an_account_that_is_named_twice_gets_one_password():
     numbers = iter("xy")
     changed = passwords.with_new(text, passwords.generate(text, lambda: next(numbers)))
     assert [(each.password, each.previous) for each in passwords.accounts(changed)] == [("x", "1")] * 2
+
+
+@pytest.mark.parametrize(("name", "hint"), [("b", "pgctl forget b."), ("dr2", "pgctl forget dr2, on a member of dr.")])
+def test_only_its_own_cluster_is_advised_to_forget_a_host(name, hint):
+    change = object.__new__(Rotation)
+    change.cluster = Cluster("prod", settings=Settings(pair=Pair("id", "dr", first=True, members={"dr2": Address()})))
+    change._partner_voters = ()
+    assert hint in change._lost_host_hint(name)

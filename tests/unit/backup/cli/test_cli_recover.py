@@ -1,6 +1,7 @@
 """How far a recovery is, by what the member says."""
 
 from datetime import UTC, datetime
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,7 +14,7 @@ from pgctl.model.documents import explanation_document, report_document
 from pgctl.model.members.member import Member, MemberName, Tags
 from pgctl.model.reports.explanation import NO_EXPLANATION
 from pgctl.model.reports.peer_status import PeerStatus
-from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import PgctlError
@@ -63,11 +64,10 @@ def cluster(*members, sync=()):
 THREE = cluster(member("a"), member("b"), member("c"), sync=("b",))
 
 
-def chosen(found, name=None, *, only=False, holds=""):
+def chosen(found, name=None, *, only=False, holds="", lost=()):
     body = {"pgctl": {"restored_to": TO.isoformat()}}
-    return plan.select_member(
-        found, [PeerStatus(holds, True, report=report_document.read(body))] if holds else [], name, TO, only=only
-    ).name
+    statuses = [PeerStatus(holds, True, report=report_document.read(body))] if holds else []
+    return plan.select_members(found, statuses, name, TO, only=only, lost=lost)[0].name
 
 
 def test_the_member_that_is_missed_least_is_restored():
@@ -85,6 +85,34 @@ def test_who_cannot_be_restored():
             chosen(found, name, only=only)
     with pytest.raises(PgctlError, match='no member "d"'):
         chosen(THREE, "d")
+
+
+def test_a_lost_standby_is_called_unreachable_and_is_not_counted_on():
+    without_key = cluster(member("a"), member("c"))._replace(status=Status(retain_members=("b",)))
+    for found in (THREE, without_key):
+        with pytest.raises(PgctlError, match="b is unreachable"):
+            chosen(found, "b", only=True, lost={"b"})
+    assert chosen(THREE, lost={"c"}) == "b"
+    with pytest.raises(PgctlError) as refusal:
+        chosen(THREE, lost={"b", "c"})
+    assert "Bring b and c back" in refusal.value.hint
+    streaming = cluster(*(each._replace(replication_state="streaming") for each in THREE.members))
+    assert plan._has_other_candidate(streaming, ["c"]) and not plan._has_other_candidate(streaming, ["c", "b"])
+
+
+def test_a_standby_that_lacks_the_repository_is_passed_over(monkeypatch):
+    def make(context, found, candidate, to):
+        if candidate.name in without:
+            raise PgctlError(f"{candidate.name} did not list its backups")
+        return "a plan"
+
+    monkeypatch.setattr(plan, "make", make)
+    context, candidates, without = Mock(), [member("c"), member("b")], "c"
+    assert plan._first_with_backup(context, THREE, candidates, [], TO) == (member("b"), "a plan")
+    context.warn.assert_called_once_with("c is passed over: c did not list its backups")
+    without = "bc"
+    with pytest.raises(PgctlError, match="c did not list"):
+        plan._first_with_backup(context, THREE, candidates, [], TO)
 
 
 def test_what_is_said_before_anybody_is_asked():
@@ -111,7 +139,7 @@ def test_only_its_own_event_ends_the_recovery_of_an_only_member():
 
 def test_a_member_that_does_not_answer_is_the_last_choice():
     statuses = [PeerStatus("b", True, report=report_document.read({"state": "running"})), PeerStatus("c", False)]
-    assert plan.select_member(THREE, statuses, None, TO, only=True).name == "b"
+    assert plan.select_members(THREE, statuses, None, TO, only=True)[0].name == "b"
 
 
 def test_only_a_standby_that_is_meant_to_stream_is_awaited():
