@@ -6,7 +6,7 @@ A cluster either has repositories that pgctl manages, or an archive that the use
 import shlex
 from collections.abc import Iterator
 
-from pgctl.backup import repository
+from pgctl.backup import kinds, repository
 from pgctl.model.features.backups import Ordinal, Problem, RepositoryState
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
@@ -31,8 +31,10 @@ _REMEDIES = {
     "backup": "fix the cause, and then run `pgctl backup now {scope}{second}`",
     "restore_test": "take a new backup with `pgctl backup now {scope}{second} --full`, and test it with "
     "`pgctl backup verify {scope}{second}`",
+    "blocks": "take a new backup with `pgctl backup now {scope}{second} --full`",
     "overdue": "run `{listing}`, and read in the agents' logs what it waits for. A restore test needs a streaming standby",
 }
+_UNSAFE_BLOCKS = f"a pgBackRest before {kinds.SAFE_BLOCK_INCREMENTS} has written block increments"
 _SECOND_LAGS_REMEDY = (
     "check the repository with `{listing}`. It catches up by itself once it answers, and the primary is not affected"
 )
@@ -63,6 +65,10 @@ def backup_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             yield Finding(text, evidence, _unmanaged_archive_remedy(cluster, reading, is_archiver_failure))
     for problem in cluster.backup.problems:
         yield _finding(problem, evidence, cluster)
+    for ordinal in Ordinal:
+        if cluster.backup.of(ordinal).is_last_backup_unsafe:
+            remedy = _remedy(Problem("blocks", "", ordinal), cluster)
+            yield Finding(ordinal.about("the last backup may not restore"), _UNSAFE_BLOCKS, remedy)
 
 
 def _finding(problem: Problem, evidence: str, cluster: Cluster) -> Finding:
@@ -118,8 +124,8 @@ def _remedy(problem: Problem, cluster: Cluster) -> str:
 def restore_risks(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the problems that allow a restore of the present data, but may make another restore fail.
 
-    These are old holes in the WAL, misleading defaults of pgBackRest, a standby that cannot use the repository, and a leader
-    that does not check it.
+    These are old holes in the WAL, old backups with unsafe block increments, misleading defaults of pgBackRest, a standby
+    that cannot use the repository, and a leader that does not check it.
     """
     listing = f"pgctl backup list {shlex.quote(cluster.scope)}"
     for ordinal in Ordinal:
@@ -128,6 +134,9 @@ def restore_risks(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             evidence = "that was before the last backup, so only some earlier recovery targets are out of reach"
             remedy = f"wait until it expires by {repository.RETENTIONS[ordinal]}. `{listing}` shows what can be restored"
             yield Finding(ordinal.about(gap), evidence, remedy)
+        if state.unsafe_until and not state.is_last_backup_unsafe:
+            problem = ordinal.about(f"{state.unsafe_until} and some backups before it may not restore")
+            yield Finding(problem, _UNSAFE_BLOCKS, f"wait until they expire by {repository.RETENTIONS[ordinal]}")
         if state.restore_options and not (state.displaced_by or state.repository_error):
             yield _plain_restore_finding(state, ordinal)
         for name, error in state.member_errors.items():

@@ -10,12 +10,13 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from pgctl.backup import continuity
+from pgctl.backup import continuity, kinds
 from pgctl.backup.continuity import Continuity, RestorablePeriod, Wal
 from pgctl.backup.inventory import AskPgBackRest, Inventory, ListingCache, list_names
 from pgctl.backup.repository import STANZA
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.wal_files import directory_of
+from pgctl.model.features import backups
 from pgctl.model.features.backups import FULL, INCREMENTAL, Run
 from pgctl.model.values import json_values
 from pgctl.model.wal import lsns, timelines
@@ -112,6 +113,8 @@ class StoredBackup(NamedTuple):
     annotations: Mapping[str, object]
     has_checksum_errors: bool = False
     is_block_incremental: bool = False
+    has_unsafe_blocks: bool = False
+    """A pgBackRest before `SAFE_BLOCK_INCREMENTS` has written it, or a backup that it needs, with block increments."""
 
 
 class Archive(NamedTuple):
@@ -196,6 +199,7 @@ def _parse_archive(db: Mapping[str, object], backup_rows: Sequence[Mapping[str, 
     """Returns the archive for one `db` entry in the output of `info`. `backup_rows` are the backups of all archives."""
     identifier = str(db.get("system-id"))
     with_blocks = block_incremental_labels(backup_rows)
+    unsafe = _unsafe_labels(backup_rows, with_blocks)
     stored_backups = []
     segment_size = continuity.SEGMENT_SIZE
     for row in backup_rows:
@@ -203,7 +207,7 @@ def _parse_archive(db: Mapping[str, object], backup_rows: Sequence[Mapping[str, 
         if json_values.fields(row.get("database")).get("id") != db.get("id") or not last_segment:
             continue
         stored = _parse_backup(row, str(last_segment), identifier, with_blocks)
-        stored_backups.append(stored)
+        stored_backups.append(stored._replace(has_unsafe_blocks=stored.backup.label in unsafe))
         segment_size = _infer_segment_size(str(last_segment), stored.backup.end_lsn, segment_size)
     return Archive(f"{db.get('version')}-{db.get('id')}", identifier, tuple(stored_backups), segment_size)
 
@@ -217,6 +221,19 @@ def block_incremental_labels(backup_rows: Sequence[Mapping[str, object]]) -> set
     for row in backup_rows:
         sizes = json_values.fields(json_values.fields(row.get("info")).get("repository"))
         if "size-map" in sizes or labels.intersection(json_values.texts(row.get("reference"))):
+            labels.add(str(row.get("label")))
+    return labels
+
+
+def _unsafe_labels(backup_rows: Sequence[Mapping[str, object]], with_blocks: Collection[str]) -> set[str]:
+    """Returns those of the backups `with_blocks` that too early a pgBackRest has taken, or that refer to such a one."""
+    labels: set[str] = set()
+    for row in backup_rows:
+        version = json_values.text(json_values.fields(row.get("backrest")).get("version"))
+        is_too_early = version is not None and backups.is_older(version, kinds.SAFE_BLOCK_INCREMENTS)
+        if (is_too_early and row.get("label") in with_blocks) or labels.intersection(
+            json_values.texts(row.get("reference"))
+        ):
             labels.add(str(row.get("label")))
     return labels
 

@@ -24,6 +24,8 @@ FILE_OPTIONS = {
 }
 """The credentials that pgBackRest reads from files: the name of each on a member → the option with its path."""
 BLOCK_INCREMENTS = ("2.46", "block incremental backups")
+SAFE_BLOCK_INCREMENTS = "2.54.2"
+"""An earlier pgBackRest can write block increments that do not restore, as after bundles were turned off."""
 _NEWER_OPTIONS = {
     (tuning.BLOCK_INCREMENTAL, "y"): BLOCK_INCREMENTS,
     ("repo1-azure-key-type", "auto"): ("2.58", "Azure's managed identities"),

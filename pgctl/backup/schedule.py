@@ -73,7 +73,8 @@ def due_backup_kind(state: RepositoryState, settings: Settings, now: float) -> s
         state.hole or state.restore_set or _is_due(last_backup.started, settings.backup_incremental_interval, settings, now)
     )
     # A failed backup is repeated. One backup of the strongest kind satisfies all three reasons.
-    return strongest_kind(requested_kind, failed.kind if failed else "", INCREMENTAL if needs_incremental else "")
+    kind = strongest_kind(requested_kind, failed.kind if failed else "", INCREMENTAL if needs_incremental else "")
+    return FULL if kind and state.is_last_backup_unsafe else kind  # an increment would inherit the defect
 
 
 def begin_backup(state: RepositoryState, settings: Settings, member: str, now: float) -> RepositoryState:
@@ -220,6 +221,7 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
     usable = [backup for period in restorable.periods for backup in period.backups]
     in_wal_order = sorted((*usable, *restorable.incomplete), key=lambda backup: backup.end_lsn)  # a date may be wrong
     backup_runs = [archive.stored_backup(backup).run for backup in in_wal_order]
+    unsafe_labels = [backup.label for backup in in_wal_order if archive.stored_backup(backup).has_unsafe_blocks]
     latest_period = restorable.periods[-1] if restorable.periods else None
     holes = [hole for hole in restorable.holes if hole.first not in waiting]
     # A hole is open until a backup has been taken after it. Then it is only one of the old `gaps`.
@@ -231,6 +233,7 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
         restorable_from=_earliest_target(contents, latest_period, earlier_state.restorable_from) if latest_period else 0,
         restorable_to=contents.latest_target(latest_period, state.checked_at) if latest_period else 0,
         last_backup=backup_runs[-1] if backup_runs else None,
+        unsafe_until=unsafe_labels[-1] if unsafe_labels else "",
         last_test=None if _was_tested_backup_deleted(state, archive) else state.last_test,
         last_full=next((run.started for run in reversed(backup_runs) if run.kind == FULL), 0),
         hole=f"the archive lacks WAL {open_hole}: nothing later can be restored until the next backup" if open_hole else "",

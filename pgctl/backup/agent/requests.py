@@ -14,7 +14,7 @@ from pgctl.agent.api.validation.request import cluster_of
 from pgctl.agent.shared.command_queue import Command, Refused
 from pgctl.agent.shared.handlers import ChangeRequest
 from pgctl.agent.shared.services import SharedServices
-from pgctl.backup import contents, operations, repository, schedule
+from pgctl.backup import contents, kinds, operations, repository, schedule
 from pgctl.backup.agent import history_record, repository_checks
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
 from pgctl.backup.operations import Proposal, RepositoryListing, RepositoryRequest, RunRequest, RunRequested
@@ -154,6 +154,8 @@ def check_host(tool: PgBackRest, view: ReadView, state: RepositoryState) -> Host
     Raises ServerError if the member cannot use the repository.
     """
     identifier = view.server.system_identifier or ""
+    if (why := tool.why_blocks_are_unsafe()) is not None:
+        raise ServerError(why, hint=f"Install {kinds.SAFE_BLOCK_INCREMENTS} or later, or leave out --option repo-block=y.")
     tool.check_program(view.server.version // 10000)
     tool.check_options()
     if tool.repository.is_directory:

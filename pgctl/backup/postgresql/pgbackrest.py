@@ -4,6 +4,7 @@ The *keys* are a repository's options and secrets. A member whose cluster does n
 a file that makes pgBackRest's archive-push fail.
 """
 
+import logging
 import math
 import os
 import re
@@ -34,6 +35,8 @@ from pgctl.postgresql.process import leftovers
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import show_bytes, show_count, show_duration
+
+log = logging.getLogger(__name__)
 
 _SQL_WITHIN = 10.0
 _STALLED_AFTER = 90.0
@@ -173,9 +176,20 @@ class PgBackRest:
 
     def check_program(self, major: int) -> None:
         """Raises unless pgBackRest is installed, and knows this repository and this major version of PostgreSQL."""
+        self.repository.require_program(self._read_version(), major)
+
+    def _read_version(self) -> str:
         last_line = self._run(["pgbackrest", "version"], contents.ANSWER_WITHIN)[-1]  # such as "pgBackRest 2.45"
-        _, _, installed_version = last_line.rpartition(" ")
-        self.repository.require_program(installed_version, major)
+        return last_line.rpartition(" ")[2]
+
+    def why_blocks_are_unsafe(self) -> str | None:
+        """Returns why this host must not write the block increments that the options ask for, or None."""
+        if tuning.BLOCK_INCREMENTAL not in self.repository.command_options:
+            return None
+        version = self._read_version()
+        if not backups.is_older(version, kinds.SAFE_BLOCK_INCREMENTS):
+            return None
+        return f"pgBackRest {version} can write block incremental backups that do not restore"
 
     def check_options(self) -> None:
         """Raises if pgBackRest refuses an option's value. A command checks only its own options, and so does its help."""
@@ -217,6 +231,9 @@ class PgBackRest:
             "--no-expire-auto",
             *(f"--annotation={name}={value}" for name, value in annotations.items() if value),
         ]
+        if (why := self.why_blocks_are_unsafe()) is not None:
+            log.warning("the backup is taken without repo-block, because %s", why)
+            arguments.append("--no-repo1-block")
         tool = self
         if "archive-timeout" not in (*self.repository.options, *self.repository.options_only_for("backup")):
             arguments.append(wal_wait.OPTION)

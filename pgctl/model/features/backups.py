@@ -132,6 +132,8 @@ class RepositoryState(NamedTuple):
     """The backup that `pgbackrest restore` must be given, if its default would be one from another timeline history."""
     restore_timeline: int = 0
     """The target timeline that it must be given, for the same reason."""
+    unsafe_until: str = ""
+    """The label of the newest backup that may not restore, because too early a pgBackRest has written block increments."""
 
     @property
     def member_error_lines(self) -> tuple[str, ...]:
@@ -141,6 +143,10 @@ class RepositoryState(NamedTuple):
     def restorable(self) -> tuple[float, float]:
         """The beginning and end of the restorable period, or zeros if the repository could not be read last time."""
         return (0, 0) if self.repository_error else (self.restorable_from, self.restorable_to)
+
+    @property
+    def is_last_backup_unsafe(self) -> bool:
+        return bool(self.unsafe_until) and self.last_backup is not None and self.last_backup.label == self.unsafe_until
 
     @property
     def failed_test(self) -> Run | None:

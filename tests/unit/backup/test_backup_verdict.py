@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from pgctl.backup import repository
+from pgctl.backup import checks, repository
 from pgctl.model.features.backups import BackupState, RepositoryState, Run
 from pgctl.model.settings.settings_table import Settings
 from pgctl.verdict import judge
@@ -77,3 +77,11 @@ def test_status_of_a_copy_says_that_it_is_one():
     assert "Copy" not in dict(judge.judge(read(cluster)).lines)
     verdict = judge.judge(read(healthy(settings=cluster.settings._replace(staging_copy=True))))
     assert "staging copy" in dict(verdict.lines)["Copy"] and verdict.level == "healthy"
+
+
+@pytest.mark.parametrize(("unsafe_until", "expected"), [("", []), ("2I", ["backup"]), ("1F", ["backup-risk"])])
+def test_unsafe_block_increments_are_a_finding(unsafe_until, expected):
+    state = STATE._replace(last_backup=Run("incremental", label="2I"), unsafe_until=unsafe_until)
+    reading = replace(read(healthy(backup=BackupState(state))), now=NOW)
+    found = [check.id for check in checks.CHECKS for finding in check.find(reading) if "may not restore" in finding.problem]
+    assert found == expected

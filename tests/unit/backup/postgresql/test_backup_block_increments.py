@@ -1,4 +1,4 @@
-"""pgBackRest 2.45 hangs on block increments, so it gets no backup that needs them. A script plays pgBackRest."""
+"""pgBackRest 2.45 hangs on block increments, and up to 2.54.1 may write them wrongly. A script plays pgBackRest."""
 
 import json
 from datetime import UTC, datetime
@@ -6,13 +6,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from pgctl.backup import contents
-from pgctl.backup.agent import listing
+from pgctl.backup import contents, schedule, tuning
+from pgctl.backup.agent import listing, requests
 from pgctl.backup.postgresql import base_backup
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.repository import Repository
 from pgctl.backup.rules.served import Goal
 from pgctl.config.sections import PostgresSection
+from pgctl.model.features.backups import FULL, INCREMENTAL, RepositoryState, Run
+from pgctl.model.settings.settings_table import Settings
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import pg_options
 from pgctl.postgresql.instance import Instance
@@ -80,3 +82,45 @@ def test_clones_and_restore_tests_are_refused_although_the_option_is_off_by_now(
     for stored in with_blocks:
         with pytest.raises(ServerError, match=REFUSAL):
             tool.restore(stored, tmp_path)
+
+
+def tool_with_blocks(tmp_path, version):
+    repository = Repository("/srv/backups", "", {}, command_options={tuning.BLOCK_INCREMENTAL: "y"})
+    tool = PgBackRest(member_with(tmp_path, version), repository, tmp_path)
+    tool.make_scratch()
+    return tool
+
+
+@pytest.mark.parametrize("version", ["2.45", "2.50", "2.54.1"])
+def test_the_option_is_refused_with_an_early_pgbackrest(tmp_path, version):
+    with pytest.raises(ServerError, match="block incremental backups that do not restore"):
+        requests.check_host(tool_with_blocks(tmp_path, version), Mock(), RepositoryState())
+
+
+@pytest.mark.parametrize(("version", "is_left_out"), [("2.50", True), ("2.54.2", False)])
+def test_an_early_pgbackrest_writes_none_although_the_option_is_set(tmp_path, monkeypatch, version, is_left_out):
+    monkeypatch.setattr(PgBackRest, "_run_with_login", run := Mock())
+    tool_with_blocks(tmp_path, version).back_up(FULL)
+    assert ("--no-repo1-block" in run.call_args.args[0]) == is_left_out
+
+
+def test_a_backup_is_unsafe_by_the_version_that_wrote_it_or_its_references():
+    taken_by = (
+        (row("plain", 100, {"size": 9}), "2.50"),
+        (row("blocks", 200, {"size-map": 9}), "2.50"),
+        (row("on-blocks", 300, {"size-map": 9}, ["blocks"]), "2.55.1"),
+        (row("new-blocks", 400, {"size-map": 9}), "2.54.2"),
+        (row("on-new-blocks", 500, {"size": 9}, ["new-blocks"]), "2.50"),
+    )
+    archive = contents._parse_archive({}, [each | {"backrest": {"version": version}} for each, version in taken_by])
+    unsafe = [stored.backup.label for stored in archive.stored_backups if stored.has_unsafe_blocks]
+    assert unsafe == ["blocks", "on-blocks", "on-new-blocks"]
+
+
+@pytest.mark.parametrize(("unsafe_until", "kind"), [("last", FULL), ("earlier", INCREMENTAL)])
+def test_no_increment_is_added_to_an_unsafe_backup(unsafe_until, kind):
+    now = 2e9
+    state = RepositoryState(
+        "/r", now, last_backup=Run(FULL, started=now, label="last"), last_full=now, requested=INCREMENTAL
+    )
+    assert schedule.due_backup_kind(state._replace(unsafe_until=unsafe_until), Settings(), now) == kind
