@@ -338,6 +338,9 @@ def _why_still_primary(cluster: Cluster) -> str | None:
     for member in cluster.members:
         if member.role in (Role.PRIMARY, Role.PROMOTED) and member.state != State.STOPPED:
             return f"{member.name} still runs as the primary"
+    last_leader = membership.last_leader(cluster)
+    if cluster.settings.pause and last_leader and cluster.member(last_leader) is None:
+        return f"the agent of {last_leader} does not run, and maintenance mode has disarmed its fence"
     return None
 
 

@@ -12,7 +12,9 @@ from pgctl.model.settings import pair_setting
 from pgctl.model.settings.pair_setting import Address, Pair, Term
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.sync import SyncState
 from pgctl.pair.agent import requests
+from pgctl.pair.cli import roles
 from pgctl.pair.operations import Promote
 from pgctl.primitives.errors import RequestRefused
 from tests.unit.cli import troubles
@@ -144,3 +146,9 @@ def test_the_agent_does_not_turn_the_loss_of_the_partner_into_a_promotion(monkey
     monkeypatch.setattr(requests.superseded, "partner_contact", lambda _: SimpleNamespace(highest=heard))
     with pytest.raises(RequestRefused, match="have changed meanwhile"):
         requests.promote(Mock(), Mock(body=Promote(term=1)))
+
+
+@pytest.mark.parametrize("pause", [False, True])
+def test_a_withdrawal_takes_a_missing_key_for_a_stopped_primary_only_outside_a_pause(pause):
+    cluster = Cluster("prod", settings=Settings(pause=pause), sync=SyncState("a"))
+    assert (roles._why_still_primary(cluster) is not None) == pause
