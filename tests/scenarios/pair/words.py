@@ -23,7 +23,7 @@ from pgctl.pair.rules.protocol import StepProgress
 from pgctl.pair.rules.table import ConfigWrite
 
 NOW = 1000.0
-MEMBERS = {"dr1": Address("http://10.0.1.1:8008/patroni", "postgres://10.0.1.1:5432/postgres")}
+MEMBERS = {"dr1": Address("http://10.0.1.1:8008/patroni", "postgres://10.0.1.1:5432/postgres"), "dr2": Address()}
 JOBS = {}
 
 

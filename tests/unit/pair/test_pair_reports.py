@@ -1,10 +1,13 @@
-"""What a member reports to the partner. The views are written as scenarios."""
+"""What a member reports to the partner, and makes of its reports. The views are written as scenarios."""
 
 from dataclasses import replace
 
 import pytest
 
 from pgctl.ha import early_loss, update_memory
+from pgctl.model.server.server_state import WalSender
+from pgctl.model.settings.pair_setting import SLOT
+from pgctl.pair.agent import partner_slot
 from pgctl.pair.rules import reports
 from tests.scenarios import reader
 
@@ -43,3 +46,21 @@ def test_a_lock_that_has_vanished_early_shows_no_stopped_primary(monkeypatch):
 def test_a_paused_cluster_names_the_member_whose_fence_is_disarmed():
     assert report_of(f"host b; cluster pause; {SUPERSEDED}").paused_leader == "a"
     assert report_of(f"host b; {SUPERSEDED}").paused_leader == ""
+
+
+@pytest.mark.parametrize(
+    ("holder", "slot", "heard", "is_ended"),
+    [
+        ("dr2", SLOT, "heard 1", True),
+        ("dr1", SLOT, "heard 1", False),
+        ("pg_basebackup", SLOT, "heard 1", False),
+        ("dr2", "other", "heard 1", False),
+        ("dr2", SLOT, "heard 1 ago 9", False),
+        ("dr2", SLOT, "heard 1 no-dcs", False),
+    ],
+)
+def test_only_the_sender_of_a_former_standby_leader_is_ended(holder, slot, heard, is_ended):
+    view = view_of(f"host a; leader a leased; lease 20; server primary lsn 0/50; pair 1; {heard}")
+    sender = WalSender("replicator", holder, "10.0.1.2", "streaming", "async", 0, pid=7, slot=slot)
+    view = replace(view, server=replace(view.server, senders=(sender,)))
+    assert (partner_slot.former_sender(view) == sender) == is_ended
