@@ -7,6 +7,7 @@ from pgctl.agent.shared.handlers import Handlers
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.agent.workers.job_kinds.table import JobFunctions
+from pgctl.ha.types.jobs import Job
 from pgctl.postgresql.instance import CloneMethod, Instance
 from pgctl.postgresql.server.state import Completion
 
@@ -24,6 +25,8 @@ class Extension:
     """These repair what a crash left, before the first cycle. A ServerError keeps the agent from starting."""
     tasks: tuple[Callable[[SharedServices], Iterable[Task]], ...] = ()
     """Each returns rows for the table of tasks. It is called once, before the first cycle."""
+    last_checks: tuple[Callable[[SharedServices, Job], str | None], ...] = ()
+    """Each returns why the running job must not go on. They are called at its point of no return, in its thread."""
     clone_methods: Mapping[str, CloneMethod] = field(default_factory=dict)
     """These are further ways to clone a standby, by their name in `create_replica_methods`."""
 
@@ -38,6 +41,7 @@ def combine(extensions: Iterable[Extension]) -> Extension:
             probes=combined.probes + extension.probes,
             cleanups=combined.cleanups + extension.cleanups,
             tasks=combined.tasks + extension.tasks,
+            last_checks=combined.last_checks + extension.last_checks,
             clone_methods={**combined.clone_methods, **extension.clone_methods},
         )
     return combined

@@ -135,7 +135,7 @@ def attempt_write(
     try:
         outcome = write()
     except (StoreUnreachable, OutcomeUnknown) as error:
-        return Answer(EffectOutcome.UNKNOWN, str(error))
+        return Answer(EffectOutcome.UNKNOWN, str(error), may_arrive_later=isinstance(error, OutcomeUnknown))
     except ConfigError as error:
         return Answer(EffectOutcome.REJECTED, str(error))
     if isinstance(outcome, Rejected):

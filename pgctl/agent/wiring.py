@@ -168,6 +168,10 @@ class Agent:
         view = self.services.published_state.last_view
         if isinstance(request, RestartRequest) and (why := scheduled_restart.why_clone_would_end(view)) is not None:
             return why
+        running = self.services.jobs.running
+        for check in self._extensions.last_checks:
+            if running is not None and (why := check(self.services, running.job)) is not None:
+                return why
         if request is None or request.premises is None:
             return None
         return premises.against_request(request, premise_check.present_view(self.services))

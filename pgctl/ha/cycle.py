@@ -17,6 +17,7 @@ from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import LockRefusals
 from pgctl.ha.rules.tables import Rulebook
+from pgctl.ha.superseded import UnansweredWrite
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync.next_step import OwnSyncWrites
 from pgctl.ha.types.effects import (
@@ -36,6 +37,7 @@ from pgctl.ha.types.effects import (
     RunCallback,
     TryWrite,
     Unreadable,
+    WriteConfig,
     WriteSync,
 )
 from pgctl.ha.types.memory import Memory
@@ -186,6 +188,8 @@ def _memory_after_failure(view: View, decision: Decision, failed_index: int, ans
         memory = memory.put(LockRefusals(before.of(LockRefusals).times + 1, answer.reason))
     if answer.outcome is EffectOutcome.UNKNOWN:
         memory = memory.put(before.of(Writes)._replace(has_failed=True))
+        if isinstance(failed := decision.effects[failed_index], WriteConfig) and answer.may_arrive_later:
+            memory = memory.put(UnansweredWrite(failed.revision))
     if isinstance(decision.effects[failed_index], ResumeLease):
         memory = memory.put(RefusedRound(view.now, answer.reason))
     # The next cycle writes the server's configuration and sets the fence again.

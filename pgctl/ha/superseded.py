@@ -38,6 +38,20 @@ class Clearance(NamedTuple):
     """
 
 
+class UnansweredWrite(NamedTuple):
+    """This agent has sent a write of `/config` that got no answer. It may be applied as long as that has this revision."""
+
+    revision: int | None = None
+
+
+class GivenUpSwitch(NamedTuple):
+    """The leader has given up a planned switch, whose request is still stored. It will not hand over for that request."""
+
+    why: str = ""
+    may_reopen: bool = False
+    """No handover of this member can still reach the DCS, so its server may start again before the request is withdrawn."""
+
+
 def observe(view: View) -> Clearance:
     """Returns the memory of the last evidence that this cluster is the primary one."""
     if view.settings.pair is None:
@@ -130,7 +144,7 @@ def objection(view: View, effects: tuple[Request[Answer], ...]) -> str | None:
         return None
     if is_superseded(view):
         return f"{pair.partner} has become the primary cluster"
-    if pair.step in (Step.STOPPING, Step.FENCING):
+    if pair.step is Step.FENCING or (pair.step is Step.STOPPING and not view.recall(GivenUpSwitch).may_reopen):
         return f"a change of roles with {pair.partner} is under way"
     if pair.step is Step.TAKING_OVER and not has_handed_over_wal(view, pair.term):
         return f"the last WAL of {pair.partner} has not arrived here"

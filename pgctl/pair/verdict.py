@@ -122,12 +122,25 @@ def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fi
         remedy = f"find out whether clients still write at {pair.partner}. Only if they do not, run `{_PROMOTE_COMMAND}`"
     elif link.partner is not None and not link.partner.accepts_writes:
         problem = f"neither {reading.scope} nor {pair.partner} has a primary that answers"
-        evidence = link.partner.obstacle or f"{link.partner.member} reports this"
-        at_partner = f"`pgctl status` at {pair.partner} says why, and what to do"
-        remedy = f"`{reading.explain_command()}` says why {reading.scope} is not promoted" if pair.is_primary else at_partner
+        evidence, remedy = _why_neither_is_primary(reading, pair, link.own, link.partner)
     else:
         return
     yield Finding(problem, evidence, remedy, follows=(("pair-waits", ANY_MEMBER),))
+
+
+def _why_neither_is_primary(reading: Reading, pair: Pair, own: Report, partner: Report) -> tuple[str, str]:
+    """Returns the evidence and the remedy. Both clusters go by the higher term, so they point to the same one."""
+    latest_term = max(own.term, partner.term, key=lambda term: term.rank)
+    named, other = (own, partner) if pair.is_named_by(latest_term) else (partner, own)
+    evidence = named.obstacle or f"{named.member} reports this"
+    if named.dcs_refuses_writes:
+        remedy = f"make the DCS of {named.cluster} accept writes again"
+        if named.term != other.term:  # it has not stored the handover, so it has accepted no commit
+            remedy += f". Or take the role back with `{_PROMOTE_COMMAND}` at {other.cluster}, which loses nothing"
+        return evidence, remedy
+    if named is own:
+        return evidence, f"`{reading.explain_command()}` says why {reading.scope} is not promoted"
+    return evidence, f"`pgctl status` at {pair.partner} says why, and what to do"
 
 
 def _still_gets_commits(reading: Reading, link: Link) -> bool:

@@ -44,6 +44,8 @@ class Answer:
     outcome: EffectOutcome = EffectOutcome.APPLIED
     reason: str = ""
     revision: Revision = field(default=Revision(0), compare=False)
+    may_arrive_later: bool = field(default=True, compare=False)
+    """This matters for an unknown outcome. It is false if the DCS has failed the write, and so will never apply it."""
 
 
 APPLIED = Answer()

@@ -63,6 +63,10 @@ class Report(NamedTuple):
     """The age in seconds of the member's latest evidence that its cluster is the primary one; None if it has none."""
     obstacle: str = ""
     """Why the member's cluster could not take part in a planned switch now."""
+    dcs_refuses_writes: bool = False
+    """The member's DCS answers, and accepts no writes from it. So its cluster cannot store a change of roles."""
+    asks_for_check: bool = False
+    """The member is about to stop its primary. The receiver is to check its DCS now, and to answer with any `obstacle`."""
     requests: int = 0
     """How many switchovers to the partner were requested in the member's cluster."""
     withdrawn: str = ""
@@ -118,6 +122,8 @@ class Contact(NamedTuple):
     """What this member last reported."""
     answers: Mapping[str, tuple[Instant, Report]] = MappingProxyType({})
     """The last report of each member of the partner, with the time at which it arrived."""
+    has_failed_trial: bool = False
+    """The last write that this member has tried in its own DCS, for the sake of its reports, has failed."""
 
     def reports_since(self, moment: float) -> list[Report]:
         """Returns the last report of each member of the partner that has answered since that moment."""

@@ -3,7 +3,7 @@
 from pgctl.agent.extension import Extension
 from pgctl.agent.shared.handlers import Handler
 from pgctl.pair import operations
-from pgctl.pair.agent import link, partner_slot, remote_primary, requests
+from pgctl.pair.agent import last_check, link, partner_slot, remote_primary, requests
 
 EXTENSION = Extension(
     handlers=(
@@ -16,5 +16,6 @@ EXTENSION = Extension(
         Handler(operations.PROMOTE_UNPAIRED, beside_loop=remote_primary.promote),
         Handler(operations.OWN_SUPERUSER, beside_loop=remote_primary.set_superuser_password),
     ),
-    tasks=(link.tasks, partner_slot.tasks),
+    tasks=(link.tasks, partner_slot.tasks, last_check.tasks),
+    last_checks=(last_check.why_not_stop,),
 )

@@ -58,6 +58,7 @@ def change_contact(services: SharedServices, pair: Pair, change: Callable[[Conta
 
 def build_current_report(services: SharedServices, view: View, pair: Pair) -> Report:
     """Returns this member's complete report. An idle leader queries its server for the current WAL positions."""
+    view = replace(view, contact=services.published_state.contact)
     if view.leads and view.server.queried and view.running is None:
         with suppress(ServerError):
             view = replace(view, server=view.server.with_positions(services.server.positions(_POSITIONS_WITHIN)))

@@ -24,7 +24,7 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
 from pgctl.pair import networks, readiness
-from pgctl.pair.agent import link
+from pgctl.pair.agent import last_check, link
 from pgctl.pair.operations import Admit, NewTerm, Promote, Switch
 from pgctl.pair.rules import following, protocol, reports
 from pgctl.primitives.errors import RequestRefused
@@ -55,7 +55,9 @@ def answer_report(services: SharedServices, command: Command[Report]) -> Report:
         raise RequestRefused("the pair has ended")
     last_own_report = reports.own_report(view, pair, services.published_state.read().scope)
     link.record_report(services, pair, last_own_report, report)
+    obstacle = last_check.own_obstacle(services, pair) if report.asks_for_check else None
     own_report = link.build_current_report(services, view, pair)
+    own_report = own_report._replace(obstacle=obstacle or own_report.obstacle)
     link.change_contact(services, pair, lambda contact: contact._replace(own=own_report))
     link.store_repositories(services, view, report)
     return own_report

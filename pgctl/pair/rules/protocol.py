@@ -35,7 +35,9 @@ Proof. Only the cluster that term N names begins term N + 1, in one of two ways.
 1. It hands over. The request is stored first, and no server is opened for writes while it stands. The member that it names
    has run as the primary, has held the leader lock ever since, and has shut its server down cleanly. So its shutdown
    checkpoint follows every commit of the cluster. It replaces the request by term N + 1, with that position. Any other
-   leader has to withdraw the request before it is promoted, and the DCS accepts only one of these two writes.
+   leader has to withdraw the request before it is promoted, and the DCS accepts only one of these two writes. The named
+   member alone may open its server while the request stands, if the DCS cannot store the withdrawal: it has then given the
+   request up for good, and no write of its own is unanswered (`observe_given_up`).
 2. It declines. It has heard of term N but never stored it, so it has opened no server in it. Term N + 1 has the same
    position, and cannot be declined in turn.
 
@@ -55,14 +57,30 @@ What an interruption leaves:
     the request alone               the next cycle of any member withdraws it, and the cluster continues
     term N + 1 in the old cluster   no cluster accepts writes until the two are in contact, or an operator promotes one
     term N + 1 in both              the new cluster promotes its leader, whichever member that is by then
+
+The premises are these. The code enforces the first three:
+
+* Only the agents change the record and `standby_cluster` (`config_owners`).
+* A primary stops for a switch only right after both leaders have read their DCS, found no pause, and passed a trial write
+  (`agent.last_check`). The proof does not need that, but without it both clusters could be left without a primary.
+* A partner counts as stopped by its members' word, and not by a missing leader lock alone (`reports._is_fenced`).
+
+The others are the operator's, and `docs/reference/second-site.md` names them:
+
+* Each DCS keeps the record. One that is restored from a backup, or emptied while no agent runs, has an earlier term.
+* Nobody opens a server for writes by hand. An agent that runs stops such a server, but it may have accepted commits by then.
+* During an emergency promotion, the partner's primary has its agent or its fence. In maintenance mode it has no fence.
+  `pgctl promote-cluster` refuses if it sees such a server accept writes, but the agent may end a moment later.
 """
 
 from typing import NamedTuple
 
 from pgctl.ha import superseded
 from pgctl.ha.facts import server as server_facts
+from pgctl.ha.superseded import GivenUpSwitch, UnansweredWrite
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
+from pgctl.ha.unwritable_dcs import Writes
 from pgctl.model.reports.partner import Report
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.pair_setting import Pair, Step, Term
@@ -82,12 +100,16 @@ ANSWER_WITHIN = 2.0
 class StepProgress(NamedTuple):
     """This is what the agent remembers about the record's current step."""
 
-    step: tuple[int, Step] = (0, Step.SETTLED)
-    """The number of the term, and the step in it."""
+    step: tuple[int, Step, int] = (0, Step.SETTLED, 0)
+    """The number of the term, the step in it, and the number of the last request for a switch."""
     since: Instant | None = None
     """When this agent first saw that step."""
     ran_as_primary: bool = False
     """The server here has run as the primary during this step, and this member has held the leader lock ever since."""
+
+
+def step_of(pair: Pair) -> tuple[int, Step, int]:
+    return pair.term.number, pair.step, pair.requests
 
 
 def observe(view: View) -> StepProgress:
@@ -96,11 +118,28 @@ def observe(view: View) -> StepProgress:
     if pair is None:
         return StepProgress()
     progress = view.recall(StepProgress)
-    if progress.step != (pair.term.number, pair.step):
-        progress = StepProgress((pair.term.number, pair.step), view.now)
+    if progress.step != step_of(pair):
+        progress = StepProgress(step_of(pair), view.now)
     keeps_lock = server_facts.is_leader_by_dcs_or_lease(view) and view.lease.seconds_left(view.now) > 0
     has_been_primary = progress.ran_as_primary or view.server.phase is Phase.PRIMARY
     return progress._replace(ran_as_primary=keeps_lock and has_been_primary)
+
+
+def observe_given_up(view: View) -> GivenUpSwitch:
+    """Returns whether this member has given up the requested switch, which is final even if the DCS cannot store it."""
+    pair = view.settings.pair
+    if pair is None or pair.step is not Step.STOPPING or pair.stopping != view.me or view.last_read is None:
+        return GivenUpSwitch()
+    is_same_request = view.recall(StepProgress).step == step_of(pair)
+    why = view.recall(GivenUpSwitch).why if is_same_request else ""
+    # A trial write follows a reading. So `last_read` shows whatever a write before the failed trial has changed.
+    are_writes_refused = view.recall(Writes).problem is not None
+    if are_writes_refused:
+        why = why or f"the DCS of {view.last_read.scope} accepts no writes"
+    elif view.ended is not None and isinstance(view.ended.job, Stop) and not view.ended.ok:
+        why = why or view.ended.message
+    may_still_arrive = view.recall(UnansweredWrite).revision == view.last_read.revision("config")
+    return GivenUpSwitch(why, may_reopen=are_writes_refused and observe(view).ran_as_primary and not may_still_arrive)
 
 
 def fresh_report(view: View) -> Report | None:
@@ -176,8 +215,10 @@ def _after_handover(view: ReadView, pair: Pair, term: Term) -> Pair:
     """
     if view.leads and not view.settings.pause and superseded.has_handed_over_wal(view, term):
         return _enter_term(pair, term, Step.TAKING_OVER)
-    # Until then the record stays. When the time is up the leader declines, or any member if there is no leader.
-    if view.another_leads or view.since(superseded.partner_contact(view).highest_at) < ACCEPT_WITHIN:
+    # Until then the record stays. When the time is up the leader declines, or any member if there is no leader. In
+    # maintenance mode there is nothing to wait for.
+    has_time_left = view.since(superseded.partner_contact(view).highest_at) < ACCEPT_WITHIN and not view.settings.pause
+    if view.another_leads or has_time_left:
         return pair
     declining_term = Term(term.number + 1, term.timeline, term.lsn, declined=_why_declined(view, term), since=view.wall)
     return _enter_term(pair, declining_term, Step.HANDED_OVER)
@@ -207,16 +248,19 @@ def why_withdraw(view: ReadView, pair: Pair) -> str | None:
     """Returns why the requested switch cannot continue, or None if it can as far as this member knows.
 
     The reasons uphold way 1 of the proof: the member in `pair.stopping` must have run as the primary, kept the leader lock,
-    and shut its server down cleanly. A switch is also given up in maintenance mode, and if the partner does not answer.
+    and shut its server down cleanly. A switch is also given up if the partner does not answer.
+
+    Maintenance mode ends a switch only while the primary runs, because nothing would start it again. Once the job that
+    stops it has begun, that job checks this at its point of no return.
     """
     if view.cluster.leader_name != pair.stopping:
         return f"{pair.stopping} has lost the leader lock"
     if not view.leads:
         return None  # only the leader can judge the rest
-    if view.settings.pause:
+    if why := view.recall(GivenUpSwitch).why:
+        return why
+    if view.settings.pause and view.running is None and view.server.phase is Phase.PRIMARY:
         return f"{view.cluster.scope} is in maintenance mode"
-    if view.ended is not None and isinstance(view.ended.job, Stop) and not view.ended.ok:
-        return view.ended.message
     if view.running is not None and not isinstance(view.running.job, Stop):  # a restart would open the server again
         return f"{view.me} is busy with another operation"
     crashed = view.running is None and view.server.phase is not Phase.PRIMARY and not server_facts.nearly_stopped(view)

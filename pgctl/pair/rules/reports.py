@@ -11,7 +11,9 @@ from pgctl.ha import early_loss, superseded
 from pgctl.ha.failover import failsafe
 from pgctl.ha.replication import divergence, replay_progress
 from pgctl.ha.slots.wanted_slots import LOGICAL
+from pgctl.ha.superseded import GivenUpSwitch
 from pgctl.ha.types.view import View
+from pgctl.ha.unwritable_dcs import Writes
 from pgctl.model.failover import hazards
 from pgctl.model.features.backups import BackupState
 from pgctl.model.members.member import Role, State
@@ -36,6 +38,7 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
     server = view.server
     cleared_at = superseded.cleared_at(view)
     is_cleared = superseded.is_cleared(view) and not superseded.is_superseded(view)
+    given_up = view.recall(GivenUpSwitch)
     wal_retained_from = next((slot.restart_lsn for slot in server.slots if slot.name == pair_setting.SLOT), None)
     return Report(
         pair_id=pair.id,
@@ -53,8 +56,9 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
         paused_leader=membership.last_leader(cluster) if view.settings.pause else "",
         cleared_ago=view.since(cleared_at) if is_cleared else None,
         obstacle=_switch_obstacle(view, pair) or "",
+        dcs_refuses_writes=_dcs_refuses_writes(view),
         requests=pair.requests,
-        withdrawn=pair.failure,
+        withdrawn=pair.failure or (given_up.why if given_up.may_reopen else ""),
         version=server.version,
         timeline=server.timeline or 0,
         received=server.lsn or Lsn(0),
@@ -100,9 +104,20 @@ def _is_fenced(view: View) -> bool:
     return not (view.settings.pause or failsafe.promise_left(view) or early_loss.time_to_wait(view))
 
 
+def _dcs_refuses_writes(view: View) -> bool:
+    has_failed_trial = view.leads and superseded.partner_contact(view).has_failed_trial
+    return has_failed_trial or view.recall(Writes).problem is not None
+
+
+def describe_refused_writes(scope: str) -> str:
+    return f"the DCS of {scope} accepts no writes"
+
+
 def _switch_obstacle(view: View, pair: Pair) -> str | None:
     """Returns why this cluster could not take part in a planned switch now. Only its leader can say that it could."""
     cluster = view.cluster
+    if view.last_read is not None and _dcs_refuses_writes(view):
+        return describe_refused_writes(view.last_read.scope)
     if cluster is None:
         return f"{view.me} cannot read its DCS"
     if not view.leads:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from pgctl.ha import superseded
-from pgctl.ha.actions import reconcile, standby_cluster
+from pgctl.ha.actions import reconcile, standby_cluster, sync
 from pgctl.ha.facts import server
 from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import waits
@@ -61,7 +61,7 @@ def observe_write(view: View) -> ConfigWrite:
     if must_wait_to_retry or must_stop_first:
         return last_write._replace(document=None)
     # The view's memory is that of the previous cycle, and the record depends on the progress as it is now.
-    updated_view = replace(view, memory=view.memory.put(protocol.observe(view)))
+    updated_view = replace(view, memory=view.memory.put(protocol.observe(view), protocol.observe_given_up(view)))
     document = following.config_to_write(updated_view)
     return ConfigWrite() if document is None else ConfigWrite(document, revision, view.now)
 
@@ -135,6 +135,14 @@ def await_partner(view: ReadView) -> Plan:
     return replace(standby_cluster.keep(view), wake_in=_TAKEOVER_CYCLE_INTERVAL)
 
 
+@fact("this cluster has just taken the primary role from its partner", "no promotion of this cluster is left to finish")
+def has_just_taken_over(view: ReadView) -> bool:
+    """A pause that comes in the middle of a change of roles must not leave both clusters without a primary."""
+    pair = view.settings.pair
+    is_left_to_promote = pair is not None and pair.step is Step.TAKING_OVER and view.settings.standby_cluster is None
+    return is_left_to_promote and about_to_take_over(view)
+
+
 @fact("the data here may have commits that the promoted partner lacks", "no emergency promotion has left the data behind")
 def left_behind(view: ReadView) -> bool:
     return superseded.may_have_abandoned_commits(view)
@@ -158,6 +166,12 @@ EXTENSION = Extension(
             standby_cluster.clone_remote,
         ),
         rule(
+            "paused.66",
+            "this cluster has taken over from its partner right before the pause: finish the promotion",
+            [server.standby, has_just_taken_over],
+            sync.prepare_and_promote,
+        ),
+        rule(
             "standby_lead.81",
             "this cluster is promoted in an emergency: first replay the WAL that only the backup repositories have",
             [repositories_due],
@@ -171,5 +185,5 @@ EXTENSION = Extension(
             waits.for_partner,
         ),
     ),
-    observers=(protocol.observe, last_wal.observe, observe_write),
+    observers=(protocol.observe, protocol.observe_given_up, last_wal.observe, observe_write),
 )

@@ -5,6 +5,7 @@ pair 2  [ends 0/50]  [forced]  [step stopping]  [by a]  [cleared 3]  [ran]  [for
         evidence that this cluster is the primary one; its server has run as the primary during the step, which is so many
         seconds old; the last cycle tried to store the record; the partner is declared lost; the last timeline left behind
         [pooler]: its hosts have HAProxy and PgBouncer from `setup`
+        [refused]: the DCS accepts no writes; [unanswered]: a write of `/config` has got no answer
 heard 3  [ends 0/50]  [forced]  [declined]  [ago 9]  [since 20]  [fenced]  [keeps 0/90]  [work_mem 8MB]
         the partner's term, and seconds since it was last and first heard; the partner has stopped; from where it keeps WAL;
         one of its settings
@@ -12,13 +13,14 @@ heard 3  [ends 0/50]  [forced]  [declined]  [ago 9]  [since 20]  [fenced]  [keep
         accepts writes. There may be a line for each member.
 """
 
-from pgctl.ha.superseded import Clearance
+from pgctl.ha.superseded import Clearance, UnansweredWrite
 from pgctl.ha.types import effects
+from pgctl.ha.unwritable_dcs import Writes
 from pgctl.model.reports.partner import Contact, Report
 from pgctl.model.settings import pair_setting, settings_document
 from pgctl.model.settings.pair_setting import Address, Pair, Step, Term
 from pgctl.model.settings.proxy_setting import Proxy
-from pgctl.pair.rules import following
+from pgctl.pair.rules import following, protocol
 from pgctl.pair.rules.protocol import StepProgress
 from pgctl.pair.rules.table import ConfigWrite
 
@@ -37,8 +39,12 @@ def pair(draft, words):
     record = Pair("p", "dr", True, _term(words), step, words.value("by"), leader="dr1", members=MEMBERS)
     record = record._replace(partner_lost=words.flag("lost"), abandoned_timeline=int(words.number("abandoned") or 0))
     cleared = words.number("cleared")
-    progress = StepProgress((record.term.number, step), NOW - (words.number("for") or 0), words.flag("ran"))
+    progress = StepProgress(protocol.step_of(record), NOW - (words.number("for") or 0), words.flag("ran"))
     draft.memory = draft.memory.put(Clearance(None if cleared is None else NOW - cleared), progress)
+    if words.flag("refused"):
+        draft.memory = draft.memory.put(Writes(problem="it is full"))
+    if words.flag("unanswered"):
+        draft.memory = draft.memory.put(UnansweredWrite(draft.cluster.revision("config")))
     if words.flag("tried"):
         draft.memory = draft.memory.put(ConfigWrite({}, draft.cluster.revision("config"), NOW - 3))
     if draft.cluster is None:

@@ -162,3 +162,15 @@ def test_a_partner_whose_commits_still_arrive_is_not_called_lost(age, is_called_
 def test_the_lag_of_a_silent_partner_is_unknown():
     names = [name for name, _, _ in verdict.EXTENSION.gauges(reading(BROKEN))]
     assert "pgctl_pair_lag_seconds" not in names and "pgctl_pair_at_risk_seconds" in names
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_two_clusters_without_a_primary_do_not_send_the_operator_to_each_other(is_full):
+    old = OWN._replace(term=Term(2), accepts_writes=False)
+    new = PARTNER._replace(dcs_refuses_writes=is_full)
+    at_old = verdict._why_neither_is_primary(reading(LINK), PAIR._replace(term=Term(2)), old, new)[1]
+    at_new = verdict._why_neither_is_primary(reading(LINK), PAIR._replace(first=False, partner="prod"), new, old)[1]
+    if is_full:
+        assert at_old == at_new and "DCS of prod-dr" in at_old and "promote-cluster` at prod," in at_old
+    else:
+        assert "`pgctl status` at prod-dr" in at_old and "pgctl status" not in at_new
