@@ -91,6 +91,7 @@ STANDBY = Member(
     hazard="lacks a library",
     backend_crashes=BackendCrashes(2, 1e9),
     archive_problems=("the archive is full",),
+    partner_silent_since=10**9,
     upgrade=UpgradeProgress("cloning", 1, 2, 3, 4, 5),
     settings_copy=SettingsCopy(7, 1e9),
     substitute_settings={"ttl": 30},

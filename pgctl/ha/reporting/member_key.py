@@ -2,7 +2,7 @@
 
 from datetime import UTC, datetime
 
-from pgctl.ha import irreversible
+from pgctl.ha import irreversible, superseded
 from pgctl.ha.failover import serving
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.replication import confirmed_wal, divergence, kept_settings, outdated_dcs, remote_primary, replay_progress
@@ -17,6 +17,7 @@ from pgctl.ha.types.jobs import Job, Owns, Promote
 from pgctl.ha.types.view import JobState, ReadView, View
 from pgctl.model.failover import holdups, sync_eligibility
 from pgctl.model.members.member import BackendCrashes, Member, ProblemKind, Role, State
+from pgctl.model.reports.partner import LINK_BROKEN_AFTER
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored import failsafe
 from pgctl.model.stored.cluster import Status
@@ -248,6 +249,7 @@ def member(view: ReadView) -> Member:
         hazard=view.hazard,
         backend_crashes=view.recall(BackendCrashes),
         archive_problems=archive_problems(view),
+        partner_silent_since=_partner_silent_since(view),
         upgrade=view.running.upgrade if view.running else None,
         settings_copy=kept_settings.copy_to_publish(view),
         substitute_settings=view.cluster.substitute_settings if view.leads else {},
@@ -255,6 +257,12 @@ def member(view: ReadView) -> Member:
         unit=host.unit,
         keeps_leader_record=view.settings.failsafe_mode,
     )
+
+
+def _partner_silent_since(view: ReadView) -> int:
+    """Returns since when a leader's partner cluster has not answered, by the wall clock, or 0 if it answers."""
+    silent_for = superseded.partner_contact(view).silent_for(view.now)
+    return round(view.wall - silent_for) if view.leads and silent_for > LINK_BROKEN_AFTER else 0
 
 
 def _is_checkpoint_pending(view: ReadView) -> bool:

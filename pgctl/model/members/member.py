@@ -320,6 +320,8 @@ class Member(NamedTuple):
     """This member's part of the cluster's present series of crashes."""
     archive_problems: tuple[str, ...] = ()
     """What a leader finds wrong with the archive of its WAL, or with the base backups: `pgctl list --check` reports it."""
+    partner_silent_since: int = 0
+    """On a leader whose partner cluster does not answer: since when, in seconds since 1970. The next leader counts on."""
     upgrade: UpgradeProgress | None = None
     """How far it is with its part of a live upgrade."""
     settings_copy: SettingsCopy | None = None

@@ -108,6 +108,8 @@ class Contact(NamedTuple):
     report: Report | None = None
     """The last report of the partner's leader, or of another member if the leader does not answer."""
     heard_at: Instant | None = None
+    leader_heard_at: Instant | None = None
+    """When another leader of this cluster last heard of the partner, as its member key showed."""
     asked_since: Instant | None = None
     """Since when this agent has asked without an answer."""
     failure: str = ""
@@ -124,6 +126,12 @@ class Contact(NamedTuple):
     """The last report of each member of the partner, with the time at which it arrived."""
     has_failed_trial: bool = False
     """The last write that this member has tried in its own DCS, for the sake of its reports, has failed."""
+
+    def silent_for(self, now: Instant) -> float:
+        """Returns the seconds since the partner last answered this member or its leader, or since it was first asked."""
+        answered_at = [moment for moment in (self.heard_at, self.leader_heard_at) if moment is not None]
+        since = max(answered_at, default=self.asked_since)
+        return 0.0 if since is None else max(0.0, now - since)
 
     def reports_since(self, moment: float) -> list[Report]:
         """Returns the last report of each member of the partner that has answered since that moment."""
@@ -176,10 +184,8 @@ def link_of(contact: Contact, now: Instant) -> Link | None:
     """Returns what a member publishes of its contact, or None if it has had no reason to talk to a partner."""
     if contact.own is None:
         return None
-    since = contact.asked_since if contact.heard_at is None else contact.heard_at
-    silent_for = 0.0 if since is None else max(0.0, now - since)
     answering = tuple(sorted(report.member for report in contact.reports_since(now - LINK_BROKEN_AFTER)))
-    return Link(contact.own, contact.report, silent_for, contact.failure, answering)
+    return Link(contact.own, contact.report, contact.silent_for(now), contact.failure, answering)
 
 
 def write_link(link: Link) -> dict[str, object]:

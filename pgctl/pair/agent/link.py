@@ -128,6 +128,8 @@ class ReportExchanger:
         uses_fast_interval = roles_are_changing and began - self._changed_at < _FAST_EXCHANGES_FOR
         if pair is not None and self._has_to_ask(view, pair, has_urgent_news=has_changed or uses_fast_interval):
             self._exchange(view, pair)
+        elif pair is not None and view.another_leads and view.cluster and (leader := view.cluster.leader_member):
+            change_contact(self._services, pair, lambda old: reports.with_leaders_contact(old, leader, view.now, view.wall))
         interval = _FAST_INTERVAL if uses_fast_interval else EXCHANGE_INTERVAL
         return began + interval - self._services.clock.now()
 

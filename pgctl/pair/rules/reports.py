@@ -16,8 +16,8 @@ from pgctl.ha.types.view import View
 from pgctl.ha.unwritable_dcs import Writes
 from pgctl.model.failover import hazards
 from pgctl.model.features.backups import BackupState
-from pgctl.model.members.member import Role, State
-from pgctl.model.reports.partner import Contact, Report
+from pgctl.model.members.member import Member, Role, State
+from pgctl.model.reports.partner import LINK_BROKEN_AFTER, Contact, Report
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings import pair_setting
 from pgctl.model.settings.pair_setting import Address, Pair, Step
@@ -184,6 +184,17 @@ def with_member_report(contact: Contact, pair: Pair, report: Report, now: Instan
     if report.cleared_ago is None or report.term != pair.term:
         return contact
     return contact._replace(vouched_at=Instant(max(contact.vouched_at or 0, now - report.cleared_ago)))
+
+
+def with_leaders_contact(contact: Contact, leader: Member, now: Instant, wall: float) -> Contact:
+    """Returns the contact of a member that leaves the exchange to this leader, and so hears nothing itself.
+
+    What the member once heard is dropped when the leader has later news. It would seem current after a failover.
+    """
+    silent_for = max(0.0, wall - leader.partner_silent_since) if leader.partner_silent_since else 0.0
+    contact = contact._replace(leader_heard_at=Instant(now - silent_for))
+    is_outdated = contact.heard_at is None or contact.heard_at < now - silent_for - LINK_BROKEN_AFTER
+    return contact._replace(report=None, asked_since=None, failure="") if is_outdated else contact
 
 
 def with_repositories(backup: BackupState, primary: Report) -> BackupState:

@@ -5,11 +5,14 @@ from dataclasses import replace
 import pytest
 
 from pgctl.ha import early_loss, update_memory
+from pgctl.ha.reporting import member_key
+from pgctl.model.reports.partner import Contact
 from pgctl.model.server.server_state import WalSender
 from pgctl.model.settings.pair_setting import SLOT
 from pgctl.pair.agent import partner_slot
 from pgctl.pair.rules import reports
 from tests.scenarios import reader
+from tests.unit.pair.reports import PARTNER
 
 SUPERSEDED = "server standby lsn 0/50; sync on published a,b; pair 4 forced"
 
@@ -64,3 +67,12 @@ def test_only_the_sender_of_a_former_standby_leader_is_ended(holder, slot, heard
     sender = WalSender("replicator", holder, "10.0.1.2", "streaming", "async", 0, pid=7, slot=slot)
     view = replace(view, server=replace(view.server, senders=(sender,)))
     assert (partner_slot.former_sender(view) == sender) == is_ended
+
+
+@pytest.mark.parametrize(("heard", "silent_for"), [("heard 1 ago 1", 0), ("heard 1 ago 40", 40)])
+def test_the_next_leader_counts_the_partners_silence_from_where_the_last_one_did(heard, silent_for):
+    view = view_of(f"host a; leader a leased; lease 20; server primary lsn 0/50; pair 1; {heard}")
+    leaders_key = member_key.member(view)
+    long_ago = Contact("p", PARTNER, heard_at=view.now - 900)
+    contact = reports.with_leaders_contact(long_ago, leaders_key, view.now, view.wall)
+    assert (contact.silent_for(view.now), contact.report) == (pytest.approx(silent_for, abs=1), None)
