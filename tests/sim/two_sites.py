@@ -19,6 +19,7 @@ from unittest.mock import patch
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.model.members.member import Tags
 from pgctl.model.settings import pair_setting, settings_table
+from pgctl.model.settings.config_owners import Change
 from pgctl.model.settings.pair_setting import Address, Pair
 from pgctl.pair.agent import link
 from pgctl.pair.rules import following
@@ -36,6 +37,8 @@ from tests.sim.world import World
 
 FAULTS = ("cut link", "cut link", "cut agents", "cut one way", "power cut", "lose host", "kill agent", "crash server",
           "cut DCS", "lose replies", "silence repository")  # fmt: skip
+SWEPT_FAULTS = ("freeze agent", "delay requests", "lose all replies", "fill DCS", "empty DCS", "pause")
+"""Only the sweep makes these (`sweep_pairs`)."""
 COMMANDS = ("switch", "promote", "withdraw", "switchover", "restart", "replace settings", "patch settings", "stop following")
 _FEED = {logical_model.FEED: {"type": "logical", "database": "postgres", "plugin": "pgoutput"}}
 
@@ -137,6 +140,10 @@ class Site:
         leader = None if number else self.nodes.get(self.cluster.leader_name)
         return leader or self.hosts[(number - 1) % len(self.hosts)]
 
+    def set_pause(self, pause):
+        cluster = self.cluster
+        self.admin.change_config(cluster, {**cluster.config, "pause": pause}, Change.EDIT, budget=Seconds(1), by="operator")
+
     def cut_power(self):
         """The DCS goes down with the hosts. Like etcd, it comes back with its keys, and gives each lease its full time."""
         self.has_power = False
@@ -207,12 +214,15 @@ class History:
     def play(self, *acts):
         for act in acts:
             self.wait(act.after)
-            site = self._site(act.site)
-            host = site.host(act.member if act.kind in (*FAULTS, "restart") else 0)
-            self.world.tell(f"=== {act.kind}: {site.name}, {host.name}" + (f", for {act.lasts} s" if act.lasts else ""))
-            undo = getattr(self, f"_{act.kind.replace(' ', '_').lower()}")(site, host)
-            if act.kind in FAULTS:
-                self._end_later(act, site, host, undo)
+            self.strike(act)
+
+    def strike(self, act):
+        site = self._site(act.site)
+        host = site.host(act.member if act.kind in (*FAULTS, *SWEPT_FAULTS, "restart") else 0)
+        self.world.tell(f"=== {act.kind}: {site.name}, {host.name}" + (f", for {act.lasts} s" if act.lasts else ""))
+        undo = getattr(self, f"_{act.kind.replace(' ', '_').lower()}")(site, host)
+        if act.kind in (*FAULTS, *SWEPT_FAULTS):
+            self._end_later(act, site, host, undo)
 
     def end(self):
         """Waits for the end of the faults, and tries what an operator would do next."""
@@ -253,7 +263,8 @@ class History:
 
     def _end_later(self, act, site, host, undo):
         """Of equal faults that overlap, the last one to end undoes them."""
-        place = {"power cut": site.name, "cut link": "", "silence repository": ""}.get(act.kind, host.name)
+        places = {"power cut": site.name, "fill DCS": site.name, "cut link": "", "silence repository": ""}
+        place = places.get(act.kind, host.name)
         self._at_work[act.kind, place] += 1
         self.made[act.kind] += 1
         self.checks.faults_until = max(self.checks.faults_until, self.world.now + act.lasts)
@@ -307,6 +318,37 @@ class History:
     def _lose_replies(self, site, host):
         host.lose_replies = 0.5
         return partial(setattr, host, "lose_replies", 0.0)
+
+    def _lose_all_replies(self, site, host):
+        host.lose_replies = 1.0
+        return partial(setattr, host, "lose_replies", 0.0)
+
+    def _delay_requests(self, site, host):
+        host.delays_requests = site.document["ttl"]
+        return partial(setattr, host, "delays_requests", 0.0)
+
+    def _freeze_agent(self, site, host):
+        """The agent is started again afterwards, because the fence may end one that is frozen."""
+        if host.alive:
+            host.agent.process.frozen_until = self.world.now + 1.5 * site.document["ttl"]
+        return host.start_agent
+
+    def _fill_dcs(self, site, host):
+        site.dcs_only_reads = True
+        return partial(setattr, site, "dcs_only_reads", False)
+
+    def _empty_dcs(self, site, host):
+        store = site.shared_store
+        for lease in list(store.leases):
+            store.end_early(lease, Seconds(0))
+        with store.changing:
+            for key in sorted(store.rows):
+                store.write(key, None)
+        return lambda: None
+
+    def _pause(self, site, host):
+        site.set_pause(True)
+        return partial(site.set_pause, False)
 
     def _silence_repository(self, site, host):
         if not self.repository.timelines:  # this pair has none

@@ -26,6 +26,8 @@ class Checks:
         self.violations = {}
         """The first violation of each invariant."""
         self.faults_until = 0.0
+        self.must_stop_first = False
+        """The sites are in contact, so even an emergency promotion must wait for the partner's primary to stop."""
         self._world = world
         self._sites = sites
         self._repository = repository
@@ -86,7 +88,7 @@ class Checks:
         server.opened = opened
 
     def _check_writers(self, site):
-        may_overlap = self._promoted_at is not None and site not in self._has_to_ask
+        may_overlap = self._promoted_at is not None and site not in self._has_to_ask and not self.must_stop_first
         if sum(host.server.writable for host in site.hosts) > 1 or (site.partner.writes and not may_overlap):
             self.violated("two servers accept writes", f"the second one at {site.name}")
 
