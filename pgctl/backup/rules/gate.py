@@ -2,6 +2,19 @@
 
 A recovery deletes a standby's data and puts older ones in their place. Unlike a clone, it never brings the later commits
 back, so the leader must be known to have them all. The job asks the leader again right before it removes anything.
+
+So a recovery loses no commit but those that the operator gives up by promoting its data, and the former leader keeps even
+those beside its data directory. The premises are these. The code enforces the first three:
+
+* A leader serves, and has every commit of the data that are replaced (`_why_keep_data`, `jobs._require_other_copy`).
+* Data at a recovery target win no election, and are promoted only by a request that names this target (`table`).
+* The leader can keep its data aside (`commands.hand_over`).
+
+The others are the operator's, and `docs/reference/data-safety.md` names them:
+
+* The cluster has another copy while the restored member is none. If the leader's disk is lost meanwhile, so is every commit
+  that only the leader had.
+* Nobody promotes the restored server by hand.
 """
 
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
