@@ -175,8 +175,19 @@ def _manual_promotion(cluster: Cluster, reading: Reading) -> str:
         if eligible := election.eligible(_manual_election(cluster, statuses), election.candidates(cluster, statuses)):
             best = eligible[0]
             steps = _promotion_steps(cluster, reading, statuses, best)
-            return waits.sentences(steps, _loss(cluster, statuses, best))
+            alternative = _for_unlisted_member(cluster, reading) if best in tagged else None
+            return waits.sentences(steps, _loss(cluster, statuses, best), alternative)
     return _without_eligible_member(cluster, reading)
+
+
+def _for_unlisted_member(cluster: Cluster, reading: Reading) -> str | None:
+    """Returns a sentence on promoting a member that `/failsafe` does not list, if there is one."""
+    manual_election = _manual_election(cluster, reading.statuses)
+    for member in election.ranked(manual_election, election.candidates(cluster, reading.statuses)):
+        blocker = election.blocker(manual_election, member)
+        if blocker is not None and blocker.reason is Reason.NOT_IN_FAILSAFE:
+            return f"Or {blockers.fix(reading, member.name, blocker)}"
+    return None
 
 
 def _promotion_steps(cluster: Cluster, reading: Reading, statuses: Mapping[str, PeerStatus], name: str) -> str:
