@@ -27,6 +27,9 @@ _REPORT = Form(read_host_report, write_host_report)
 _LONG_TIMEOUT = 300.0
 """Seconds for the slow operations, such as `pg_upgrade --check`, which looks into every database."""
 
+ARCHIVE_LAST_WAL = "archive the last WAL"
+"""An agent publishes a failure of this work if its primary has stopped for another version with WAL left to archive."""
+
 
 class CheckHost(NamedTuple):
     """This asks for a `HostReport` on the major version `to`, by default on the running one."""

@@ -103,6 +103,7 @@ SUBSTITUTES = (
     (prewarm, "prewarm", local_server.PREWARM),
     (prober, "serving", local_server.SERVING),
     (prober, "postmasters", local_server.POSTMASTERS),
+    (upgrade_jobs, "archiver", upgrade_model.Archiver),
     (upgrade_jobs, "data_upgrade", upgrade_model.DataUpgrade),
     (upgrade_jobs, "live_upgrade", upgrade_model.LiveUpgrade),
 )

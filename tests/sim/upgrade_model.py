@@ -15,6 +15,19 @@ from tests.sim.postgres_model import Server
 from tests.sim.scheduler import sleep
 
 
+class Archiver:
+    """The simulated WAL has no segments."""
+
+    def __init__(self, local: LocalServer) -> None:
+        pass
+
+    def catch_up(self) -> bool:
+        return True
+
+    def waiting_segments(self) -> list[str]:
+        return []
+
+
 class DataUpgrade:
     def __init__(self, local: LocalServer) -> None:
         self._local = local

@@ -16,6 +16,8 @@ CONFIRM_WITHIN = 1.0
 """Seconds that a stopping primary gives logical consumers to confirm the last changes."""
 CANDIDATE_WITHIN = 10.0
 """Seconds for the candidate of a switchover to receive the last WAL. If it has not by then, the primary starts again."""
+ARCHIVER_WITHIN = 10.0
+"""Seconds for the archiver to archive one segment, in a stop after which no server would do that."""
 CHECKPOINT_WITHIN = 300.0
 """Seconds for which the checkpoint before a stop may make no progress."""
 CHECKPOINT_STEP = "waiting for a checkpoint; clients continue"

@@ -28,7 +28,7 @@ import math
 import os
 import re
 import signal
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -66,7 +66,7 @@ _CONFLICT_EVENTS = ["RecoveryConflictSnapshot", "RecoveryConflictTablespace", "B
 _AWAITING_WAL_EVENTS = ("RecoveryWalStream", "RecoveryRetrieveRetryInterval")
 """Wait events of a startup process that has replayed all the WAL that it has."""
 _SLOW_WALSENDERS = f"""
-SELECT a.pid, a.application_name, a.datid IS NOT NULL,
+SELECT a.pid, a.application_name, a.datid IS NOT NULL, coalesce(s.slot_name, ''),
        CASE WHEN a.datid IS NULL THEN 'a standby' ELSE concat_ws(' of the slot ', 'the logical consumer', s.slot_name) END
        || ' (' || {_CLIENT_DESCRIPTION} || ')'
 FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) LEFT JOIN pg_replication_slots s ON s.active_pid = a.pid
@@ -202,14 +202,24 @@ class Receiver(NamedTuple):
     patience: float
 
 
-def slow_receivers(conn: Connection, candidate: str, deadline: Instant, *, patient: bool = False) -> dict[int, Receiver]:
+def slow_receivers(
+    conn: Connection,
+    candidate: str,
+    deadline: Instant,
+    *,
+    patient: bool = False,
+    awaits_slot: Callable[[str], bool] = lambda _: False,
+) -> dict[int, Receiver]:
     """Returns the clients of the walsenders that could hold up a shutdown, by the walsender's pid. Raises ServerError.
 
     The standby `candidate`, which is to be promoted, may take longer than the others. With `patient` it has no limit.
+    Nor has the consumer of a logical slot for whose name `awaits_slot` holds.
     """
     candidate_patience = math.inf if patient else CANDIDATE_WITHIN
     receivers = {}
-    for pid, application_name, is_logical, description in conn.rows(_SLOW_WALSENDERS, None, deadline):
+    for pid, application_name, is_logical, slot, description in conn.rows(_SLOW_WALSENDERS, None, deadline):
+        if is_logical and awaits_slot(slot):
+            continue
         is_candidate = bool(candidate) and not is_logical and sync.is_shown_as(candidate, application_name)
         receivers[pid] = Receiver(description, candidate_patience if is_candidate else CONFIRM_WITHIN)
     return receivers
@@ -259,12 +269,14 @@ class LastWalWatch:
     that, counted from the first call.
 
     There are two steps. First SIGTERM tells the archiver to begin no further segment. Once neither the archiver nor the
-    walsenders have time left, an immediate stop (SIGQUIT) ends whichever of them remain.
+    walsenders have time left, an immediate stop (SIGQUIT) ends whichever of them remain. Both steps come `grace`
+    seconds later.
     """
 
-    def __init__(self, instance: Instance, patience: float) -> None:
+    def __init__(self, instance: Instance, patience: float, grace: float = 0.0) -> None:
         self._instance = instance
         self._patience = patience
+        self._grace = grace
         self._next_check_at = Instant(0)
         self._first_call_at: Instant | None = None
         self._checkpoint_seen_at: Instant | None = None
@@ -286,11 +298,11 @@ class LastWalWatch:
         self._checkpoint_seen_at = self._checkpoint_seen_at or now
         postmaster = postmasters.find(instance)
         # Right after the checkpoint no process is looked at, so that all may finish by themselves.
-        if now < self._checkpoint_seen_at + _STOP_ARCHIVER_AFTER_S:
+        if now < self._checkpoint_seen_at + self._grace + _STOP_ARCHIVER_AFTER_S:
             return ()
         return _end_archiver_and_walsenders(
             postmaster,
-            is_archiver_overdue=now >= self._checkpoint_seen_at + _END_ARCHIVE_COMMAND_AFTER_S,
+            is_archiver_overdue=now >= self._checkpoint_seen_at + self._grace + _END_ARCHIVE_COMMAND_AFTER_S,
             are_walsenders_overdue=now >= self._first_call_at + self._patience,
         )
 

@@ -370,22 +370,26 @@ class Server:
         """
         padding.send_ahead(self.configured(), standby)
 
-    def watch_shutdown(self, candidate: str, *, patient: bool = False) -> Callable[[], tuple[str, ...]]:
+    def watch_shutdown(
+        self, candidate: str, *, patient: bool = False, awaits_slot: Callable[[str], bool] = lambda _: False
+    ) -> Callable[[], tuple[str, ...]]:
         """Returns a function to call repeatedly during a stop, which ends the walsenders that hold it up.
 
         Call this before the stop. The standby `candidate`, which is to be promoted, may take longer than the others, and
-        with `patient` it has no limit. Raises ServerError.
+        with `patient` it has no limit. Nor have the consumers of the logical slots that `awaits_slot` selects.
+        Raises ServerError.
         """
         deadline = self._instance.after(_SESSION_QUERY_TIMEOUT_S)
         with self._session("holdups", deadline) as conn:
-            return holdups.ShutdownWatch(self._instance, holdups.slow_receivers(conn, candidate, deadline, patient=patient))
+            receivers = holdups.slow_receivers(conn, candidate, deadline, patient=patient, awaits_slot=awaits_slot)
+        return holdups.ShutdownWatch(self._instance, receivers)
 
-    def watch_last_wal(self, patience: float = 0.0) -> Callable[[], tuple[str, ...]]:
+    def watch_last_wal(self, patience: float = 0.0, grace: float = 0.0) -> Callable[[], tuple[str, ...]]:
         """Returns a function to call repeatedly during the stop of a server that is to start again.
 
-        After the shutdown checkpoint it ends the archiver, and after `patience` seconds the walsenders.
+        From `grace` seconds after the shutdown checkpoint it ends the archiver, and after `patience` seconds the walsenders.
         """
-        return holdups.LastWalWatch(self._instance, patience)
+        return holdups.LastWalWatch(self._instance, patience, grace)
 
     def _session(self, purpose: str, deadline: Instant) -> AbstractContextManager[Connection]:
         """Returns the cycle's session, as the server may allow no other; else a temporary one. Raises ServerError."""

@@ -5,15 +5,21 @@ sentence for the log, and raises ServerError if its job fails.
 """
 
 import logging
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
+from pgctl.agent.workers.job_kinds import planned_stop
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import Owns
-from pgctl.model.features.upgrade import UpgradeProgress
+from pgctl.model.failover import holdups
+from pgctl.model.features.upgrade import SLOT_PREFIX, UpgradeProgress
+from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_config import StopMode
 from pgctl.primitives.errors import ServerError
-from pgctl.upgrade.agent.on_server import data_upgrade, live_upgrade
+from pgctl.primitives.units import show_count
+from pgctl.upgrade.agent.on_server import archiver, data_upgrade, live_upgrade
+from pgctl.upgrade.operations import ARCHIVE_LAST_WAL
 from pgctl.upgrade.postgresql.handover import Handover
 from pgctl.upgrade.rules.jobs import (
     BuildUpgrade,
@@ -43,16 +49,51 @@ _HANDOVER_TIMEOUT = 5.0
 
 def prepare(steps: Steps, job: PrepareUpgrade) -> str:
     """Makes an empty data directory of the new version, while the server keeps running."""
-    return f"identifier={data_upgrade(steps.server).prepare(job.to, steps.after(_STEP_TIMEOUT))}"
+    identifier = data_upgrade(steps.server).prepare(job.to, steps.after(_STEP_TIMEOUT))
+    archiver(steps.server).catch_up()  # a backlog may take long, and the next job keeps the rules from the server
+    return f"identifier={identifier}"
 
 
 def upgrade_data(steps: Steps, job: UpgradeData) -> str:
     """Stops the primary, and runs pg_upgrade. It leaves the server stopped."""
-    steps.server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
+    archiver_works = _prepare_stop(steps)
+    steps.pass_point_of_no_return()
     with steps.poolers_paused():
-        steps.shut_down(job.timeout)
+        # No consumer could fetch its last changes from the new version.
+        _shut_down(steps, job.timeout, awaits_slot=lambda _: True, archiver_works=archiver_works)
+        _report_unarchived_wal(steps)
         old_data_dir = data_upgrade(steps.server).upgrade(job.timeline, _NO_DEADLINE)
     return f"the former version's data are kept in {old_data_dir}"
+
+
+def _prepare_stop(steps: Steps) -> bool:
+    """Prepares the primary's stop as a switchover does. Returns whether its archiver keeps up. Raises NotBegun."""
+    archiver_works = archiver(steps.server).catch_up()
+    planned_stop.prepare(steps, holdups.CHECKPOINT_WITHIN, optional=True)
+    return archiver_works
+
+
+def _shut_down(steps: Steps, timeout: float, *, awaits_slot: Callable[[str], bool], archiver_works: bool) -> None:
+    """Shuts the primary down as a switchover does, but waits for the logical consumers that `awaits_slot` selects.
+
+    No server archives the last segment later, so an archiver that has just shown that it works gets time for it.
+    """
+    grace = holdups.ARCHIVER_WITHIN if archiver_works else 0.0
+    steps.shut_down(
+        timeout, steps.handover_watcher("", wait_for_candidate=False, awaits_slot=awaits_slot, archiver_grace=grace)
+    )
+
+
+def _report_unarchived_wal(steps: Steps) -> None:
+    """Publishes which segments the stopped primary has not archived, if there are any. The command and `doctor` show it."""
+    if names := archiver(steps.server).waiting_segments():
+        error = ServerError(
+            f"the primary has stopped for another major version with {show_count(len(names), 'WAL segment')} not archived",
+            detail=f"a point-in-time recovery from an earlier backup may end before {names[0]}",
+            hint="Make sure that archiving works, and take a full backup.",
+        )
+        log.error("%s", error.with_hint)
+        steps.server.failures.note(Subject.REQUEST, ARCHIVE_LAST_WAL, error)
 
 
 # --- live -------------------------------------------------------------------------------------------------------------
@@ -132,12 +173,15 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
         if job.is_rollback:
             # The former version's unlogged tables still have the rows from before the upgrade.
             live_upgrade(server).empty_unlogged(job.new_primary, steps.after(_STEP_TIMEOUT))
-        server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
+        handover.wait_for_low_lag(steps.after(_LONG_STEP_TIMEOUT))  # no transaction is ended for a handover that would fail
+        archiver_works = _prepare_stop(steps)
         handover.wait_for_low_lag(steps.after(_LONG_STEP_TIMEOUT))
-        _stop_primary_for_subscriber(steps, job, handover)
+        steps.pass_point_of_no_return()
+        _stop_primary_for_subscriber(steps, job, handover, archiver_works=archiver_works)
+    _report_unarchived_wal(steps)
 
 
-def _stop_primary_for_subscriber(steps: Steps, job: HandOverUpgrade, handover: Handover) -> None:
+def _stop_primary_for_subscriber(steps: Steps, job: HandOverUpgrade, handover: Handover, *, archiver_works: bool) -> None:
     """Closes the primary to clients, waits until the subscriber has all changes, and stops the primary.
 
     This is the write downtime. If a step fails while the server still runs, clients are admitted again.
@@ -151,7 +195,10 @@ def _stop_primary_for_subscriber(steps: Steps, job: HandOverUpgrade, handover: H
             steps.note_writes_refused()
             server.reload()  # this closes the server to clients
             handover.transfer_last_changes(steps.after(_HANDOVER_TIMEOUT))
-            server.stop(StopMode.FAST, deadline=steps.after(job.timeout), patient=True)
+            # The shutdown is clean only once the subscriber has confirmed all changes, so that is never disconnected.
+            _shut_down(
+                steps, job.timeout, awaits_slot=lambda slot: slot.startswith(SLOT_PREFIX), archiver_works=archiver_works
+            )
             handover.drop_subscriptions(steps.after(_HANDOVER_TIMEOUT))
             if job.keep_rollback:
                 live_upgrade(server).record_rollback_start(handover, steps.after(_HANDOVER_TIMEOUT))

@@ -11,6 +11,7 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.postgresql import host
+from pgctl.upgrade.postgresql.archiver import Archiver
 from pgctl.upgrade.postgresql.in_place import DataUpgrade
 from pgctl.upgrade.postgresql.live import LiveUpgrade
 
@@ -18,6 +19,11 @@ from pgctl.upgrade.postgresql.live import LiveUpgrade
 def data_upgrade(server: Server) -> DataUpgrade:
     """Returns the object that upgrades the server's data directory with pg_upgrade."""
     return DataUpgrade(server.configured())
+
+
+def archiver(server: Server) -> Archiver:
+    """Returns the object that watches the server's archiver."""
+    return Archiver(server.configured())
 
 
 def live_upgrade(server: Server, report: Callable[[UpgradeProgress], None] = lambda _: None) -> LiveUpgrade:

@@ -366,7 +366,7 @@ class FakeServer(Server):
     def end_replay_blockers(self) -> tuple[str, ...]:
         return self.holdups
 
-    def watch_shutdown(self, candidate: str, *, patient: bool = False) -> Callable[[], tuple[str, ...]]:
+    def watch_shutdown(self, candidate: str, **_: object) -> Callable[[], tuple[str, ...]]:
         return lambda: self.holdups
 
     def end_stalled_standbys(self, candidate: str) -> tuple[str, ...]:
@@ -375,7 +375,7 @@ class FakeServer(Server):
     def end_transactions(self, patience: float) -> EndedTransactions:
         return EndedTransactions()
 
-    def watch_last_wal(self, patience: float = 0.0) -> Callable[[], tuple[str, ...]]:
+    def watch_last_wal(self, patience: float = 0.0, grace: float = 0.0) -> Callable[[], tuple[str, ...]]:
         return lambda: ()
 
     def run_callback(self, action: str, role: str) -> None:

@@ -287,7 +287,7 @@ SWITCHOVER = Stop(checkpoint=True, handover=True, optional=True)
 )
 def test_the_archiver_is_ended_only_for_a_server_that_starts_again(runner: JobRunner, job: Job, patience) -> None:
     given = []
-    runner.server.watch_last_wal = lambda seconds: given.append(seconds) or (lambda: ("the archiver",))
+    runner.server.watch_last_wal = lambda seconds, _: given.append(seconds) or (lambda: ("the archiver",))
     assert runner.outcome(job).disconnected == ("the archiver",) * len(patience) and given == patience
 
 

@@ -135,8 +135,8 @@ class Steps:
         self.wake()
 
     def note_writes_refused(self) -> None:
-        """Notes when the server stopped accepting writes."""
-        self.change(lambda state: replace(state, writes_refused_at=self.clock.now()))
+        """Notes when the server stopped accepting writes, unless the job has noted that already."""
+        self.change(lambda state: replace(state, writes_refused_at=state.writes_refused_at or self.clock.now()))
         self.wake()
 
     def admit_clients(self) -> None:
@@ -161,14 +161,17 @@ class Steps:
         with suppress(ServerError):
             self.note_disconnected(self.server.end_replay_blockers(), "the promotion")
 
-    def slow_receiver_watcher(self, candidate: str = "", *, wait_for_candidate: bool = False) -> Callable[[], None]:
+    def slow_receiver_watcher(
+        self, candidate: str = "", *, wait_for_candidate: bool = False, awaits_slot: Callable[[str], bool] = lambda _: False
+    ) -> Callable[[], None]:
         """Returns a function to call repeatedly during a shutdown, which disconnects WAL receivers that delay it.
 
         A slow receiver would hold up the shutdown checkpoint. The switchover's `candidate` gets more time than the other
-        receivers, and with `wait_for_candidate` as much as it needs.
+        receivers, and with `wait_for_candidate` as much as it needs. So do the consumers of the logical slots that
+        `awaits_slot` selects by name.
         """
         try:
-            end_slow_receivers = self.server.watch_shutdown(candidate, patient=wait_for_candidate)
+            end_slow_receivers = self.server.watch_shutdown(candidate, patient=wait_for_candidate, awaits_slot=awaits_slot)
         except ServerError as error:
             log.info("could not list the walsenders before the stop: %s", error)
             return lambda: None
@@ -181,22 +184,34 @@ class Steps:
         """
         return self._holdup_watcher(self.slow_receiver_watcher(), walsender_timeout=0.0)
 
-    def handover_watcher(self, candidate: str, *, wait_for_candidate: bool) -> Callable[[], None]:
+    def handover_watcher(
+        self,
+        candidate: str,
+        *,
+        wait_for_candidate: bool,
+        awaits_slot: Callable[[str], bool] = lambda _: False,
+        archiver_grace: float = 0.0,
+    ) -> Callable[[], None]:
         """Returns a function to call repeatedly during the shutdown for a handover, which ends whatever delays it.
 
         `candidate` names the standby that takes over, or is empty if any may. That standby needs the last WAL, so the
-        walsenders get some time to send it, and with `wait_for_candidate` as much as they need.
+        walsenders get some time to send it, and with `wait_for_candidate` as much as they need. The archiver gets
+        `archiver_grace` seconds more than usual. For `awaits_slot`, see `slow_receiver_watcher`.
         """
-        end_slow_receivers = self.slow_receiver_watcher(candidate, wait_for_candidate=wait_for_candidate)
+        end_slow_receivers = self.slow_receiver_watcher(
+            candidate, wait_for_candidate=wait_for_candidate, awaits_slot=awaits_slot
+        )
         walsender_timeout = math.inf if wait_for_candidate else holdups.CANDIDATE_WITHIN
-        return self._holdup_watcher(end_slow_receivers, walsender_timeout)
+        return self._holdup_watcher(end_slow_receivers, walsender_timeout, archiver_grace)
 
-    def _holdup_watcher(self, end_slow_receivers: Callable[[], None], walsender_timeout: float) -> Callable[[], None]:
+    def _holdup_watcher(
+        self, end_slow_receivers: Callable[[], None], walsender_timeout: float, archiver_grace: float = 0.0
+    ) -> Callable[[], None]:
         """Returns a function that calls `end_slow_receivers`, and also ends the processes that pass on the last WAL.
 
         It ends the archiver after the shutdown checkpoint, and the walsenders after `walsender_timeout` seconds.
         """
-        end_last_wal_holdups = self.server.watch_last_wal(walsender_timeout)
+        end_last_wal_holdups = self.server.watch_last_wal(walsender_timeout, archiver_grace)
 
         def end_holdups() -> None:
             end_slow_receivers()

@@ -1,15 +1,18 @@
 """The jobs and long commands of upgrades, on a fake server; and that an idle agent does not load their steps."""
 
 from types import SimpleNamespace
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
+from pgctl.model.failover import holdups
 from pgctl.model.members.member import RejectedParameter
 from pgctl.primitives.errors import Failure
 from pgctl.upgrade import operations
 from pgctl.upgrade.agent import jobs, on_server
 from pgctl.upgrade.host_report import HostReport
-from pgctl.upgrade.rules.jobs import PrepareUpgrade, UpgradeData
+from pgctl.upgrade.postgresql import publisher
+from pgctl.upgrade.rules.jobs import HandOverUpgrade, PrepareUpgrade, UpgradeData
 from tests.unit.agent.command_client import Asked
 from tests.unit.agent.fakes import FakeServer
 from tests.unit.agent.job_runner import JobRunner
@@ -35,15 +38,44 @@ class FakeUpgrade:
         return "/data.pg15-20261220T010203"
 
 
+def with_archiver(monkeypatch, waiting: list[str]) -> JobRunner:
+    archiver = SimpleNamespace(catch_up=lambda: not waiting, waiting_segments=lambda: waiting)
+    monkeypatch.setattr(jobs, "archiver", lambda _: archiver)
+    monkeypatch.setattr(jobs, "data_upgrade", FakeUpgrade)
+    return JobRunner()
+
+
 @pytest.mark.parametrize(("job", "calls"), [
     (PrepareUpgrade(to=17), ["prepare 17"]),
     (UpgradeData(timeline=3), ["checkpoint", "stop fast", "upgrade to timeline 3"]),
 ], ids=["PrepareUpgrade", "UpgradeData"])  # fmt: skip
 def test_each_job_is_made_of_the_servers_methods(monkeypatch, job, calls):
-    monkeypatch.setattr(jobs, "data_upgrade", FakeUpgrade)
-    runner = JobRunner()
+    runner = with_archiver(monkeypatch, [])
     assert runner.outcome(job).ok
     assert runner.server.calls == calls
+    assert runner.server.failures.published() == ()
+
+
+@pytest.mark.parametrize("is_live", [False, True], ids=["in place", "live"])
+@pytest.mark.parametrize(("waiting", "grace"), [([], 10.0), (["000000010000000000000007"], 0.0)], ids=["works", "hangs"])
+def test_the_primary_stops_as_in_a_switchover(monkeypatch, is_live, waiting, grace):
+    runner = with_archiver(monkeypatch, waiting)
+    monkeypatch.setattr(jobs, "live_upgrade", lambda *_: MagicMock())
+    server = runner.server
+    server.reload = Mock()
+    server.end_stalled_standbys = lambda _: ("a lost standby",)
+    server.watch_shutdown = Mock(return_value=tuple)
+    server.watch_last_wal = Mock(return_value=lambda: ("the archiver",))
+
+    outcome = runner.outcome(HandOverUpgrade() if is_live else UpgradeData())
+
+    assert outcome.ok
+    assert outcome.disconnected == ("a lost standby", "the archiver")
+    server.watch_last_wal.assert_called_once_with(holdups.CANDIDATE_WITHIN, grace)
+    awaits_slot = server.watch_shutdown.call_args.kwargs["awaits_slot"]
+    assert awaits_slot(publisher.slot_name("shop"))
+    assert awaits_slot("feed") is not is_live
+    assert [error.message.split()[-1] for error in server.failures.published()] == waiting
 
 
 def test_the_report_is_read_back_as_it_was(monkeypatch):
