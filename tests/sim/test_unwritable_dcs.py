@@ -6,7 +6,7 @@ from pgctl.dcs.client_errors import Refusal
 from pgctl.primitives.errors import OutcomeUnknown
 from tests.sim import modes
 from tests.sim.dcs_model import MemberStore
-from tests.sim.generators import Act, Plan
+from tests.sim.generators import SYNCHRONOUS, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import Mode
 from tests.sim.record import WritesBegan, WritesEnded
@@ -73,5 +73,5 @@ def test_no_primary_stops_for_a_scheduled_switchover():
 
 
 def test_a_primary_that_has_stopped_for_a_switchover_starts_again():
-    changes = changes_of_primary(Act(1.5, "switchover", "b"))
+    changes = changes_of_primary(Act(1.5, "switchover", SYNCHRONOUS))
     assert changes == [("a", "stopped"), ("a", "started")]
