@@ -21,6 +21,7 @@ def play(name, before):
         ("site-switch/read-only-dcs/west", STOP),
         ("site-switch/pause/east", STOP),
         ("site-switch/read-only-dcs/east", "WriteConfig term 2 handed over"),
+        ("site-switch/emptied-dcs/east", "WriteConfig term 2 handed over"),
         ("site-switch/pause/west", "WriteConfig term 2 taking over"),
         ("site-promotion/frozen-agent", "StartJob stop by lead.05"),
         ("site-loss/restart", "ClaimTimeline"),

@@ -13,6 +13,7 @@ from pgctl.ha.replication import divergence
 from pgctl.ha.types.view import View, was_read
 from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.model.server.server_state import Phase
+from pgctl.model.settings import pair_setting
 from pgctl.model.settings.settings_table import StandbyCluster
 
 NAME = "the remote primary"
@@ -70,13 +71,15 @@ def initial_config(view: View) -> dict[str, object] | None:
     """Returns the settings to write into a missing `/config`, or None if this member has none.
 
     They come from the copy beside the data, or else from bootstrap.dcs. They have `standby_cluster` only if that is in
-    effect.
+    effect. The record of a pair is the last one read, because the copy may be from before a change of roles.
     """
     settings = view.host.bootstrap if view.server.kept_settings is None else view.server.kept_settings
     if settings is None:
         return None
     section = standby_cluster(view)
     other_settings = {key: value for key, value in settings.items() if key != "standby_cluster"}
+    if view.settings.pair is not None:
+        other_settings["pair"] = pair_setting.to_mapping(view.settings.pair)
     if section is None:
         return other_settings
     return {**other_settings, "standby_cluster": _as_json_object(section)}

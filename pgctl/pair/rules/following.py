@@ -8,6 +8,7 @@ from collections.abc import Mapping
 
 from pgctl.ha import superseded
 from pgctl.ha.facts import server as server_facts
+from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import ReadView
 from pgctl.model.settings import config_owners, pair_setting, settings_document
 from pgctl.model.settings.pair_setting import OWN_SETTINGS, Pair, Step
@@ -26,8 +27,10 @@ def config_to_write(view: ReadView) -> Document | None:
     """Returns `/config` as this member would write it now, or None if it is as it should be."""
     pair = view.settings.pair
     stored_config = view.cluster.config
-    if pair is None or stored_config is None:
+    if pair is None:
         return None
+    if stored_config is None:
+        return _lost_config(view, pair)
     next_pair = protocol.next_record(view, pair)
     # Any member may store a change of the record. Only the leader writes merely to update the other two parts.
     if next_pair == pair and not view.leads:
@@ -44,6 +47,18 @@ def config_to_write(view: ReadView) -> Document | None:
     if next_pair != pair:
         document["pair"] = pair_setting.to_mapping(next_pair)
     return None if document == stored_config else document
+
+
+def _lost_config(view: ReadView, pair: Pair) -> Document | None:
+    """Returns the settings to put back if the DCS has lost them during a change of roles.
+
+    A leader otherwise does that once its server runs, which the change of roles may forbid. A request for a switch may have
+    ended in a handover that this member has not read, so it returns only when the partner has been heard.
+    """
+    may_have_missed_handover = pair.step is Step.STOPPING and protocol.fresh_report(view) is None
+    if not view.leads or pair.step is Step.SETTLED or may_have_missed_handover:
+        return None
+    return remote_primary.initial_config(view)
 
 
 def with_shared_settings(own_config: Document, primary_config: Document) -> dict[str, object]:
