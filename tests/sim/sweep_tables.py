@@ -27,6 +27,7 @@ SHAPES: Mapping[str, Plan] = {
     "on": _ON,
     "strict": replace(_ON, beside=(Mode.STRICT, Mode.FAILSAFE)),
     "quorum": replace(_ON, mode=Mode.QUORUM),
+    "alone": replace(_ON, members=NAMES[:1]),
     "pair": _PAIR,
     "strict-pair": replace(_PAIR, beside=(Mode.STRICT, Mode.FAILSAFE)),
     "impatient-pair": replace(_PAIR, primary_start_timeout=10.0),
@@ -58,6 +59,7 @@ PROTOCOLS: Mapping[str, Protocol] = {
     "lost-standby": Protocol(("on", "pair"), 7, (_lose("b"),)),
     # The loss of the primary afterwards shows whether `/sync` is true.
     "standby-change": Protocol(("quorum", "strict", "strict-pair"), 7, (Act(0, modes.REFUSE_STREAM, "b", 8), _lose("a", 8))),
+    "recovery": Protocol(("on", "alone"), 22, (Act(4, modes.RECOVER_ALL, "a"),)),
     "resumption": Protocol(("on",), 26, (_NO_DCS, _lose("a", 10, 2))),
     "failsafe": Protocol(("on", "strict-pair"), 28, (_NO_DCS_FOR_LEADER, _lose("b", 14, 10))),
     "failsafe-partition": Protocol(
