@@ -86,7 +86,8 @@ def test_a_mistaken_promotion_is_withdrawn(pair: tuple[Cluster, Cluster]) -> Non
     assert "switchover --to-cluster" in main.pgctl("demote-cluster", "--yes").stderr
     main.kill_agent("pg1")  # its server continues, as behind a broken link
     await_finding(standby, "pair-link")
-    succeeds(standby, "promote-cluster", "--yes")
+    assert "pg1 still accepts writes" in standby.pgctl("promote-cluster", "--yes").stderr
+    succeeds(standby, "promote-cluster", "--force")
     tell(standby, "by mistake")
     tell(main, "production")
     succeeds(standby, "demote-cluster", "--yes")
