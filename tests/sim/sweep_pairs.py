@@ -168,10 +168,11 @@ def main() -> int:
     """The exit code is 1 if an invariant was violated."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join((*PROTOCOLS, *DISTURBANCES)))
+    parser.add_argument("--every", type=int, default=1, metavar="N", help="play only every Nth history")
     parser.add_argument("--steps", action="store_true", help="list the steps, and play nothing")
     parser.add_argument("--jobs", type=int, default=1)
     options = parser.parse_args()
-    chosen = histories(options.names)
+    chosen = histories(options.names)[:: options.every]
     if not chosen:
         parser.error("no history has such a name")
     if options.steps:
