@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from pgctl.ha import irreversible, superseded
 from pgctl.ha.actions import data, standby_cluster
-from pgctl.ha.failover import crash_recovery
+from pgctl.ha.failover import crash_recovery, serving
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.reporting import callbacks, own_events
@@ -130,6 +130,8 @@ def _next_cycle_at(view: View, plan: Plan) -> Instant:
         # The leader's server has crashed. At 0 a failover already counts as quicker than crash recovery, and the leader
         # keeps checking whether a standby is ready for it.
         waits.append(failover_quicker_in or crash_recovery.FAILOVER_DURATION)
+    if (failure_reported_in := serving.time_until_report(view)) is not None:
+        waits.append(failure_reported_in + 0.01)  # just after that moment, so that the cycle finds the report due
     if any(isinstance(effect, WriteConf) for effect in plan.effects):
         waits.append(PROBE_AFTER_CONF)
     if view.leads and any(isinstance(effect, SetSlots) and effect.plan.create for effect in plan.effects):

@@ -251,6 +251,7 @@ class StatusTaken:
     candidates: tuple[str, ...] = ()
     lossless: bool = False
     ttl: float = 5.0
+    loop_wait: float = 2.0
 
 
 @dataclass(frozen=True, slots=True)

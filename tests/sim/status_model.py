@@ -85,7 +85,8 @@ class Questioner:
             said = commands.run_status(StillWorld(world, Place(min(world.nodes)), self._polled_etcd))
         leader = stored.holder(world.shared_store) or ""
         ttl = stored.ttl(world.shared_store)
-        world.note(StatusTaken(world.now, said.level, leader, said.failover, said.candidates, said.lossless, ttl))
+        loop_wait = stored.read_settings(world.shared_store).loop_wait
+        world.note(StatusTaken(world.now, said.level, leader, said.failover, said.candidates, said.lossless, ttl, loop_wait))
 
 
 def _draw_place(world: Any, rng: random.Random) -> Place:

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from tests.sim import swarm
+from tests.sim.checks.status import PROBED_WITHIN
 from tests.sim.generators import LEADER, NAMES, OTHER, SYNCHRONOUS, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import STALL
@@ -47,3 +48,15 @@ def test_a_leader_that_cannot_replace_its_stalled_standby_without_the_dcs_is_not
     outcome = run(1, replace(swarm.AS_SET_UP, ttl=30.0, probes=False, acts=acts, asks_status=True))
     assert not outcome.violations, shorter(outcome)
     assert any(each.level != "healthy" for each in outcome.record.events if isinstance(each, StatusTaken))
+
+
+@pytest.mark.sim
+@pytest.mark.parametrize("at", [5.0, 7.5, 11.0])
+@pytest.mark.parametrize("ttl", [9.0, 30.0])
+def test_a_hung_postmaster_shows_in_time_wherever_it_falls_between_two_probes(ttl, at):
+    plan = Plan(ttl, "", (Act(at, "hang postmaster", LEADER, 35.0),), asks_status=True)
+    outcome = run(1, plan)
+    assert not outcome.violations, shorter(outcome)
+    hang, report = (next(line for line in outcome.story if words in line) for words in ("hang postmaster", "lead.83"))
+    assert float(report.split()[0]) - float(hang.split()[0]) <= PROBED_WITHIN + plan.document["loop_wait"]
+    assert "it has 20 s to recover" in report  # a third of the timeout has passed, and no more

@@ -104,6 +104,14 @@ def reported_failure(view: View) -> FailedProbe | None:
     return None
 
 
+def time_until_report(view: View) -> float | None:
+    """Returns the seconds until the present failure is reported, or None if there is none, or it is reported already."""
+    failed_probe = failure(view)
+    if failed_probe is None or reported_failure(view) is not None:
+        return None
+    return view.settings.probe_interval - view.since(failed_probe.since)
+
+
 def problem(view: View) -> str | None:
     """Returns the reported failure as a message for the member key."""
     failed_probe = reported_failure(view)

@@ -12,6 +12,9 @@ from tests.sim.record_agents import AgentBegan, StatusTaken
 
 NOTICED_WITHIN = 15.0
 """Seconds without a commit, after which the cluster is not healthy."""
+PROBED_WITHIN = 20.0
+"""Seconds in which, with one `loop_wait`, the manual promises to report what only the probe finds."""
+ONLY_PROBED = frozenset({"hang postmaster", "refuse login"})
 STALL_SHOWS_WITHIN = 5.0
 """Seconds from the start of a standby until the leader sees that it confirms nothing."""
 PROMOTED_WITHIN = 20.0
@@ -33,6 +36,7 @@ def healthy_means_commits(record: Record) -> Seen:
             before
             and tried
             and not _has_new_standby_that_stalls(record, taken.at)
+            and not _awaits_probe(record, taken)
             and (waited := taken.at - commits[before - 1]) > NOTICED_WITHIN
         ):
             yield (
@@ -40,6 +44,12 @@ def healthy_means_commits(record: Record) -> Seen:
                 if taken.level == "healthy"
                 else HELD
             )
+
+
+def _awaits_probe(record: Record, taken: StatusTaken) -> bool:
+    """Returns whether the leader's server has a fault that only its probe finds, and the time for that has not passed."""
+    acts = (act for act in record.events if isinstance(act, ActBegan) and act.member == taken.leader)
+    return any(act.kind in ONLY_PROBED and 0 <= taken.at - act.at <= PROBED_WITHIN + taken.loop_wait for act in acts)
 
 
 def _has_new_standby_that_stalls(record: Record, at: float) -> bool:
