@@ -110,3 +110,13 @@ def test_a_resumption_tells_the_downtime_that_it_ends():
     acts = (*(Act(3.0, "cut store", name, 45.0) for name in "abc"), Act(15.0, "lose host", "c", 10.0))
     plan = Plan(5.0, "", acts, Mode.SYNCHRONOUS, beside=(Mode.FAILSAFE,), first="a", after=3.0)
     assert re.search(r"as all members were back\. Writes paused for (about )?\d", played(plan, "told downtimes are true"))
+
+
+def test_a_crash_during_the_checkpoint_of_a_switchover_begins_the_downtime():
+    acts = (
+        Act(6.0, BATCH, LEADER, 30.0, number=8.5),
+        Act(14.0, "switchover", LEADER, 8.0),
+        Act(18.0, "kill backend", LEADER, 0.0),
+    )
+    story = played(Plan(9.0, "", acts, Mode.SYNCHRONOUS, 1, after=3.0), "told downtimes are true")
+    assert re.search(r"The server on \w was stopped because another member", story) and "The primary on" not in story

@@ -54,6 +54,11 @@ class Outage(NamedTuple):
     It is the first probe after the server was last seen recovering or was started, or the time of a commit in the outage.
     """
 
+    @property
+    def began_with_crash(self) -> bool:
+        """Whether the primary here was seen to recover from a crash, and has not been seen to serve since."""
+        return self.was_serving and (self.is_recovering or self.may_have_served_until is not None)
+
 
 class Commits(NamedTuple):
     """Remembers the commits that this standby has replayed. The times are those of the primary's wall clock."""
@@ -220,7 +225,9 @@ def _with_late_commit(view: View, outage: Outage) -> Outage:
 
 
 def _job_found_primary_serving(view: View, remembered: Outage) -> bool:
-    """Returns whether the primary here was healthy, and no outage had begun yet, when the view's job started."""
+    """Returns whether the primary here was healthy when the view's job started, and has not crashed before its stop."""
+    if remembered.began_with_crash:
+        return False
     first_refused_at = view.now if remembered.refused_since is None else remembered.refused_since
     return remembered.was_serving and view.job is not None and first_refused_at >= view.job.started
 

@@ -456,8 +456,11 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
         return events._replace(open_event=None)  # clients noticed nothing
     if open_event.event.what == EventKind.DEMOTION and _found_server_down(ended):
         return events._replace(open_event=None)  # neither its time nor its reason is that of the stop
+    event = open_event.event
+    if event.what == EventKind.DEMOTION and view.recall(downtime.Outage).began_with_crash:
+        event = event._replace(what=EventKind.STOP)  # the server was recovering, so this stop has ended no writes
     at = _time_of_job_event(view, ended, open_event)
-    event = _completed_job_event(view, ended, open_event.event, at)
+    event = _completed_job_event(view, ended, event, at)
     events = events._replace(open_event=None)
     if event.refused is None or not downtime.needs_standbys(view):
         return _with_event(events, event)
