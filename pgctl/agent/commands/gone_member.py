@@ -4,8 +4,9 @@ To *forget* a member is to drop its replication slot, and to remove it from the 
 """
 
 from pgctl.agent.shared.command_queue import Reply
+from pgctl.ha.situation import Situation, situation
 from pgctl.ha.slots import wanted_slots
-from pgctl.ha.types.view import View, was_read
+from pgctl.ha.types.view import View, was_read, with_reading
 from pgctl.model.members.member import slot_name
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.cluster import Cluster
@@ -23,6 +24,8 @@ def blocker(cluster: Cluster, view: View, name: str) -> str | None:
         return f"the agent of {name} runs, or did a moment ago: its key is in the DCS"
     if not view.server.queried:
         return f"the server of {view.me} does not answer, so no slot can be dropped"
+    if (present := situation(with_reading(view, cluster))) not in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.JOB):
+        return f"{view.me} drops no slot now: {present.meaning}"
     if any(slot.active and slot.name == slot_name(name) for slot in view.server.slots):
         return f"the server of {name} runs: it streams from {view.me}"
     return None

@@ -12,6 +12,7 @@ from pgctl.agent.shared.handlers import ChangeRequest
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Rejected
 from pgctl.ha.replication import upstreams
+from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.view import View, was_read, with_reading
 from pgctl.model.features.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
 from pgctl.model.members.member import MemberName
@@ -134,6 +135,8 @@ def end_rollback(executor: CommandExecutor, command: Command[None], view: View) 
     plan = view.cluster.upgrade
     if view.cluster.leader_name != view.me or plan.step != Step.DONE:  # only the leader ends it, after a completed upgrade
         return None
+    if plan.keeper and view.settings.pause:
+        return Reply(409, f"the cluster is in maintenance mode, in which {plan.keeper} would not be cloned")
     if plan.keeper:
         return _write_end_of_rollback(executor, view.cluster, command.requested_by)
     has_rollback_error = bool(plan.rollback_step and plan.fault)
@@ -199,4 +202,8 @@ def _general_blocker(cluster: Cluster, view: View) -> str | None:
         return "only a leader whose server runs as a primary can upgrade the cluster"
     if cluster.upgrade.open:
         return f"an upgrade to PostgreSQL {cluster.upgrade.to} is under way: {cluster.upgrade.step}"
-    return "the cluster is in maintenance mode" if cluster.settings.pause else None
+    if cluster.settings.pause:
+        return "the cluster is in maintenance mode"
+    # Only the rules of a primary cluster's leader take up a plan. It may wait for the end of a job, but for nothing else.
+    present = situation(with_reading(view, cluster))
+    return None if present in (Situation.LEAD, Situation.JOB) else f"{view.me} cannot begin that now: {present.meaning}"
