@@ -79,8 +79,8 @@ def delays(picture: Picture) -> dict[str, str]:
 
 def why_key_is_missing(member_picture: MemberPicture | None) -> str:
     """Returns why a member has no key in the DCS, as words that follow its name."""
-    agent_answers = member_picture is not None and member_picture.source is Source.ANSWER
-    return "does not report to the DCS" if agent_answers else "is unreachable"
+    is_alive = member_picture is not None and member_picture.source is not Source.DCS and not member_picture.is_unreachable
+    return "does not report to the DCS" if is_alive else "is unreachable"
 
 
 def _leader_problems(picture: Picture) -> list[str]:

@@ -68,7 +68,7 @@ def _send_request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, k
         raise RequestRefused(f"{cluster.scope} has no second repository", hint=hint)
     result = member_operations.send_to_any(context, cluster, operations.REQUEST_RUN, RunRequest(kind, ordinal))
     if result is None:
-        raise PgctlError("no agent answered", hint="`pgctl list` shows the members.")
+        raise PgctlError(member_operations.NO_AGENT, hint="`pgctl list` shows the members.")
     if result.outcome is Outcome.UNKNOWN:  # only the answer tells this run from one that the schedule has begun
         raise OutcomeUnknown(f"{result.member} has not confirmed the request", detail=result.text)
     if (answer := result.read(operations.REQUEST_RUN)) is None:

@@ -144,7 +144,7 @@ def _send_patch(context: CommandContext, cluster: Cluster, patch: Mapping[str, o
         if operator_result is not None and operator_result.status in _STATUSES_OF_KNOWN_REQUEST:
             result = operator_result
     if result is None:
-        return write(context, cluster, patch, why="no agent answered")
+        return write(context, cluster, patch, why=member_operations.NO_AGENT)
     # An agent without a login refuses dangerous settings from other hosts. Whoever can write to the DCS may still set them.
     if result.answer is ApiAnswer.ASKS_NO_LOGIN:
         return write(context, cluster, patch, why=f"{result.member} has no restapi.authentication")

@@ -169,6 +169,10 @@ def send(
     return [read_answer(answer) for answer in context.client.call_all(calls, budget=budget)]
 
 
+NO_AGENT = "no agent that reaches the DCS answered"
+"""Says why `send_to_any` has no result. It leaves out a leader without the DCS, which may have answered before."""
+
+
 def send_to_any(context: CommandContext, cluster: Cluster, operation: Operation[Q, Any], request: Q) -> MemberResult | None:
     """Tries the leader's agent, then the others, and returns the first result. Returns None if no agent is reached.
 

@@ -47,7 +47,9 @@ def members(reading: Reading) -> tuple[MemberLine, ...]:
             lag_seconds = 0.0
         elif lag_bytes and lag_samples:
             lag_seconds = lag_samples[-1].seconds
-        state = "unreachable" if member_picture.source is Source.NONE else row.state
+        state = row.state
+        if member_picture.source is Source.NONE:
+            state = "unreachable" if member_picture.is_unreachable else "unknown"
         lines.append(MemberLine(row.name, row.role, state, lag_bytes=lag_bytes, lag_seconds=lag_seconds))
     return tuple(lines)
 

@@ -71,6 +71,11 @@ class MemberPicture(NamedTuple):
         """Whether its server is known to run without the stream that is expected of it."""
         return self.member.state == State.RUNNING and self.expected.is_to_stream and self.streams is False
 
+    @property
+    def is_unreachable(self) -> bool:
+        """Whether it gives no sign of life. One that cannot be asked, for lack of an address, may be listed as streaming."""
+        return self.source is Source.NONE and not (self.streams and not self.member.api_url)
+
 
 class Picture(NamedTuple):
     """What is known of a cluster. `cluster` has the members that have a key, and `members` also those without one."""

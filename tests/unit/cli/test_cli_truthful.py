@@ -1,13 +1,16 @@
 """Commands say what happens, and no more than was read."""
 
+from unittest.mock import patch
+
 import pytest
 
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model.overview import strays
+from pgctl.model.overview import acting_leader, strays
 from pgctl.model.reports.member_report import NO_REPORT
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.observations import Sender
 from pgctl.model.stored.premises import Premises
+from pgctl.primitives.errors import StoreUnreachable
 from tests.unit.cli.fake_cluster import BUDGET, FakeCluster
 from tests.unit.cli.troubles import Run, run_command
 
@@ -36,10 +39,48 @@ def test_a_standby_without_a_key_may_still_stream(prod: FakeCluster) -> None:
     prod.store.delete("members/c", budget=BUDGET)
     lists_as_streaming(prod, "b")
     assert "last standby that streams" in prod.run("may-reboot", "b").output
-    assert "listed as streaming" not in prod.run("status").stdout
+    lost = prod.run("status").stdout
+    assert "listed as streaming" not in lost and "c is unreachable" in lost
     lists_as_streaming(prod, "b", "c")
     assert "last standby in service: wait for c" in prod.run("may-reboot", "b").output
-    assert "the server of c is still listed as streaming" in prod.run("status").stdout
+    listed = prod.run("status").stdout
+    assert "the server of c is still listed as streaming" in listed
+    assert "c does not report to the DCS" in listed and "unreachable" not in listed
+
+
+def test_a_leader_that_answers_without_the_dcs_is_not_called_silent(prod: FakeCluster) -> None:
+    for name in ("b", "c"):
+        prod.member(name, reachable=False)
+    with patch.object(acting_leader, "without_dcs", return_value="a"):
+        run = run_command(prod, "pause --format json")
+    assert "no agent that reaches the DCS answered" in run.stdout
+
+
+def silence_dcs_after(cluster: FakeCluster, monkeypatch, name: str, method: str, path: str, answer) -> None:
+    """Lets the agent answer that request, and the DCS nothing from then on."""
+
+    def unanswered(*_, **__):
+        raise StoreUnreachable("timed out")
+
+    def answer_and_silence(body):
+        reply = answer(body)
+        monkeypatch.setattr(ClusterStore, "read", unanswered)
+        return reply
+
+    cluster.agent(name).answers[method, path] = answer_and_silence
+
+
+def test_pause_blames_no_agent_for_a_silent_dcs(prod: FakeCluster, monkeypatch) -> None:
+    silence_dcs_after(prod, monkeypatch, "a", "PATCH", "/config", lambda body: (200, body))
+    run = run_command(prod, "pause --wait")
+    assert "it is not known whether the agents have applied" in run.stderr and "the DCS does not answer" in run.stderr
+    assert run.code and "has not applied" not in run.stdout + run.stderr
+
+
+def test_a_switchover_names_the_silent_dcs_as_why_its_end_is_unknown(prod: FakeCluster, monkeypatch) -> None:
+    silence_dcs_after(prod, monkeypatch, "a", "POST", "/switchover", lambda _: (503, "Switchover status unknown"))
+    run = run_command(prod, "switchover --candidate b --force")
+    assert run.code and "may still be carried out, and the DCS does not answer" in run.stdout + run.stderr
 
 
 @pytest.mark.parametrize(("slots", "is_named"), [((), True), (("b",), True), (("gone",), False), (("other",), False)])

@@ -70,7 +70,7 @@ def _with_sentence(result: MemberResult, request_kind: str) -> MemberResult:
     if result.answer is ApiAnswer.WITHDRAWN:
         return result._replace(sentence=f"The {subject} was withdrawn.")
     # `status` is the HTTP status of an agent's answer. A result without one comes from `_delete_request`.
-    dcs_note = "" if result.status is not None else " in the DCS itself, because no agent answered"
+    dcs_note = "" if result.status is not None else f" in the DCS itself, because {member_operations.NO_AGENT}"
     sentences = {
         Outcome.DONE: f"The scheduled {subject} was cancelled{dcs_note}.",
         Outcome.ALREADY: f"No {subject} is {'requested' if request_kind == 'reinitialization' else 'scheduled'}.",
@@ -183,4 +183,4 @@ def _delete_request(context: CommandContext, cluster: Cluster, *, is_under_way: 
         return MemberResult(cluster.scope, Outcome.REFUSED, "the switchover changed meanwhile")
     if is_under_way:
         return MemberResult(cluster.scope, Outcome.UNKNOWN, request_conflicts.UNCONFIRMED)
-    return MemberResult(cluster.scope, Outcome.DONE, "no agent answered: cancelled in the DCS itself")
+    return MemberResult(cluster.scope, Outcome.DONE, f"{member_operations.NO_AGENT}: cancelled in the DCS itself")
