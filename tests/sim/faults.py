@@ -573,12 +573,13 @@ class Injector:
                 node.agent.process.frozen_until = 0.0
                 node.agent.process.held_until.clear()
             node.start_agent()
-        if self._is_last_timeline_destroyed():
-            reverted = next(name for name, node in self._nodes.items() if node.forgotten)
-            self._world.at(OPERATOR_REACTS, self._striking(Act(0, "failover", reverted)))
+        if any(node.forgotten or node.timeline_by_hand for node in self._nodes.values()):
+            self._world.at(OPERATOR_REACTS, self._end_wait_for_operator)
 
-    def _is_last_timeline_destroyed(self) -> bool:
-        """Whether a snapshot has replaced its only copy. The cluster then waits for `pgctl failover`."""
+    def _end_wait_for_operator(self) -> None:
+        """Only `pgctl failover` gives up a timeline whose last copy is gone, or adopts one that a person has begun."""
         latest = stored.latest_timeline(self._world.shared_store)
         is_gone = all(node.server.timeline < latest for node in self._nodes.values())
-        return is_gone and any(node.forgotten for node in self._nodes.values())
+        for node in self._nodes.values() if self._operator.leader is None else ():
+            if (is_gone and node.forgotten) or node.server.timeline == node.timeline_by_hand > latest:
+                self._striking(Act(0, "failover", node.name))()

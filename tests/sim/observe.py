@@ -18,7 +18,7 @@ from pgctl.ha.types.jobs import Job, Rebuild, Restart, Rewind, Stop
 from pgctl.ha.types.view import Decision, View
 from pgctl.model.members.member import Stage
 from pgctl.model.server.server_state import Phase
-from pgctl.model.stored.cluster import Revision
+from pgctl.model.stored.cluster import Revision, Status
 from pgctl.primitives.errors import PgctlError
 from pgctl.upgrade.rules.jobs import FollowUpgrade
 from tests.sim import scheduler, spread, stored
@@ -146,7 +146,7 @@ class Observer:
                 view = self._agent.shown
                 planned = view.cluster.revision("sync") if view.cluster is not None else 0
                 self._world.note(SyncWriteSent(self._world.now, self._node.name, planned, expected))
-            case effects.WriteStatus(status):
+            case effects.WriteStatus(status) if not self._only_sets_failsafe_ttl(status):
                 log = len(self._node.server.wal)
                 self._world.note(StatusWritten(self._world.now, self._node.name, records(status.optime), log))
             case effects.PublishMember(member):
@@ -162,6 +162,11 @@ class Observer:
                 world.tell(f"{name}: the upgrade is {plan.step} {plan.fault}")
             case effects.RequestSwitchover():
                 world.note(ActBegan(world.now, "switchover", name, world.now, order=True))
+
+    def _only_sets_failsafe_ttl(self, status: Status) -> bool:
+        """Such a write says nothing about this member's position: a new leader leaves that of the former one."""
+        cluster = self._agent.shown.cluster
+        return cluster is not None and status == cluster.status._replace(failsafe_ttl=status.failsafe_ttl)
 
     def _answered(self, request: effects.Request[Any], applied: bool) -> None:
         world, name = self._world, self._node.name

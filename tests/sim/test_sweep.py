@@ -5,9 +5,19 @@ import pytest
 from tests.sim import sweep
 from tests.sim.history import run
 from tests.sim.record import ActBegan
-from tests.sim.sweep_tables import DISTURBANCES
+from tests.sim.sweep_tables import DISTURBANCES, PROTOCOLS
 
 pytestmark = pytest.mark.sim
+
+VARIANTS = [f"{name}/{shape}" for name, protocol in PROTOCOLS.items() for shape in protocol.shapes]
+SAMPLED = 29
+"""Every 29th history is played. No step has as many, so the sample moves through the disturbances."""
+
+
+@pytest.mark.parametrize("variant", VARIANTS)
+def test_a_sample_keeps_the_invariants(variant):
+    sample = sweep.histories([variant])[VARIANTS.index(variant) :: SAMPLED]
+    assert {str(each): violations for each in sample if (violations := sweep.play(each)[1])} == {}
 
 
 def test_the_steps_are_the_requests_of_an_undisturbed_run():

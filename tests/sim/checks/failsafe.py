@@ -1,22 +1,43 @@
 """Invariants of failsafe mode: a leader that leads on without the store does so by every member's promise."""
 
+from tests.sim import modes
 from tests.sim.checks.invariant import HELD, Invariant, Seen
 from tests.sim.host_clock import TOLERATED
 from tests.sim.modes import Mode
-from tests.sim.record import FailsafeExtended, KeyRequested, KeySet, Promised, Record, Resigned, Resumed, WritesBegan
+from tests.sim.record import (
+    ActBegan,
+    FailsafeExtended,
+    FailsafeSet,
+    KeyRequested,
+    KeySet,
+    Promised,
+    Record,
+    Resigned,
+    Resumed,
+    WritesBegan,
+)
 from tests.sim.record_agents import HostLost
 
 
 def members_agreed(record: Record) -> Seen:
-    """Who leads on without the store does so for no longer than every member has promised that might take the key."""
+    """Who leads on without the store does so for no longer than every member has promised that might take the key.
+
+    It cannot know that the store has been emptied meanwhile, so the list from before counts until there is a new one.
+    """
     promised: dict[str, float] = {}
+    listed = before_emptying = frozenset[str]()
     for event in record.events:
         match event:
+            case FailsafeSet(named=listed) if listed:
+                before_emptying = frozenset()
+            case ActBegan(kind=modes.EMPTY_AT_ONCE):
+                before_emptying = listed
             case Promised(member=member, until=until):
                 promised[member] = max(until, promised.get(member, 0.0))
             case Resigned():
                 promised.clear()
-            case FailsafeExtended(at=at, member=member, until=until, named=named):
+            case FailsafeExtended(at=at, member=member, until=until):
+                named = event.named or before_emptying
                 if member not in named:
                     yield f"at {at:.3f} {member} leads on, and is not in /failsafe"
                 for other in sorted(named - {member}):
