@@ -577,9 +577,12 @@ class Injector:
             self._world.at(OPERATOR_REACTS, self._end_wait_for_operator)
 
     def _end_wait_for_operator(self) -> None:
-        """Only `pgctl failover` gives up a timeline whose last copy is gone, or adopts one that a person has begun."""
-        latest = stored.latest_timeline(self._world.shared_store)
-        is_gone = all(node.server.timeline < latest for node in self._nodes.values())
-        for node in self._nodes.values() if self._operator.leader is None else ():
-            if (is_gone and node.forgotten) or node.server.timeline == node.timeline_by_hand > latest:
-                self._striking(Act(0, "failover", node.name))()
+        """Only `pgctl failover` adopts a timeline that a person has begun, or gives up what a leader may have had alone."""
+        shared_store, nodes = self._world.shared_store, self._nodes.values()
+        latest, sync = stored.latest_timeline(shared_store), stored.sync(shared_store)
+        was_alone = not sync.standbys or all(node.server.timeline < latest for node in nodes)
+        has_lost_only_copy = was_alone and any(node.forgotten and sync.leader in (node.name, None) for node in nodes)
+        has_own_timeline = any(node.server.timeline == node.timeline_by_hand > latest for node in nodes)
+        if self._operator.leader is None and (has_lost_only_copy or has_own_timeline):
+            best = max(nodes, key=lambda node: (node.server.timeline, len(node.server.wal), bool(node.forgotten)))
+            self._striking(Act(0, "failover", best.name))()

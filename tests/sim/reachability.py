@@ -52,10 +52,12 @@ class Reachability:
         return not (node.has_fault or foreign or self._awaits_operator(node))
 
     def _awaits_operator(self, node: Node) -> bool:
-        """A standby that was promoted by hand leads or votes only if `/sync` proves that it has every commit."""
-        sync = self._cluster.sync
-        is_proven = sync.is_standby(node.name) and not sync.quorum
-        return node.server.timeline == node.timeline_by_hand > self._cluster.history.timeline and not is_proven
+        """A standby that was promoted by hand may wait for `pgctl failover`.
+
+        It leads by itself only if its agent saw the promotion, and reads a timeline history that the model does not show.
+        `test_dead_ends` plays that case.
+        """
+        return node.server.timeline == node.timeline_by_hand > self._cluster.history.timeline
 
     def _note_lost_quorum(self) -> None:
         """A DCS on the members' hosts fails with them. To the other invariants that is a fault like any other."""
