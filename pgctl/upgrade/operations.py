@@ -61,6 +61,7 @@ class RollBack(NamedTuple):
 CHECK_HOST = Operation("POST", "/upgrade-check", Level.OPERATE, CheckHost, _REPORT, _LONG_TIMEOUT, is_question=True)
 RESTART_AGENT = Operation("POST", "/restart-agent", Level.OPERATE, DryRun, AgentRelease, 25)
 CANCEL = Operation("POST", "/upgrade", Level.ADMINISTER, DryRun, str, verb={"cancel": True})
+TRY_WRITE = Operation("POST", "/upgrade", Level.ADMINISTER, DryRun, str, 5, verb={"trial_write": True, "dry_run": True})
 FALL_BACK = Operation("POST", "/upgrade", Level.ADMINISTER, DryRun, str, verb={"way": BACK, "force": True})
 CHECK_ROLLBACK = Operation(
     "POST", "/upgrade", Level.ADMINISTER, DryRun, str, _LONG_TIMEOUT, verb={"way": BACK, "dry_run": True}

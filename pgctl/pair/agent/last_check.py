@@ -8,6 +8,7 @@ leaders try a write now and then, so that `pgctl status` does not call a pair re
 from collections.abc import Iterator
 from functools import partial
 
+from pgctl.agent import stop_premises
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
 from pgctl.ha.types.jobs import Job, Stop
@@ -17,10 +18,9 @@ from pgctl.model.settings.pair_setting import Pair
 from pgctl.pair import operations
 from pgctl.pair.agent import link
 from pgctl.pair.rules import reports
-from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
+from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
 
-_DCS_WITHIN = Seconds(2.0)
 _PARTNER_WITHIN = Seconds(5.0)
 _TRIAL_EVERY = 10.0
 _FAILED_TRIAL_EVERY = 2.0
@@ -51,24 +51,14 @@ def _partners_obstacle(services: SharedServices, view: View, pair: Pair) -> str 
 
 def own_obstacle(services: SharedServices, pair: Pair) -> str | None:
     """Returns why this member could not store its next step of a switch, as its DCS shows at this moment."""
-    try:
-        cluster = services.store.read(budget=_DCS_WITHIN)
-    except StoreUnreachable:
-        return f"{services.name} cannot read its DCS"
-    if cluster.settings.pause:
-        return f"{cluster.scope} is in maintenance mode"
-    if cluster.leader_name != services.name:
-        return f"{services.name} is not the leader of {cluster.scope}"
-    return None if _try_write(services, pair) else reports.describe_refused_writes(cluster.scope)
+    if (why := stop_premises.leaders_obstacle(services)) is not None:
+        return why
+    return None if _try_write(services, pair) else reports.describe_refused_writes(services.published_state.last_view.scope)
 
 
 def _try_write(services: SharedServices, pair: Pair) -> bool:
     """Returns whether the DCS accepts a write, and notes that for this member's reports."""
-    try:
-        services.store.try_write(budget=_DCS_WITHIN)
-        has_failed = False
-    except (StoreUnreachable, OutcomeUnknown):
-        has_failed = True
+    has_failed = not stop_premises.try_write(services)
     link.change_contact(services, pair, lambda contact: contact._replace(has_failed_trial=has_failed))
     return not has_failed
 

@@ -75,7 +75,8 @@ def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> R
         return Reply(409, "only the leader can cancel an upgrade")
     job_owns_server = view.busy
     is_handing_over = job_owns_server and not plan.fault
-    if not plan.revocable or plan.stops_for_pg_upgrade(view.me) or is_handing_over:
+    waits_in_pause = view.settings.pause and view.server.phase is Phase.PRIMARY
+    if not plan.revocable or (plan.stops_for_pg_upgrade(view.me) and not waits_in_pause) or is_handing_over:
         return Reply(409, f"it is too late: {plan.leader} is switching to PostgreSQL {plan.to}")
     abandoned_plan = plan.abandoned(f"it was cancelled by {command.requested_by or 'an operator'}")
     if abandoned_plan is not None:  # otherwise the upgrade is being given up already

@@ -8,7 +8,7 @@ from pgctl.agent.extension import Extension
 from pgctl.agent.shared.handlers import Handler
 from pgctl.model.server.server_state import ServerState
 from pgctl.upgrade import operations
-from pgctl.upgrade.agent import commands, jobs, own_restart
+from pgctl.upgrade.agent import commands, jobs, last_check, own_restart
 from pgctl.upgrade.postgresql import directories
 from pgctl.upgrade.rules import jobs as kinds
 
@@ -56,6 +56,7 @@ EXTENSION = Extension(
         Handler(operations.CHECK_HOST, beside_loop=commands.check_host, turn=operations.UPGRADE.path),
         Handler(operations.RESTART_AGENT, beside_loop=own_restart.restart_if_outdated),
         Handler(operations.CANCEL, in_loop=commands.cancel),
+        Handler(operations.TRY_WRITE, beside_loop=last_check.try_write),
         Handler(operations.FALL_BACK, in_loop=commands.fall_back),
         Handler(operations.CHECK_ROLLBACK, beside_loop=commands.check_rollback),
         Handler(operations.ROLL_BACK, in_loop=commands.roll_back),
@@ -67,6 +68,7 @@ EXTENSION = Extension(
             check=commands.require_ended,
         ),
     ),
+    last_checks=(last_check.why_not_stop,),
     probes=(_add_upgrade_marks,),
     # This completes or undoes an interrupted upgrade of the data directory. A live upgrade may still need its clone.
     cleanups=(partial(directories.clean_up, keep_clone=True),),
