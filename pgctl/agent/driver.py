@@ -41,6 +41,7 @@ from pgctl.ha.types.effects import (
     KeepLeaderRecord,
     KeepLogicalSlots,
     KillServer,
+    MarkData,
     MoveFence,
     NudgeStandbys,
     Quit,
@@ -283,7 +284,7 @@ class Driver:
                 return ""  # no WAL segment is known to be missing
             case ReadActivity():
                 return f"could not read the server's activity: {error}"
-            case KeepLeaderRecord():
+            case KeepLeaderRecord() | MarkData():
                 self._report_failure(request, error)
             case WriteConf():
                 self.conf_write_timed_out = timed_out
@@ -366,6 +367,8 @@ class Driver:
                 return leadership.resume(services, request, self.settings, self._member_budget())
             case KeepLeaderRecord(record):
                 services.leader_record.keep(record, services.clock.now(), self.settings.ttl)
+            case MarkData(yields_to):
+                services.server.mark_data(yields_to)
             case Resign():
                 self._prepare_release()
                 services.lease.give_up()

@@ -14,6 +14,7 @@ from pgctl.ha.types.effects import (
     KeepLeaderRecord,
     KeepLogicalSlots,
     KillServer,
+    MarkData,
     MoveFence,
     NudgeStandbys,
     Quit,
@@ -83,6 +84,7 @@ BY_REQUEST: Mapping[type[Request[Any]], str] = {
     **dict.fromkeys((ReadLeaderSyncNames, ReadActivity), QUERY),
     ReadUpstreamHistory: HISTORY,  # a lane keeps only one late answer, and a cycle may need both of these
     KeepLeaderRecord: RECORD,
+    MarkData: SERVER,  # the server is not read again until the mark is on disk
     FindMissingWal: MISSING_WAL,
 }
 """This maps a request to its lane. A request that is not listed goes to the DCS."""

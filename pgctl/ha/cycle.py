@@ -8,7 +8,7 @@ from collections.abc import Generator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pgctl.ha import decide, early_loss, irreversible, readings, unwritable_dcs, update_memory
+from pgctl.ha import decide, early_loss, irreversible, readings, unwritable_dcs, update_memory, yielding
 from pgctl.ha.facts.server import lease_nearly_out
 from pgctl.ha.failover import failsafe, failsafe_service, leader_records, vote
 from pgctl.ha.failover.failsafe import Topology
@@ -64,6 +64,7 @@ class CycleResult:
 def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
     """Runs one cycle to its end. `initial_view` holds what the agent knows before it reads anything."""
     view = yield from _read_cluster_and_server(initial_view)
+    view = yield from _update_mark_of_data(view)
     view = yield from _check_that_dcs_accepts_writes(view)
     # A DCS that went back to an older state may have lost a promotion. The view of the cluster is corrected for that.
     view = outdated_dcs.with_lost_promotion(view)
@@ -90,6 +91,8 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
         if isinstance(effect, WriteSync):
             decision = replace(decision, memory=next_step.note_write(decision.memory, effect.revision, answer))
         if answer.outcome is not EffectOutcome.APPLIED:
+            if (unmarking := yielding.undo(decision.effects[: index + 1], answer)) is not None:
+                yield unmarking
             memory = _memory_after_failure(view, decision, index, answer)
             return CycleResult(view, replace(decision, memory=memory), answer)
     if (new_record := leader_records.update(view, decision)) is not None:
@@ -113,6 +116,15 @@ def _read_cluster_and_server(view: View) -> _Reading:
         cluster=cluster if isinstance(cluster, Cluster) else None,
         dcs_problem=cluster.reason if isinstance(cluster, Unreadable) else "",
     )
+
+
+def _update_mark_of_data(view: View) -> _Reading:
+    """Records beside the data whether they yield to another major version. After a failure the old mark stays."""
+    if (change := yielding.due_change(view)) is None:
+        return view
+    answer: Answer = yield change
+    is_applied = answer.outcome is EffectOutcome.APPLIED
+    return replace(view, server=replace(view.server, yields_to=change.yields_to)) if is_applied else view
 
 
 def _check_that_dcs_accepts_writes(view: View) -> _Reading:

@@ -146,6 +146,8 @@ def _why_not_rebuild(view: View, job: Rebuild) -> str | None:
 
 def _why_not_open_for_writes(view: View, _job: Job) -> str | None:
     """The lease is checked later, by the driver and by the job, because the same decision may first acquire the lock."""
+    if view.server.yields_to:
+        return "the data here yield to those of another major version"
     return f"{view.cluster.leader_name} is the leader" if was_read(view) and view.another_leads else None
 
 

@@ -569,6 +569,10 @@ class LocalServer:
         self.require(Operation.REMOVE)
         self.model.put_back_replaced()
 
+    def mark_data(self, yields_to: str) -> None:
+        self.node.touch_files(writes=True)
+        self.model.yields_to = yields_to
+
     def remove_replaced_data(self, permission: Permission | None) -> None:
         permissions.require(permission, Removal.REPLACED_DATA)
         server = self.model

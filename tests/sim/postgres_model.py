@@ -200,6 +200,8 @@ class Server:
     """It keeps all changes for a server of another major version."""
     made_of: tuple[str | None, str] = (None, "")
     """The identifier of data that a live upgrade made, and of those that they were before."""
+    yields_to: str = ""
+    """The mark in its data directory."""
     apart: bool = False
     """It is that server: it follows, and is closed to clients."""
     unopened: bool = False
@@ -309,6 +311,7 @@ class Server:
             state = replace(state, replaced_data=ReplacedData("beside", self.replaced_end), history=self.history())
         begun = self.cut_at == self.flushed and not self.writable and not self.streams
         return replace(state, prepared_upgrade=self.prepared, upgraded_from=former, upgraded_copy=copy,
+                       yields_to=self.yields_to,
                        kept_settings=self.kept_settings, kept_names=self.kept_names, last_promotion=self.last_promotion,
                        next_record_end=position(self.flushed + 1) if begun else None)  # fmt: skip
 
@@ -547,7 +550,7 @@ class Server:
         self.delayed_at = self.flushed
         self.changes.limit_of_primary = other.changes.limit_of_primary
         self.cut_at, self.kept_settings, self.kept_names = None, None, other.kept_names
-        self.leader_record = other.leader_record
+        self.leader_record, self.yields_to = other.leader_record, other.yields_to
         self.phase, self.control, self.slots, self.logical = Phase.DOWN, "in archive recovery", {}, {}
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
 
@@ -589,7 +592,7 @@ class Server:
     def empty(self) -> None:
         self.crash()
         self.restored, self.last_promotion, self.kept_settings, self.kept_names = False, History(), None, KeptNames()
-        self.leader_record = None
+        self.leader_record, self.yields_to = None, ""
         self.identifier, self.wal, self.timeline, self.switches, self.phase = None, [], 1, [], Phase.EMPTY
         self.flushed, self.written_names, self.slots, self.logical, self.prepared = 0, "", {}, {}, ""
         self.history_files, self.target = {}, None

@@ -61,7 +61,9 @@ def answers_queries(server: ServerState) -> bool:
 
 
 def is_upgrade_subscriber(view: View) -> bool:
-    """Returns whether this member's server is the logical subscriber of a major upgrade, by the last reading of the DCS."""
+    """Returns whether this member's server is the logical subscriber of a major upgrade, also without the DCS."""
+    if view.server.yields_to and view.server.is_read_only_subscriber:
+        return True
     cluster = view.last_read
     return cluster is not None and cluster.upgrade.is_upgrade_subscriber(view.me)
 

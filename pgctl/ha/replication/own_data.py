@@ -26,6 +26,8 @@ from pgctl.model.wal.lsns import Lsn
 @derived
 def assessment(view: View) -> Assessment:
     """Returns the state of the local data, with the evidence. While the DCS is unreachable, its last reading counts."""
+    if view.server.yields_to:
+        return Assessment(DataState.FOREIGN, "has data of another major version")
     last_read_view = as_last_read(view)
     if last_read_view is None:
         return Assessment(DataState.UNKNOWN, "cannot be judged before the DCS was read")

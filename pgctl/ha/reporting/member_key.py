@@ -208,7 +208,8 @@ def member(view: ReadView) -> Member:
     """Returns the whole content of this member's key."""
     host = view.host
     server = view.server
-    is_upgrade_subscriber = view.cluster.upgrade.is_upgrade_subscriber(view.me)
+    runs_on_yielding_data = server.yields_to != "" and server.phase is Phase.PRIMARY
+    is_upgrade_subscriber = view.cluster.upgrade.is_upgrade_subscriber(view.me) or runs_on_yielding_data
     # In a live upgrade, the subscriber runs the other major version. It must neither be promoted nor serve as a replica.
     tags = host.tags.excluded() if is_upgrade_subscriber else host.tags
     is_up = server.phase in (Phase.PRIMARY, Phase.STANDBY)

@@ -25,9 +25,9 @@ from pgctl.model.server.server_state import Phase
 
 @fact("the server accepts writes", "the server does not accept writes", server.show_phase)
 def accepts_writes(view: View) -> bool:
-    """Holds for a primary, unless the upgrade plan in the DCS shows that a live upgrade has closed it to clients."""
+    """Holds for a primary, unless a live upgrade has closed it to clients, as the plan or else the server itself shows."""
     if view.cluster is None:
-        return server.primary(view)
+        return server.primary(view) and not view.server.is_read_only_subscriber
     closed_for_upgrade = view.cluster.upgrade.is_closed_to_clients(
         view.me, view.server.system_identifier, view.server.upgraded_from, view.cluster.leader_name
     )

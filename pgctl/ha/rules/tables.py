@@ -36,7 +36,7 @@ from pgctl.ha.update_memory import OBSERVERS, Observer
 
 Table = tuple[Rule, ...]
 
-RETIRED = {"job.85": "job.80", "resting.77": "resting.88"}
+RETIRED = {"job.85": "job.80", "resting.05": "race.05", "resting.77": "resting.88"}
 """This maps each id that must not be used again to the rule that decides its case now."""
 
 

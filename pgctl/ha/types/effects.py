@@ -396,6 +396,12 @@ class KeepLeaderRecord(Request[Answer]):
     record: LeaderRecord | None
 
 
+class MarkData(Request[Answer]):
+    """Marks the local data to yield to those with this system identifier. An empty one removes the mark."""
+
+    yields_to: str
+
+
 class Resign(Request[Answer]):
     """Ends a leadership in failsafe mode, which rests on the members' promises. The server has been stopped before."""
 

@@ -83,6 +83,11 @@ class Job:
         return False
 
     @property
+    def hands_over_to_other_version(self) -> bool:
+        """Whether the job stops the primary for a server of another major version on another member."""
+        return False
+
+    @property
     def runs_own_server(self) -> bool:
         """Whether the job may run a temporary server on the data. The agent must not expect to log in to that one."""
         return False

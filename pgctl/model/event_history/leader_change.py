@@ -51,7 +51,7 @@ _STOP_REASONS_BY_RULE_GROUP = {
     "race.17 standby_lead.20": "the cluster became a standby cluster",
     "lead.70 paused.60 cut.11": "another member was asked to take over",
     "lead.55": "the cluster was moving {why}",
-    "upgrade.07": "it needed a new timeline to follow the upgraded primary",
+    **dict.fromkeys(("upgrade.05", "upgrade.07"), "it had to restart, to follow a primary of another major version"),
 }
 """Why these rules stop a server, in words that follow "because". `{why}` stands for the event's field `why`."""
 STOP_REASONS = {rule: reason for rules, reason in _STOP_REASONS_BY_RULE_GROUP.items() for rule in rules.split()}

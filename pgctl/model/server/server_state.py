@@ -315,6 +315,8 @@ class ServerState:
     """A process is writing WAL at this moment, or waits for one that is."""
     probe: ProbeResult = ProbeResult()
     """Whether a new client could connect and commit, as far as the agent has tried."""
+    yields_to: str = ""
+    """The data are marked not to serve, because those with this system identifier do so (`ha.yielding`)."""
     upgraded_from: str = ""
     """For data that a live upgrade made: the system identifier of its source, as recorded in the data directory."""
     prepared_upgrade: str = ""

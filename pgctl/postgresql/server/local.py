@@ -31,7 +31,7 @@ from pgctl.model.stored.drains import Closing, Sessions
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files, programs, run
-from pgctl.postgresql.config import config_files, last_run, recovery_target
+from pgctl.postgresql.config import config_files, last_run, recovery_target, yield_mark
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.instance import CloneMethod, Instance
 from pgctl.postgresql.messages.tail import Tail
@@ -714,6 +714,14 @@ class Server:
         self.require(Operation.REMOVE)
         replaced_data.put_back(self._instance.data_dir)
         self._state_reader.problem = ""
+
+    def mark_data(self, yields_to: str) -> None:
+        """Marks the data to yield to those with this system identifier, or removes the mark. Raises ServerError."""
+        yield_mark.write(self._instance.data_dir, yields_to)
+        if yields_to:
+            log.info("the data here yield to those of another major version: identifier=%s", yields_to)
+        else:
+            log.info("the data here no longer yield to those of another major version")
 
     def remove_replaced_data(self, permission: Permission | None) -> None:
         """Removes the data that a clone has replaced. That may take long; a failure is only logged."""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from pgctl.model.server.server_state import LastBackup, Phase, Postmaster, ServerState
 from pgctl.postgresql import files
-from pgctl.postgresql.config import config_files, last_run
+from pgctl.postgresql.config import config_files, last_run, yield_mark
 from pgctl.postgresql.config.last_run import LastRun
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import restored_by_hand
@@ -91,6 +91,7 @@ class StateReader:
             standby_signal=has_data and (data_dir / "standby.signal").exists(),
             altered_sync_names=config_files.altered_sync_names(instance),
             held_back=has_data and (data_dir / resets.HELD_BACK).exists(),
+            yields_to=yield_mark.read(data_dir),
             unfinished=has_data and files.unfinished_marker(data_dir).exists(),
             replace_diverged=instance.options.replace_diverged or not has_data,
             replace_unrewound=instance.options.replace_unrewound or not has_data,

@@ -55,6 +55,7 @@ _AGENT_FILES = (
     "pgctl.promotion.json",
     "pgctl.names.json",
     "pgctl.leader.json",
+    "pgctl.yields.json",
     "pgctl.resetwal.json",
     "pgctl.held-back",
     "pgctl.parameters.json",

@@ -10,6 +10,8 @@ own data. The leader then *hands over*: it stops, and releases the leader lock. 
 in the plan, before it accepts writes. If it is lost, the cluster can *fall back* to the former leader and version.
 """
 
+from pgctl.ha import yielding
+from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import failover_requests
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.rule import fact
@@ -107,9 +109,18 @@ def clone_needs_a_step(view: ReadView) -> bool:
     "the server was not shut down for a new major version",
 )
 def handed_over_to_new_version(view: ReadView) -> bool:
-    upgrade = view.cluster.upgrade
-    is_live_upgrade_under_way = upgrade.method == LIVE and upgrade.open and not upgrade.fault
-    return is_live_upgrade_under_way and live.has_succeeded(view, HandOverUpgrade)
+    """Holds right after the job has stopped the server, and while the handover has no answer and nothing else happens."""
+    upgrade = live.open_plan(view)
+    if upgrade.step != Step.FOLLOWING or upgrade.fault or not view.leads:
+        return False
+    is_undisturbed = not server_facts.lease_unconfirmed(view) and server_facts.cleanly_stopped(view)
+    return live.has_succeeded(view, HandOverUpgrade) or (handover_in_doubt(view) and is_undisturbed)
+
+
+@fact("a handover from here may still reach the DCS", "no handover from here may still reach the DCS", show_plan)
+def handover_in_doubt(view: ReadView) -> bool:
+    """A job, or the stop of a server that somebody has started by hand, comes first."""
+    return yielding.is_handover_in_doubt(view) and not view.busy and view.server.phase is not Phase.PRIMARY
 
 
 @fact(
@@ -157,7 +168,8 @@ def upgrade_needs_a_step(view: ReadView) -> bool:
 
 def _has_leftovers_to_remove(view: ReadView) -> bool:
     """Returns whether the leader still keeps something for a rollback that has ended or stalled, or for a failed upgrade."""
-    return rollback.needs_ending(view) or rollback.is_stalled(view) or in_place.has_unused_prepared_data(view)
+    is_left_of_upgrade = in_place.has_unused_prepared_data(view) or live.has_slots_without_plan(view)
+    return is_left_of_upgrade or rollback.needs_ending(view) or rollback.is_stalled(view)
 
 
 @fact("the job under way is for an upgrade that no longer needs it", "no job of an upgrade has become needless", show_plan)
@@ -175,7 +187,7 @@ def upgrade_unclaimed(view: ReadView) -> bool:
 
 @fact("this member may acquire the leader lock next", "this member is not about to acquire the leader lock")
 def may_acquire_lock(view: View) -> bool:
-    return situation(view) in (Situation.RACE, Situation.RESTING)  # RACE: no leader; RESTING: paused, without the lock
+    return situation(view) is Situation.RACE  # the new primary ignores a pause
 
 
 @fact(

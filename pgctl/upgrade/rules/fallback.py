@@ -10,6 +10,9 @@ Proof. The former leader stopped with every commit. The new primary accepts writ
 data before it acquires that lock. The former leader falls back by itself only from a plan without that claim. Both writes to
 the plan are conditional, so the DCS refuses one of them. The fallback reverses the plan, which makes the former version's
 data authoritative in one write. The other members then leave the promotion to the former leader, which has the most WAL.
+
+The premises are those of `ha.yielding`, and that the new primary claims its data. An agent of an earlier release does not.
+It drops the plan's `format`, and then no fallback is automatic.
 """
 
 from dataclasses import replace
@@ -19,9 +22,11 @@ from pgctl.ha.actions import server_jobs, waiting
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import failsafe
 from pgctl.ha.replication import upstreams
+from pgctl.ha.types.effects import WriteSync
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView
 from pgctl.model.features.upgrade import AUTOMATIC
+from pgctl.model.stored.sync import SyncState
 from pgctl.upgrade.rules import in_place, live
 from pgctl.upgrade.rules.jobs import FallBack
 
@@ -78,7 +83,10 @@ def claim(view: ReadView) -> Plan:
     upgrade = view.cluster.upgrade
     # The data are ready after an ordinary handover, and after a fallback once the job has run.
     if not upgrade.fallback or live.has_succeeded(view, FallBack):
-        return Plan((in_place.write_plan(view, upgrade._replace(claimed=True)),), view.memory, wake_in=0.0)
+        # The former leader names this member in `/sync` right after the handover, unless it is interrupted.
+        is_unnamed = not upgrade.fallback and view.settings.synchronous and not view.cluster.sync.leads(view.me)
+        naming = (WriteSync(SyncState(view.me), view.cluster.revision("sync")),) if is_unnamed else ()
+        return Plan((*naming, in_place.write_plan(view, upgrade._replace(claimed=True))), view.memory, wake_in=0.0)
     if server_facts.failed_recently(view):
         return waiting.wait_for_retry(view)
     # The job runs the server closed to clients, without WAL archiving, and without synchronous standbys.

@@ -16,11 +16,19 @@ data authoritative, and no server starts on it before. A member that is promoted
 by a conditional write. So the DCS refuses one of the two writes. Until UPGRADED the old data is complete, on the leader and
 on every standby, because the shutdown was clean. After UPGRADED every other member clones the new data. A member that finds
 the plan half done continues according to the state of its own data.
+
+The premises are these:
+
+* Nobody has paused the cluster, and the DCS accepts writes. The leader checks both right before it stops
+  (`agent.last_check`), and ignores a later pause. If the DCS fails during pg_upgrade, the cluster waits for it.
+* The shutdown was clean. The job runs pg_upgrade only then.
+* Members with the old data learn of UPGRADED, and mark them (`ha.yielding`). One that was away needs the plan for that.
+  `docs/reference/data-safety.md` names what happens if the DCS has lost it.
 """
 
 from dataclasses import replace
 
-from pgctl.ha import irreversible
+from pgctl.ha import irreversible, unwritable_dcs
 from pgctl.ha.actions import data as data_actions
 from pgctl.ha.actions import reconcile, server_jobs, timeline_claim, waiting
 from pgctl.ha.facts import server as server_facts
@@ -44,6 +52,7 @@ from pgctl.upgrade.rules import assignment
 from pgctl.upgrade.rules.jobs import DropUpgradeCopy, PrepareUpgrade, UpgradeData
 from pgctl.verdict import availability
 
+WAITS_FOR_DCS = "it waits: the DCS accepts no writes"
 _UNLIMITED_LAG = 2**63
 """This stands in for `maximum_lag_on_failover` where a standby's lag is not to count as a problem."""
 
@@ -140,11 +149,15 @@ def give_up(view: ReadView) -> CyclePlan:
 
 
 def give_up_and_start(view: ReadView) -> CyclePlan:
-    """Gives up the upgrade while the server is down. The next cycle starts the server.
+    """Gives up the upgrade while the server is down. The old version's data is intact, and nothing was written meanwhile.
 
-    The old version's data is intact, and nothing was written meanwhile.
+    If pg_upgrade has just failed, the server starts at once, because a pause or a DCS that accepts no writes must not keep
+    it down. Otherwise the core's rules decide in the next cycle whether it may start.
     """
     why = view.recall(Retries).last_failure or "the agent ended meanwhile"
+    has_just_failed = view.ended is not None and isinstance(view.ended.job, UpgradeData)
+    if has_just_failed and not server_facts.lease_nearly_out(view):
+        return reconcile.extend_plan(server_jobs.restart_in_place(view), *_write_given_up(view, why), reason=why, alarm=True)
     return CyclePlan(_write_given_up(view, why), view.memory, wake_in=0.0, reason=why, alarm=True)
 
 
@@ -158,6 +171,8 @@ def take_next_step(view: ReadView) -> CyclePlan:
     prepared_identifier = view.server.prepared_upgrade
     if upgrade.step == Step.UPGRADED:
         return close_plan(view)
+    if unwritable_dcs.is_suspected(view):
+        return replace(reconcile.leader_routine(view), wake_in=waiting.SOON, reason=WAITS_FOR_DCS)
     if not prepared_identifier:
         return _prepare_data_dir(view)
     if why := reason_to_wait(view):

@@ -95,6 +95,10 @@ class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, even
     timeout: float = 30
     """Seconds that the shutdown may take."""
 
+    @property
+    def hands_over_to_other_version(self) -> bool:
+        return True
+
 
 class CopyUpgrade(Job, name="copy upgrade", owns=Owns.NOTHING, backs_off=False):
     """Clones `source`, the server of the major version `to`, beside the data here. The server keeps running."""

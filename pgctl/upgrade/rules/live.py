@@ -14,22 +14,33 @@ Invariant. One version serves, nothing acknowledged is lost, and the plan comes 
 
 Proof. Until the plan says UPGRADED, the old version's data is authoritative. The new primary is ineligible, because its data
 is not the cluster's. The leader writes UPGRADED only after the new primary has received all changes and the leader's server
-has stopped. It starts no server afterwards, because its own data is no longer authoritative. A member that is promoted on
-the old version's data first writes an error into the plan. Both writes are conditional, so the DCS refuses one of them.
+has stopped. It marks its data first, so that they accept no write while that may have been applied (`ha.yielding`). A member
+that is promoted on the old version's data first writes an error into the plan. Both writes are conditional, so the DCS
+refuses one of them.
 
 Any other failure becomes an error in the plan as well. The leader then removes what it keeps for the new version and closes
 the plan, and the member that was to be the new primary clones the leader. An agent that was killed finds out from the plan
 and from its local data where to continue.
+
+The premises are those of `ha.yielding`, and these:
+
+* The leader can take its next step. Right before it stops, it checks that nobody has paused the cluster, and that it and the
+  new primary can write to the DCS (`agent.last_check`). If the DCS refuses the handover all the same, it starts again.
+* The new primary has all changes. The job closes the server to clients, compares both versions, and needs a clean shutdown.
+* The new primary's disk keeps those changes, and nobody opens either server to clients by hand. No agent can know otherwise,
+  so `docs/reference/data-safety.md` names both.
 """
 
 from dataclasses import replace
 
+from pgctl.ha import unwritable_dcs
 from pgctl.ha.actions import reconcile, server_jobs, standby, waiting
 from pgctl.ha.failover import failover_requests
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.effects import (
     Answer,
     CancelJob,
+    MarkData,
     ReleaseLease,
     Request,
     StartJob,
@@ -37,10 +48,10 @@ from pgctl.ha.types.effects import (
     WriteSync,
     WriteUpgrade,
 )
-from pgctl.ha.types.jobs import Job
+from pgctl.ha.types.jobs import Job, Stop
 from pgctl.ha.types.rule import Plan as CyclePlan
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.features.upgrade import FORMAT, LIVE, Step, UpgradePlan
+from pgctl.model.features.upgrade import FORMAT, LIVE, SLOT_PREFIX, Step, UpgradePlan
 from pgctl.model.members.member import slot_name
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.server.server_state import ABSENT_STANDBY, Phase, Slot
@@ -137,6 +148,15 @@ def blocker(view: ReadView) -> str | None:
 def upgrade_slots(view: ReadView) -> tuple[Slot, ...]:
     """Returns the logical slots by which the other version follows this leader."""
     return tuple(slot for slot in view.server.slots if view.cluster.upgrade.keeps_slot(slot.name))
+
+
+def has_slots_without_plan(view: ReadView) -> bool:
+    """Returns whether this leader still publishes for another version, although the DCS has lost the plan.
+
+    This is false right after a job has failed, so that a removal that fails is not repeated at once.
+    """
+    has_slots = any(slot.name.startswith(SLOT_PREFIX) for slot in view.server.slots)
+    return has_slots and not view.cluster.upgrade.to and not job_failure(view)
 
 
 def wal_retention_problem(view: ReadView, follower: str) -> str | None:
@@ -268,6 +288,8 @@ def take_next_step(view: ReadView) -> CyclePlan:
         )
     if upgrade.step == Step.ORDERED and has_succeeded(view, PublishUpgrade):
         return reconcile.extend_plan(routine, in_place.write_plan(view, upgrade._replace(step=Step.PUBLISHED)))
+    if unwritable_dcs.is_suspected(view):
+        return replace(routine, wake_in=waiting.SOON, reason=in_place.WAITS_FOR_DCS)
     job = next_job(view)
     # Only the cleanup can have failed here, as any other failure is a blocker. A later cycle repeats it.
     if job is None or job_failure(view):
@@ -277,14 +299,23 @@ def take_next_step(view: ReadView) -> CyclePlan:
     return reconcile.extend_plan(routine, StartJob(job), reason=f"to PostgreSQL {upgrade.to}")
 
 
+def unpublish_without_plan(view: ReadView) -> CyclePlan:
+    """Removes the slots, which retain WAL, and the publications, which forbid updates of tables without a primary key."""
+    return reconcile.extend_plan(reconcile.leader_routine(view), StartJob(UnpublishUpgrade()), reason="its plan is lost")
+
+
 def hand_over(view: ReadView) -> CyclePlan:
     """Writes that from now on only the new version's data is authoritative, and releases the leader lock.
 
     The key `initialize` gets the new system identifier. In synchronous mode the key `sync` must name the new primary,
     because only a member that it names may take over. The fence is disarmed, because the server here has stopped.
+
+    The data are marked first. If they are already, this repeats a handover that has got no answer.
     """
     upgrade = view.cluster.upgrade
+    is_repeated = view.server.yields_to != ""
     writes: list[Request[Answer]] = [
+        *(() if is_repeated else (MarkData(upgrade.new),)),
         in_place.write_upgraded(view),
         WriteInitialize(upgrade.new, view.cluster.revision("initialize")),
     ]
@@ -292,6 +323,12 @@ def hand_over(view: ReadView) -> CyclePlan:
         writes.append(WriteSync(SyncState(upgrade.new_primary), view.cluster.revision("sync")))
     release_effects = (ReleaseLease(view.cluster.revision("leader")), *reconcile.set_fence(view, armed=False))
     return CyclePlan((*writes, *release_effects), reason=f"to {upgrade.new_primary}")
+
+
+def revoke_handover(view: ReadView) -> CyclePlan:
+    """Writes an error into the plan. The DCS then refuses a handover that is still on its way, and the data may serve."""
+    why = f"the handover from {view.me} was interrupted"
+    return CyclePlan((write_error(view, why),), view.memory, wake_in=0.0, reason=why, alarm=True)
 
 
 # --- the standbys' actions -----------------------------------------------------------------------------------------------
@@ -319,10 +356,17 @@ def follow(view: ReadView) -> CyclePlan:
     is_following = view.server.phase is Phase.PRIMARY and upgrade.step == Step.FOLLOWING
     if is_following:
         return reconcile.extend_plan(waiting.wait_soon(view), *start_watching(view))
+    if view.server.phase is Phase.STANDBY:
+        return leave_recovery(view)
     # The job needs a leader to subscribe to, and a server that either runs or is down.
     if leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return waiting.wait_soon(view)
     return server_jobs.start_job(view, FollowUpgrade(source=leader, conf=replace(subscriber_conf(view), archive=False)))
+
+
+def leave_recovery(view: ReadView) -> CyclePlan:
+    """Stops a subscriber that runs as a standby, in which no apply worker runs. It was started so before it was marked."""
+    return server_jobs.start_job(view, Stop(timeout=view.settings.stop_timeout), "it stops, to leave recovery")
 
 
 def start_watching(view: ReadView) -> tuple[StartJob, ...]:

@@ -10,12 +10,16 @@ and GIVEN_UP once no rollback is possible. `fault` says why the keeper does not 
 Invariant. The former version never keeps the new one from serving, and never accepts writes before its data is authoritative
 again.
 
-Proof. The keeper's data is not the cluster's, so no rule makes it the leader, and its tags keep the others from waiting for
-it. The new leader retains WAL for the keeper, and gives up the rollback when that WAL is larger than the free space. Any
-other leader has not retained the WAL, and gives up the rollback too. A rollback that fails restores the plan as it was.
+Proof. The keeper's data are marked to yield, so no rule makes it the leader, even if the DCS is emptied. Its tags keep the
+others from waiting for it. The new leader retains WAL for the keeper, and gives up the rollback when that WAL is larger than
+the free space. Any other leader has not retained the WAL, and gives up the rollback too. A rollback that fails restores the
+plan as it was.
 
 Only data on the latest timeline is eligible. So whenever the leader has reached the keeper's timeline, the keeper begins a
 later one, and the leader hands over only to a keeper that is on a later timeline.
+
+The premises are those of `ha.yielding` and of `live`. The keeper's sessions are read-only too, and a commit waits for a
+standby that does not exist. The gate starts no subscriber otherwise, and `docs/internals/upgrades.md` names the exception.
 """
 
 from dataclasses import replace
@@ -120,6 +124,8 @@ def keep_following(view: ReadView) -> CyclePlan:
         return reconcile.extend_plan(reconcile.publish_only(view), in_place.write_plan(view, following_plan))
     if view.server.phase is Phase.PRIMARY and _leader_has_reached(view, view.server.timeline):
         return server_jobs.start_job(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
+    if view.server.phase is Phase.STANDBY:
+        return live.leave_recovery(view)
     # This is the steady state: the server follows, and is only watched.
     if upgrade.rollback_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
         return reconcile.extend_plan(reconcile.publish_only(view), *_drop_unwanted_slots(view), *live.start_watching(view))
@@ -166,11 +172,11 @@ def _drop_unwanted_slots(view: ReadView) -> tuple[SetSlots, ...]:
 def _timeline_to_begin(view: ReadView) -> int:
     """Returns the timeline that the former version has to begin before it starts, or 0 for none.
 
-    A crashed server recovers first, and is then stopped to begin the timeline.
+    A server that has crashed, or was a standby, recovers first, and is then stopped to begin the timeline.
     """
     control = view.server.control
     needs_later_timeline = (
-        control is not None and control.cleanly_stopped and _leader_has_reached(view, control.last_timeline)
+        control is not None and control.state == "shut down" and _leader_has_reached(view, control.last_timeline)
     )
     return timeline_claim.free_timeline(view) if needs_later_timeline else 0
 

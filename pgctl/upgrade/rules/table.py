@@ -3,8 +3,8 @@
 A rule's id, such as `job.28`, names the core's table that the rule joins, and its position among that table's rows.
 
 The tables here are `job` (a job runs), `upgrade` (the local data have another major version than the cluster's), `lame` (the
-leader's server is down), `down` (another member's server is down), `race` (there is no leader), `resting` (the cluster is
-paused), `lead` and `follow`. A rule is its id, its sentence, the facts that must all hold (`~` negates one), and its action.
+leader's server is down), `down` (another member's server is down), `race` (there is no leader), `lead` and `follow`.
+A rule is its id, its sentence, the facts that must all hold (`~` negates one), and its action.
 """
 
 from pgctl.ha.actions import lead, standby, waiting
@@ -32,6 +32,8 @@ def take_next_step(view: ReadView) -> Plan:
     """Takes the leader's next step in an upgrade, or in keeping its rollback possible. It gives up what cannot continue."""
     if in_place.has_unused_prepared_data(view):
         return in_place.drop_prepared(view)
+    if live.has_slots_without_plan(view):
+        return live.unpublish_without_plan(view)
     # After the upgrade a step is needed only for a rollback that has to end, or whose subscriber has stalled.
     if not view.cluster.upgrade.open:
         return rollback.end(view) if rollback.needs_ending(view) else rollback.record_stall(view)
@@ -103,12 +105,6 @@ RULES = (
     ),
     # Before the core's rows that would start the server again.
     rule(
-        "lame.12",
-        "the server was shut down for the new major version, which has all changes: hand over to it",
-        [facts.handed_over_to_new_version],
-        live.hand_over,
-    ),
-    rule(
         "lame.18",
         "the server was shut down for an upgrade that failed: give up the upgrade, and say why",
         [facts.upgrade_revocable],
@@ -160,10 +156,22 @@ RULES = (
     ),
 )
 
-GUARDS = (_claim_rule("race.05 resting.05", facts.may_acquire_lock),)
-"""This rule has two ids because it joins two tables, before every rule that acquires the leader lock.
-
-The new primary thus notes in the plan that it may accept writes, before it can accept any.
-"""
+GUARDS = (
+    # Before the core's guard that would release the leader lock, as the data are marked to yield.
+    rule(
+        "lame.12",
+        "the server was shut down for the new major version, which has all changes: hand over to it",
+        [facts.handed_over_to_new_version],
+        live.hand_over,
+    ),
+    rule(
+        "lame.13",
+        "the handover to the new major version was interrupted: give up the upgrade, and say why",
+        [facts.handover_in_doubt],
+        live.revoke_handover,
+    ),
+    # Before every rule that acquires the leader lock, so that the claim precedes the first write.
+    _claim_rule("race.05", facts.may_acquire_lock),
+)
 
 EXTENSION = Extension(RULES, (rollback.observe,), GUARDS, gate.CASES)

@@ -3,6 +3,7 @@
 job prepare-upgrade|upgrade|publish|unpublish|build|follow|watch|hand-over|copy-upgrade|fall-back
 server ... prepared                            a data directory of the new version is prepared beside this one
 server ... copy  |  half-copy                  a clone of the new version lies beside this data directory
+server ... yields                              the data are marked to yield to those of the other version
 memory ... unfollowed 60                       seconds for which the former version has made no progress
 """
 
@@ -16,7 +17,7 @@ from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules import jobs
 from pgctl.upgrade.rules.rollback import FormerVersionProgress
-from tests.scenarios.reader import NOW, UPGRADED, Draft, Words
+from tests.scenarios.reader import IDENTIFIER, NOW, UPGRADED, Draft, Words
 
 JOBS: dict[str, Job] = {
     "prepare-upgrade": jobs.PrepareUpgrade(to=17),
@@ -33,8 +34,10 @@ JOBS: dict[str, Job] = {
 
 
 def server(draft: Draft, words: Words) -> None:
+    other_identifier = IDENTIFIER if draft.server.system_identifier == UPGRADED else UPGRADED
     draft.server = replace(
         draft.server,
+        yields_to=other_identifier if words.flag("yields") else "",
         prepared_upgrade=UPGRADED if words.flag("prepared") else "",
         upgraded_copy=UPGRADED if words.flag("copy") else "unfinished" if words.flag("half-copy") else "",
     )
