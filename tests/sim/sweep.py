@@ -3,7 +3,7 @@
 Random histories seldom break a premise at the one moment at which that matters. So the sweep first plays a protocol
 undisturbed, and takes its *steps* from that: its own acts, and each request of an agent that is not routine. A seed replays
 exactly, so a disturbance that is planned for the instant before a step strikes right there. `sweep_tables` has the protocols
-and the disturbances.
+and the disturbances, and `sweep_upgrades` further protocols.
 
 A history is called PROTOCOL/SHAPE/STEP/DISTURBANCE/MEMBER. Each NAME chooses the histories that have all its parts, as in
 `failover`, `snapshot` or `switchover/quorum/pause`. If that leaves one history, its story is told. A change to the agent
@@ -22,14 +22,16 @@ from typing import Any, NamedTuple
 from pgctl.agent import lanes
 from pgctl.ha.types import effects
 from pgctl.model.server.server_state import Phase
-from tests.sim import modes, shrink
+from tests.sim import modes, shrink, sweep_tables, sweep_upgrades
 from tests.sim.checkers import Finding, Result
 from tests.sim.generators import Act, Plan
 from tests.sim.history import Outcome, run
 from tests.sim.record import ActBegan
 from tests.sim.record_agents import ActWithoutEffect
-from tests.sim.sweep_tables import BEGIN, DISTURBANCES, ONE_REQUEST, PROTOCOLS, SHAPES, Whom
+from tests.sim.sweep_tables import BEGIN, DISTURBANCES, ONE_REQUEST, Protocol, Whom
 
+PROTOCOLS = {**sweep_tables.PROTOCOLS, **sweep_upgrades.PROTOCOLS}
+SHAPES = {**sweep_tables.SHAPES, **sweep_upgrades.SHAPES}
 SEED = 1
 NO_WORSE = "a lesser fault costs no more"
 _INSTANT = 1e-6
@@ -71,11 +73,16 @@ class History(NamedTuple):
 # --- what there is to play ----------------------------------------------------------------------------------------------
 
 
+def _begin(row: Protocol) -> float:
+    """Returns when the protocol begins. Acts at negative times only set the scene, and come before that."""
+    return BEGIN - min(0, row.acts[0].at)
+
+
 def undisturbed(protocol: str, shape: str) -> Plan:
     plan, row = SHAPES[shape], PROTOCOLS[protocol]
     snapshots = (Act(0, modes.TAKE_SNAPSHOT, member) for member in plan.members)
-    acts = (replace(act, at=BEGIN + act.at) for act in row.acts)
-    return replace(plan, acts=(*snapshots, *acts), after=BEGIN + row.lasts, is_brief=True)
+    acts = (replace(act, at=_begin(row) + act.at) for act in row.acts)
+    return replace(plan, acts=(*snapshots, *acts), after=_begin(row) + row.lasts, is_brief=True)
 
 
 @cache
@@ -86,15 +93,16 @@ def steps(protocol: str, shape: str) -> tuple[Step, ...]:
     began = next(event.at for event in record.events if isinstance(event, ActBegan))
     found: dict[float, Step] = {}
     latest: dict[tuple[str, type], str] = {}
-    acts = list(row.acts)
+    begin = _begin(row)
+    acts = [act for act in row.acts if act.at >= 0]
     phases_before: dict[str, Phase] = {}
     for instant, member, request, phases in record.requests:
         at, what = instant - began, _describe(request)
-        while acts and BEGIN + acts[0].at <= at:
+        while acts and begin + acts[0].at <= at:
             act = acts.pop(0)
-            found[BEGIN + act.at] = Step(BEGIN + act.at, act.member, act.kind, phases_before)
+            found[begin + act.at] = Step(begin + act.at, act.member, act.kind, phases_before)
         is_routine = latest.get((member, type(request))) == what
-        if _may_be_step(request) and not is_routine and BEGIN < at < BEGIN + row.lasts:
+        if _may_be_step(request) and not is_routine and begin < at < begin + row.lasts:
             found.setdefault(at, Step(at, member, what, phases, _is_sent(request)))
         latest[member, type(request)], phases_before = what, phases
     return tuple(found.values())
