@@ -5,6 +5,8 @@ from pathlib import Path
 import pytest
 
 from pgctl.model.server.server_config import StopMode
+from pgctl.upgrade.cli import catalogs
+from pgctl.upgrade.postgresql.archiver import Archiver
 from tests.contract.pg_fixtures import DYNAMIC, archiving_to, member, soon
 from tests.contract.services import wait_for
 
@@ -25,3 +27,18 @@ def test_an_archiver_that_hangs_is_ended_and_goes_on_after_the_start(tmp_path, p
         archive.mkdir()
         alpha.server.start(alpha.primary_conf(postgresql=settings), deadline=soon())
         wait_for((archive / segment).exists, what="the segment to be archived")
+
+
+def test_an_upgrade_sees_an_archiver_that_hangs_and_waits_for_one_that_works(tmp_path, pg_bindir):
+    archive = tmp_path / "archive"
+    command = f"until test -d {archive}; do sleep 0.05; done; {archiving_to(archive)}"
+    settings = {**DYNAMIC, "parameters": {**DYNAMIC["parameters"], "archive_mode": "on", "archive_command": command}}
+    with member(tmp_path, "alpha", pg_bindir) as alpha:
+        alpha.bootstrap(postgresql=settings)
+        archiver = Archiver(alpha.server.configured())
+        assert not archiver.catch_up()
+        ((stuck, _, has_failed),) = alpha.sql(catalogs.STUCK_ARCHIVE)
+        assert stuck == archiver.waiting_segments()[0] and not has_failed
+        archive.mkdir()
+        assert archiver.catch_up()
+        assert (archive / stuck).exists() and not archiver.waiting_segments() and not alpha.sql(catalogs.STUCK_ARCHIVE)

@@ -1,10 +1,21 @@
 """Describes the progress of a major upgrade, as far as the DCS shows it. Pure."""
 
 from pgctl.model.features.upgrade import Step
+from pgctl.model.overview.pictures import Picture, Source
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal import lsns
 from pgctl.primitives.units import show_bytes
+
+
+def unreachable_members(picture: Picture) -> tuple[str, ...]:
+    """Returns the members that give no sign of life, whether or not their keys in the DCS have expired yet."""
+    return tuple(sorted(name for name, member in picture.members.items() if member.source is Source.NONE))
+
+
+def is_unreachable(picture: Picture, name: str) -> bool:
+    """Returns whether a member that the plan names gives no sign of life. The DCS may have no other trace of it."""
+    return name not in picture.members or name in unreachable_members(picture)
 
 
 def lag(cluster: Cluster) -> int | None:

@@ -86,6 +86,7 @@ def _shut_down(steps: Steps, timeout: float, *, awaits_slot: Callable[[str], boo
 
 def _report_unarchived_wal(steps: Steps) -> None:
     """Publishes which segments the stopped primary has not archived, if there are any. The command and `doctor` show it."""
+    steps.server.failures.clear(Subject.REQUEST, ARCHIVE_LAST_WAL)
     if names := archiver(steps.server).waiting_segments():
         error = ServerError(
             f"the primary has stopped for another major version with {show_count(len(names), 'WAL segment')} not archived",

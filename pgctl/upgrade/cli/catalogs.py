@@ -117,3 +117,14 @@ FROM pg_settings WHERE name IN ('max_logical_replication_workers', 'max_worker_p
 A live upgrade needs one slot, sender, worker and origin for each database. pgctl's own slots and senders do not count as in
 use. One worker process does: the logical replication launcher.
 """
+
+STUCK_ARCHIVE = """SELECT left(f.name, -6), extract(epoch FROM now() - f.modification)::int, coalesce(has_failed, false)
+FROM pg_ls_archive_statusdir() f, pg_stat_archiver a,
+  LATERAL (SELECT a.last_failed_wal = left(f.name, -6)) failure (has_failed)
+WHERE current_setting('archive_mode') <> 'off' AND f.name LIKE '%.ready'
+  AND (has_failed OR greatest(f.modification, a.last_archived_time) < now() - interval '5 s')
+ORDER BY 3 DESC, 1 LIMIT 1"""
+"""Returns the file at which archiving is stuck, if it is, the seconds for which that has waited, and whether it has failed.
+
+An archive_command that hangs is no failure in pg_stat_archiver. It shows only in that a file waits, and none is completed.
+"""

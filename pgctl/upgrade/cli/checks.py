@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import NamedTuple
 
+from pgctl.primitives.units import show_duration
 from pgctl.upgrade.cli import databases, hosts
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.objects import OBJECT_KINDS, Method, ObjectKind
@@ -54,6 +55,22 @@ def _standby_cluster(reading: Reading) -> Iterable[Finding]:
         yield Finding(f"the standby cluster {reading.partner} must be cloned again", "it replays this version's WAL", remedy)
 
 
+def _stuck_archive(reading: Reading) -> Iterable[Finding]:
+    """Reports an archive_command that fails or hangs on the leader."""
+    stuck = reading.stuck_archive
+    if isinstance(stuck, str):
+        remedy = "run the command as a superuser, with -U"
+        yield Finding(f"it is not known whether {reading.leader} archives its WAL", stuck, remedy, reading.leader)
+    elif stuck is not None:
+        waiting = f"{stuck.file} has waited for {show_duration(stuck.seconds)}, and the archiver completes no file"
+        yield Finding(
+            f"{reading.leader} does not archive its WAL",
+            f"the archiver has failed on {stuck.file}" if stuck.has_failed else waiting,
+            "fix what makes archive_command fail or hang. The server's log has its output",
+            reading.leader,
+        )
+
+
 _ERROR = Severity.ERROR
 _WARNING = Severity.WARNING
 
@@ -82,6 +99,7 @@ CHECKS = (
         "Consumers of logical slots stop.",
         lambda reading: hosts.rejected_plugins(reading.scope, reading.hosts),
     ),
+    Check("archive", _WARNING, Method.BOTH, "What is not archived before the upgrade never will be.", _stuck_archive),
     Check(
         "physical-slot",
         _WARNING,

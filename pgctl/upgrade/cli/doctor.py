@@ -18,7 +18,16 @@ from pgctl.verdict.reading import Reading
 def broken_rollback(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports that the cluster cannot roll back, although its live upgrade was requested with that possibility."""
     plan = cluster.upgrade
-    if plan.fault and plan.rollback_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(cluster)) is not None:
+    if plan.keeper and plan.step == Step.DONE and upgrade_status.is_unreachable(reading.picture, plan.keeper):
+        yield Finding(
+            f"{plan.keeper} keeps PostgreSQL {plan.former} for a rollback, and is unreachable",
+            "its agent gives no sign of life",
+            f"start {plan.keeper} again, or give up the rollback with `{reading.command('upgrade', '--finish')}`",
+            plan.keeper,
+        )
+    elif (
+        plan.fault and plan.rollback_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(cluster)) is not None
+    ):
         yield Finding(
             problem, "the DCS has this in its record of the upgrade", reading.command("upgrade", "--finish"), plan.keeper
         )

@@ -15,6 +15,7 @@ from pgctl.model.overview import expectations, upgrade_status
 from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.forecast import pooler_steps
+from pgctl.model.overview.pictures import Picture
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import is_leading, is_streaming
 from pgctl.primitives.units import show_bytes, show_duration, show_version
@@ -28,8 +29,9 @@ from pgctl.upgrade.rules import assignment
 
 _BYTES_PER_SECOND = 100 * 1024**2
 """Bytes that a typical disk and network copy in a second."""
-_COSTLY_CHECKS = ("unlogged", "physical-slot")
+_COSTLY_CHECKS = ("unlogged", "physical-slot", "archive")
 """These checks warn of something that the upgrade gives up."""
+_ARCHIVE_GAP = Cost("a gap in the WAL archive")
 _LOSS_IN_FIRST_SECONDS = "No data will be lost, unless the new leader's host is lost in its first seconds."
 _WAIT_IN_PLACE = WritesWait(
     "Writes will pause for as long as pg_upgrade takes. That is about 5 to 30 s, or more with many thousands of tables, "
@@ -64,7 +66,8 @@ def _with_costly_findings(announcement: Announcement, obstacles: Iterable[Obstac
     """Returns the announcement with a warning and a cost for each thing that this method does not carry over."""
     findings = [finding for finding, way in obstacles if way in (method, Method.BOTH) and finding.check in _COSTLY_CHECKS]
     warnings = tuple(f"{finding.problem}: {finding.evidence}. {finding.risk}" for finding in findings)
-    costs = (Cost(f"the loss of {finding.evidence}") for finding in findings)
+    # The evidence of a stuck archive changes with every reading, which must not count as another cost.
+    costs = (_ARCHIVE_GAP if finding.check == "archive" else Cost(f"the loss of {finding.evidence}") for finding in findings)
     return announcement._replace(warnings=warnings, costs=(*announcement.costs, *costs))
 
 
@@ -216,15 +219,18 @@ def forecast_under_way(cluster: Cluster) -> Announcement:
     )
 
 
-def forecast_cancel(cluster: Cluster) -> Announcement:
+def forecast_cancel(picture: Picture) -> Announcement:
     """Returns the forecast of --cancel."""
-    plan = cluster.upgrade
+    plan = picture.cluster.upgrade
     steps = [
         f"The {'rollback' if plan.is_rollback else 'upgrade'} to PostgreSQL {plan.to} ends. {plan.leader} stays the primary."
     ]
     costs: tuple[Cost, ...] = ()
     if plan.is_upgrade_subscriber(plan.new_primary) and not plan.is_rollback:
-        steps.append(f"{plan.new_primary} is cloned from it, and becomes a standby again.")
+        if upgrade_status.is_unreachable(picture, plan.new_primary):
+            steps.append(rollback.describe_later_clone(plan.new_primary))
+        else:
+            steps.append(f"{plan.new_primary} is cloned from it, and becomes a standby again.")
         costs = rollback.clone_costs((plan.new_primary,))
     return Announcement("cancellation", tuple(steps), WritesWait(NO_WAIT), NO_LOSS, costs=costs)
 
@@ -254,16 +260,24 @@ def conclusion(cluster: Cluster) -> tuple[str, ...]:
     return (f"{cluster.scope} runs PostgreSQL {plan.to}. Left to do:", *(f"  - {task}" for task in todo))
 
 
-def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -> Announcement:
+def forecast_finish(picture: Picture, reports: Mapping[str, HostReport | str]) -> Announcement:
     """Returns the forecast of --finish: the remains of former versions that it would remove."""
+    cluster = picture.cluster
     plan = cluster.upgrade
     steps = []
     costs = []
     if plan.keeper and plan.step == Step.DONE:
-        steps.append(f"{plan.keeper} gives up PostgreSQL {plan.former}, and becomes a standby. There is no rollback then.")
+        if upgrade_status.is_unreachable(picture, plan.keeper):
+            steps.append(f"The rollback to PostgreSQL {plan.former} ends. {rollback.describe_later_clone(plan.keeper)}")
+        else:
+            steps.append(
+                f"{plan.keeper} gives up PostgreSQL {plan.former}, and becomes a standby. There is no rollback then."
+            )
         costs.append(Cost("the end of the rollback"))
     for name, host in reports.items():
-        if isinstance(host, str):  # instead of a report, this is why the host gave none
+        if isinstance(host, str) and upgrade_status.is_unreachable(picture, name):
+            steps.append(describe_skipped_removal(cluster.scope, name))
+        elif isinstance(host, str):  # instead of a report, this is why the host gave none
             steps.append(f"{name} removes what it keeps, which is not known: {host}")
             costs.append(Cost(f"the removal of unknown directories on {name}"))
         else:
@@ -278,6 +292,10 @@ def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -
         costs=tuple(costs),
         if_unfinished=finish_advice(cluster.scope),
     )
+
+
+def describe_skipped_removal(scope: str, name: str) -> str:
+    return f"Nothing is removed on {name}, which is unreachable. Run `pgctl upgrade {scope} --finish` again once it is back."
 
 
 def finish_advice(scope: str) -> str:

@@ -72,7 +72,7 @@ def propose_rollback(context: CommandContext, scope: str, *, dry_run: bool) -> P
     if plan.open and plan.is_rollback:
         return _propose_to_follow(cluster)
     members_with_space = rollback.members_with_space(read.read_hosts(context, cluster))
-    announcement = rollback.forecast(cluster, members_with_space)
+    announcement = rollback.forecast(member_operations.read_picture(context, cluster), members_with_space)
     problems = announcement.problems or major_run.read_blockers(context, cluster, operations.CHECK_ROLLBACK)
     announcement = announcement._replace(problems=problems)
     _require_possible(announcement, "nothing was changed", _LIST_HINT, dry_run=dry_run)
@@ -109,7 +109,7 @@ def propose_cancellation(context: CommandContext, scope: str, *, dry_run: bool) 
     if not cluster.upgrade.open:
         return Proposal(Announcement("cancellation"), cluster)
     problems = major_run.read_blockers(context, cluster, operations.CANCEL)
-    announcement = major.forecast_cancel(cluster)._replace(problems=problems)
+    announcement = major.forecast_cancel(member_operations.read_picture(context, cluster))._replace(problems=problems)
     _require_possible(announcement, "nothing was cancelled", "`pgctl list` shows how it stands.", dry_run=dry_run)
     return Proposal(
         _resting_on(announcement, cluster, f"Cancel it for {scope}?" if prompt.is_interactive() else ""), cluster
@@ -119,7 +119,8 @@ def propose_cancellation(context: CommandContext, scope: str, *, dry_run: bool) 
 def propose_finish(context: CommandContext, scope: str, *, dry_run: bool) -> Proposal[Cluster]:
     """Proposes to remove the former version. It asks only on a terminal, because scripts call it without --force."""
     cluster = context.read_cluster(scope)
-    announcement = major.forecast_finish(cluster, read.read_hosts(context, cluster))
+    picture = member_operations.read_picture(context, cluster)
+    announcement = major.forecast_finish(picture, read.read_hosts(context, cluster))
     _require_possible(announcement, "nothing was removed", "`pgctl list` shows how it stands.", dry_run=dry_run)
     question = f"Finish the upgrade of {scope}?" if announcement.steps and prompt.is_interactive() else ""
     changes = (major_run.END_OF_ROLLBACK, major_run.REMOVAL) if cluster.upgrade.keeper else (major_run.REMOVAL,)

@@ -21,12 +21,14 @@ from pgctl.cli.session import Login
 from pgctl.model.features.upgrade import IN_PLACE, Step, UpgradePlan
 from pgctl.model.members.member import Member
 from pgctl.model.overview import upgrade_status
+from pgctl.model.server.error_messages import Subject
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ChangeFailed, OutcomeUnknown, PgctlError
+from pgctl.rest import schema
 from pgctl.rest.operation import DryRun, Operation
 from pgctl.upgrade import operations
-from pgctl.upgrade.cli import major, post_upgrade
+from pgctl.upgrade.cli import major, post_upgrade, rollback
 from pgctl.upgrade.operations import Upgrade
 
 END_OF_ROLLBACK = "the end of the rollback"
@@ -97,14 +99,25 @@ def carry_out(context: CommandContext, move: Move, login: Login) -> None:
     if not move.plan.is_rollback:  # a rollback needs no new statistics and no updates of extensions
         for line in post_upgrade.run(context, latest, login, warnings.append, extensions=not latest.upgrade.keeper):
             runner.print_phase(line)
-    context.warn(*warnings)
-    latest = _await_standbys(runner, phases)
+    context.warn(*warnings, *_read_unarchived_wal(context, latest))
+    latest = _await_standbys(context, runner, phases)
     if not _is_same_move(latest.upgrade, move.plan):
         raise PgctlError(
             f"{change.title} was complete, but another change of version has followed", detail=latest.upgrade.fault
         )
     context.print_message(*major.conclusion(latest))
     outcome.confirm(context, latest)
+
+
+def _read_unarchived_wal(context: CommandContext, cluster: Cluster) -> list[str]:
+    """Returns a warning if the agent of the former primary reports that this has stopped with WAL left to archive."""
+    former_leader = [member for member in cluster.members if member.name == cluster.upgrade.leader]
+    return [
+        f"{status.name}: {error.message}. {error.hint}"
+        for status in member_operations.ask_status(context, former_leader, schema.DETAILED_FOR_POLLS)
+        for error in status.report.errors_about(Subject.REQUEST)
+        if error.work == operations.ARCHIVE_LAST_WAL
+    ]
 
 
 def _send(
@@ -142,8 +155,15 @@ def _await(runner: Runner, missing: Callable[[Cluster], str | None], phases: Pha
     return latest
 
 
-def _await_standbys(runner: Runner, phases: Phases) -> Cluster:
-    return jobs.await_standbys(runner, major.standbys(runner.seen.keys), major.not_yet_following, phases)
+def _await_standbys(context: CommandContext, runner: Runner, phases: Phases) -> Cluster:
+    """Returns the cluster once all members follow the leader, except those that are unreachable."""
+    unreachable = upgrade_status.unreachable_members(member_operations.read_picture(context, runner.seen.keys))
+
+    def not_following(latest: Cluster) -> list[Member]:
+        return [member for member in major.not_yet_following(latest) if member.name not in unreachable]
+
+    standbys = [member for member in major.standbys(runner.seen.keys) if member.name not in unreachable]
+    return jobs.await_standbys(runner, standbys, not_following, phases)
 
 
 def _is_same_move(stored: UpgradePlan, expected: UpgradePlan) -> bool:
@@ -215,15 +235,17 @@ def cancel(context: CommandContext, before: Cluster) -> None:
         plan = _await(runner, partial(_why_not_ended, cancelled)).upgrade
         if plan.to == cancelled.to and plan.step == Step.DONE:
             raise ChangeFailed(f"the cancellation came too late: {before.scope} runs PostgreSQL {cancelled.to}")
-    latest = _await_standbys(runner, lambda seen: {line: line for line in major.describe_cancellation(seen.keys)})
+    latest = _await_standbys(context, runner, lambda seen: {line: line for line in major.describe_cancellation(seen.keys)})
     context.print_message(f"{before.scope} runs as before.")
     outcome.confirm(context, latest)
 
 
 def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[MemberResult]:
     """Gives up the rollback, and has every member remove what it keeps of former versions."""
-    if cluster.upgrade.keeper:
-        cluster = _end_rollback(context, cluster)
+    picture = member_operations.read_picture(context, cluster)
+    unreachable = upgrade_status.unreachable_members(picture)
+    if keeper := cluster.upgrade.keeper:
+        cluster = _end_rollback(context, cluster, is_keeper_unreachable=upgrade_status.is_unreachable(picture, keeper))
         consent.extend_to_leader(context, cluster)  # no leader needs the former version any more
     plan = cluster.upgrade
     # Extensions are not updated while a rollback is possible. So do it now, also if the rollback was given up earlier.
@@ -231,15 +253,17 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
         for line in post_upgrade.run(context, cluster, login, context.warn, statistics=False):
             context.print_message(line)
     with context.outbox.requesting(Change(REMOVAL, advice=major.finish_advice(cluster.scope))):
-        results = member_operations.send(context, cluster.members, operations.FINISH, None)
+        reachable = [member for member in cluster.members if member.name not in unreachable]
+        results = member_operations.send(context, reachable, operations.FINISH, None)
+    context.warn(*(major.describe_skipped_removal(cluster.scope, name) for name in unreachable))
     return [
         result.with_sentence_if(Outcome.DONE, f"The upgrade is finished on {result.member}: {result.text}.")
         for result in results
     ]
 
 
-def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
-    """Gives up the rollback, and waits until its member is a standby of the new version. Raises PgctlError."""
+def _end_rollback(context: CommandContext, cluster: Cluster, *, is_keeper_unreachable: bool) -> Cluster:
+    """Gives up the rollback, and waits until its member, if reachable, is a standby again. Raises PgctlError."""
     keeper = cluster.upgrade.keeper
 
     def why_not_given_up(latest: Cluster) -> str | None:
@@ -252,6 +276,9 @@ def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
     request = Request(operations.FINISH, None)
     with context.outbox.carrying_out(Change(END_OF_ROLLBACK, Outcome.UNDER_WAY, major.finish_advice(cluster.scope))):
         _send(context, runner, request, "give up the rollback", lambda plan: plan.rollback_step == Step.GIVEN_UP)
+        if is_keeper_unreachable:
+            context.print_message(rollback.describe_later_clone(keeper))
+            return _await(runner, why_not_given_up)
         context.print_message(f"{keeper} is cloned from {cluster.leader_name}, and becomes a standby.")
         latest = _await(runner, why_not_given_up)
         return jobs.await_standbys(runner, keeper_unless_following(latest), keeper_unless_following)

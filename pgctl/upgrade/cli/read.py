@@ -14,7 +14,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.upgrade import operations
 from pgctl.upgrade.cli import catalogs
-from pgctl.upgrade.cli.reading import Database, Reading, Row
+from pgctl.upgrade.cli.reading import Database, Reading, Row, StuckArchive
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.operations import CheckHost
 
@@ -31,6 +31,7 @@ def read_for_checks(context: CommandContext, cluster: Cluster, to: int, login: L
     with _connect_to_default_database(connect, leader) as session:
         version, wal_level, size, open_databases, closed_databases = session.run(catalogs.SERVER, _QUERY_TIMEOUT).rows[0]
         limit_rows = session.run(catalogs.LIMITS, _QUERY_TIMEOUT).rows
+        stuck_archive = _read_stuck_archive(session)
     running_version = int(str(version))
     major = running_version // 10000
     if to <= major:
@@ -53,7 +54,16 @@ def read_for_checks(context: CommandContext, cluster: Cluster, to: int, login: L
         in_pods=bool(cluster.pod_namespace),
         parameters=json_values.fields(cluster.settings.postgresql.get("parameters")),
         partner=cluster.settings.pair.partner if cluster.settings.pair else "",
+        stuck_archive=stuck_archive,
     )
+
+
+def _read_stuck_archive(session: Session) -> StuckArchive | str | None:
+    try:
+        rows = session.run(catalogs.STUCK_ARCHIVE, _QUERY_TIMEOUT).rows
+    except SqlError as error:
+        return error.message
+    return next((StuckArchive(str(file), int(str(seconds)), bool(has_failed)) for file, seconds, has_failed in rows), None)
 
 
 def leader_connector(cluster: Cluster, login: Login) -> Callable[[str], Session]:

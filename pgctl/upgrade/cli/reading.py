@@ -29,6 +29,14 @@ class Database:
         return self.rows_by_query.get(query, ())
 
 
+class StuckArchive(NamedTuple):
+    """The leader's archiver does not get past this `file`, which has waited for so many `seconds`."""
+
+    file: str
+    seconds: int
+    has_failed: bool
+
+
 @dataclass(frozen=True, slots=True)
 class Reading:
     """Everything that was read. `hosts` holds each member's report, or the reason why it gave none."""
@@ -58,6 +66,8 @@ class Reading:
     """The server's parameters in the cluster's settings."""
     partner: str = ""
     """The name of the standby cluster, if this cluster is paired with one."""
+    stuck_archive: StuckArchive | str | None = None
+    """It is None if archiving works or is off. A string says why it could not be read."""
 
     @property
     def hosts_with_binaries(self) -> Mapping[str, HostReport]:

@@ -7,8 +7,10 @@ from collections.abc import Collection, Iterator, Mapping
 
 from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import Step, UpgradePlan
+from pgctl.model.overview import upgrade_status
 from pgctl.model.overview.announcement import Announcement, Cost, WritesWait
 from pgctl.model.overview.forecast import pooler_steps
+from pgctl.model.overview.pictures import Picture
 from pgctl.model.stored.cluster import Cluster
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.rules import assignment
@@ -57,19 +59,30 @@ def members_with_space(reports: Mapping[str, HostReport | str]) -> tuple[str, ..
     return tuple(name for name, host in reports.items() if isinstance(host, HostReport) and host.can_copy(host.size))
 
 
-def forecast(cluster: Cluster, may_clone: Collection[str] = ()) -> Announcement:
+def describe_later_clone(name: str) -> str:
+    return f"{name} is unreachable. It is cloned when it returns, and becomes a standby then."
+
+
+def forecast(picture: Picture, may_clone: Collection[str] = ()) -> Announcement:
     """Returns the forecast of a rollback. `may_clone` are the members that have the disk space for a clone."""
+    unreachable = upgrade_status.unreachable_members(picture)
+    cluster = picture.cluster._replace(
+        members=tuple(member for member in picture.cluster.members if member.name not in unreachable)
+    )
     plan = cluster.upgrade
     leader = cluster.leader_name or ""
     copies = assignment.standbys_able_to_clone(cluster, (leader, plan.keeper), may_clone)
-    steps = _rollback_steps(cluster, copies) if plan.keeper else ()
+    later_clones = [name for name in unreachable if name not in (leader, plan.keeper)]
+    steps = (*_rollback_steps(cluster, copies), *map(describe_later_clone, later_clones)) if plan.keeper else ()
     problems = []
     is_keeper_following = plan.keeper != "" and plan.rollback_step == Step.FOLLOWING
     if not is_keeper_following:
         problems.append(cluster_view.rollback_state(cluster) or _NO_ROLLBACK_MEMBER)
+    elif upgrade_status.is_unreachable(picture, plan.keeper):
+        problems.append(f"{plan.keeper}, which has the former version, is unreachable")
     if blocker := assignment.strict_mode_blocker(cluster, copies, plan.keeper):
         problems.append(blocker)
-    cloned = [member.name for member in cluster.members if member.name != plan.keeper]
+    cloned = [name for name in picture.members if name != plan.keeper]
     costs = clone_costs(cloned, has_standby_soon=bool(copies))
     return Announcement("return", steps, WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, tuple(problems), costs=costs)
 

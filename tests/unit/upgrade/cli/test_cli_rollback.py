@@ -13,6 +13,7 @@ from pgctl.model.documents.member_document import read_member, write_member
 from pgctl.model.features.backups import BackupState, RepositoryState
 from pgctl.model.features.upgrade import LIVE, SLOT_PREFIX, Step, UpgradePlan, UpgradeProgress
 from pgctl.model.members.member import Member, MemberName, Tags
+from pgctl.model.overview import pictures
 from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.wal.lsns import Lsn
 from pgctl.upgrade.cli import doctor, major, rollback
@@ -55,14 +56,15 @@ def test_the_rollback_says_who_has_a_standby_and_for_how_long_nobody_has() -> No
     assert room == ("a", "b", "c")
     found = led_by("b")
     streaming = found._replace(members=tuple(each._replace(replication_state="streaming") for each in found.members))
-    steps = rollback.forecast(streaming, room).steps
+    steps = rollback.forecast(pictures.draw(streaming), room).steps
     assert "The data of a are copied to c, beside the present ones." in steps
     assert (
         "Some seconds later it has a standby, c. Until then none can take over. Its data are copied to b afterwards."
         in steps
     )
     assert (
-        "Its data are copied to b, c. Until the first is done no member can take over." in rollback.forecast(streaming).steps
+        "Its data are copied to b, c. Until the first is done no member can take over."
+        in rollback.forecast(pictures.draw(streaming)).steps
     )
 
 
@@ -91,11 +93,11 @@ def test_the_member_that_keeps_the_former_version_is_shown_as_what_it_is() -> No
 def test_why_there_is_no_rollback_is_told_until_the_upgrade_is_finished(changes: dict[str, str], words: str) -> None:
     cluster = led_by("b", KEPT._replace(**changes))  # type: ignore[arg-type]
     assert words in cluster_view.footer(cluster)[0]
-    (found,) = doctor.broken_rollback(cluster, Reading("prod", AT))
+    (found,) = doctor.broken_rollback(cluster, Reading("prod", AT, cluster))
     assert words in found.problem and found.remedy == "pgctl upgrade prod --finish"
     finished = led_by("b", KEPT._replace(rollback_step=Step.GIVEN_UP, rollback_member=""))
     assert cluster_view.footer(finished) == () and not list(doctor.broken_rollback(finished, Reading("prod", AT)))
-    assert not list(doctor.broken_rollback(led_by("b"), Reading("prod", AT)))
+    assert not list(doctor.broken_rollback(led_by("b"), Reading("prod", AT, led_by("b"))))
 
 
 def test_nobody_waits_for_the_former_version_to_stream() -> None:

@@ -13,7 +13,7 @@ from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.primitives.errors import Failure
 from pgctl.upgrade.cli import checks, command, databases, etcd, major
-from pgctl.upgrade.cli.reading import Database, Reading, Row
+from pgctl.upgrade.cli.reading import Database, Reading, Row, StuckArchive
 from pgctl.upgrade.host_report import PLUGINS_PARAMETER, HostReport, write_host_report
 from pgctl.upgrade.objects import Method
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster
@@ -31,6 +31,15 @@ def shop(query: str, *rows: Row) -> dict[str, object]:
 
 def b(**changes: Any) -> dict[str, object]:
     return {"hosts": {"a": HOST, "b": replace(HOST, **changes)}}
+
+
+def test_an_archive_that_hangs_for_longer_is_no_new_cost() -> None:
+    def announced(seconds: int):
+        reading = replace(CLEAR, stuck_archive=StuckArchive("000000010000000000000007", seconds, False))
+        return major.forecast_in_place(Cluster("prod"), reading, checks.obstacles(reading))
+
+    assert "a does not archive its WAL: 000000010000000000000007 has waited for 6 s" in announced(6).warnings[0]
+    assert announced(6).costs == announced(9).costs != ()
 
 
 def test_nothing_is_in_the_way() -> None:
@@ -170,6 +179,8 @@ def test_nothing_is_in_the_way() -> None:
             Method.BOTH,
             'ALTER DATABASE "old" ALLOW_CONNECTIONS true',
         ),
+        ({"stuck_archive": StuckArchive("00000002.history", 9, True)}, "archive", "warning", Method.BOTH, "archive_command"),
+        ({"stuck_archive": "permission denied"}, "archive", "warning", Method.BOTH, "superuser"),
         ({"external_slots": ("backup",)}, "physical-slot", "warning", Method.BOTH, "begin again"),
         ({"wal_level": "replica"}, "wal-level", "error", Method.LIVE, "pgctl edit-config prod -p wal_level=logical"),
         ({"hosts": {"a": HOST, "b": "no route"}}, "host", "error", Method.BOTH, "pgctl status prod"),

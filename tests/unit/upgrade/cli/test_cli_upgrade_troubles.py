@@ -14,6 +14,7 @@ from pgctl.primitives.errors import OutcomeUnknown
 from pgctl.upgrade.cli import read
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import HostReport, write_host_report
+from pgctl.upgrade.operations import ARCHIVE_LAST_WAL
 from tests.unit.cli import troubles
 from tests.unit.cli.agent_replies import hand_over
 from tests.unit.cli.fake_cluster import BUDGET
@@ -296,3 +297,42 @@ def test_a_standby_whose_primary_was_just_restarted_is_waited_for(prod, monkeypa
     run_command(prod, "upgrade --to 17", run)
     assert run.requests == ["POST /upgrade to a"] and run.clock.skipped > 0
     assert (run.clock.skipped == 2) is returns
+
+
+def turn_off(name):
+    """Its key has not expired yet."""
+    return lambda prod: prod.agent(name).close()
+
+
+@pytest.mark.parametrize(
+    ("words", "plan", "lost"),
+    [
+        ("--finish", KEPT, "b"),
+        ("--back", KEPT, "c"),
+        ("--cancel", UNDER_WAY._replace(method=LIVE, step=Step.FOLLOWING, new_primary="b"), "b"),
+    ],
+)
+def test_a_host_that_is_off_is_neither_said_to_be_cloned_nor_awaited(prod, words, plan, lost):
+    given(plan)(prod)
+    prod.member(lost, timeline=2)
+    turn_off(lost)(prod)
+    done = prod.run("upgrade", words, "--dry-run" if words == "--cancel" else "--force")  # no fake agent cleans up
+    assert done.exit_code == 0, done.output
+    assert f"{lost} is unreachable. It is cloned when it returns" in done.output
+    assert f"{lost} is cloned" not in done.output and f"{lost} removes" not in done.output
+    assert (f"Nothing is removed on {lost}" in done.stderr) == (words == "--finish")
+
+
+def test_there_is_no_rollback_to_a_host_that_is_off(prod):
+    given(KEPT, turn_off("b"))(prod)
+    refused = prod.run("upgrade", "--back", "--force")
+    assert refused.exit_code == 1 and "b, which has the former version, is unreachable" in refused.stderr
+    assert "b keeps PostgreSQL 15 for a rollback, and is unreachable" in prod.run("doctor").output
+
+
+def test_the_command_warns_of_wal_that_the_former_primary_has_not_archived(prod):
+    given()(prod)
+    error = {"subject": "request", "work": ARCHIVE_LAST_WAL, "message": "3 WAL segments not archived"}
+    prod.agent("a").answers["GET", "/patroni"][1]["pgctl"] = {"quotes": [error]}
+    done = prod.run("upgrade", "--to", "17", "--in-place", "--force")
+    assert done.exit_code == 0 and "warning: a: 3 WAL segments not archived" in done.stderr, done.output
