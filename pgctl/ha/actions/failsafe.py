@@ -97,9 +97,10 @@ def restart_primary(view: View) -> Plan:
 
 
 def report_refusals(view: View) -> Plan:
-    """Waits, and reports why members have refused their promise, if they were asked."""
+    """Waits, and reports why members have refused their promise. Commits must not bypass the standbys meanwhile."""
     refused = view.failsafe_answers.refused if view.failsafe_answers is not None else ()
-    return replace(waiting.wait_soon(view), reason="; ".join(f"{name}: {why}" for name, why in refused))
+    reason = "; ".join(f"{name}: {why}" for name, why in refused)
+    return replace(waiting.wait_soon(view), effects=sync.restore_names(view), reason=reason)
 
 
 def report_promise(view: ReadView) -> Plan:

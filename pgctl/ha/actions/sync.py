@@ -5,7 +5,7 @@ They depose a leader whose host is lost, write `/sync` before a promotion, and h
 
 from dataclasses import replace
 
-from pgctl.ha.actions import reconcile, timeline_claim, waiting
+from pgctl.ha.actions import reconcile, timeline_claim
 from pgctl.ha.replication import upstreams
 from pgctl.ha.slots import logical_slots
 from pgctl.ha.sync import next_step
@@ -40,11 +40,6 @@ def restore_names(view: View) -> reconcile.Effects:
     conf = view.memory.conf
     is_needed = next_step.are_names_too_weak(view)
     return reconcile.write_conf(view, conf, again=True) if is_needed and conf is not None and not conf.standby else ()
-
-
-def restore_names_and_wait(view: View) -> Plan:
-    """Restores the names, and soon reads the DCS again to take the standbys out of `/sync`."""
-    return replace(waiting.wait_soon(view), effects=restore_names(view), alarm=True)
 
 
 def take_over_with_sync(view: ReadView, acquire: HoldLease, memory: Memory) -> Plan:

@@ -342,11 +342,6 @@ def needed_for_commits(view: View) -> bool:
     return sync_release.release_needed(view)
 
 
-@fact("synchronous_standby_names does not enforce `/sync`", "synchronous_standby_names is not known to be too weak")
-def sync_names_weakened(view: View) -> bool:
-    return next_step.are_names_too_weak(view)
-
-
 @fact(
     "commits here have not always waited for the standbys in `/sync`",
     "commits here are not known to have bypassed the standbys in `/sync`",

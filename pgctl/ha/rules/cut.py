@@ -4,7 +4,7 @@ No member is promoted. A guard shuts the primary down before its lease ends, as 
 unless `failsafe_mode` lets it continue, or resume once all members are back. Standbys stay up for reading.
 """
 
-from pgctl.ha.actions import failsafe, pause, server_jobs, standby, sync, waiting
+from pgctl.ha.actions import failsafe, pause, server_jobs, standby, waiting
 from pgctl.ha.facts import backup, cluster, failsafe_handover, jobs, leadership, server
 from pgctl.ha.rules import waits
 from pgctl.ha.types.rule import local_rule
@@ -76,13 +76,6 @@ CUT = (
         "failsafe mode allows this member to stay the leader, and its server is down: start it",
         [server.members_agree, server.server_down, ~cluster.foreign_data],
         failsafe.restart_primary,
-    ),
-    local_rule(
-        "cut.29",
-        "commits do not wait for the synchronous standbys: restore synchronous_standby_names",
-        [server.primary, server.sync_names_weakened],
-        sync.restore_names_and_wait,
-        waits.for_dcs,
     ),
     local_rule(
         "cut.30",
