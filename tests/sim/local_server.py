@@ -399,7 +399,7 @@ class LocalServer:
         self.need_disk_space()
         server = self.model
         server.configure(conf)
-        server.apart = self._observer.follows_other_version() or server.apart
+        server.apart = self._observer.follows_other_version() or server.apart or (conf.closed and not conf.standby)
         if conf.standby:
             server.history_files = history_files.for_start(*server.files_and_end(), conf.timelines)
             self.world.replication.reserve(server, conf.upstream)

@@ -182,16 +182,16 @@ def play(history: History) -> tuple[Outcome, list[Finding]]:
     plan, disturbance = plan_of(history), DISTURBANCES[history.disturbance]
     outcome = run(SEED, plan)
     violations = [each for each in outcome.violations if each.invariant not in disturbance.suspends]
-    if (worse := disturbance.no_worse_than) and not _has_served(outcome):
+    if (worse := disturbance.no_worse_than) and not has_served(outcome):
         # A step that the lesser fault lets pass cannot be called back, so the worse one is also tried right after the step.
         *others, act = plan.acts
         twins = (replace(plan, acts=(*others, replace(act, kind=worse, at=act.at + delay))) for delay in (0, ONE_REQUEST))
-        if all(_has_served(run(SEED, twin)) for twin in twins):
+        if all(has_served(run(SEED, twin)) for twin in twins):
             violations.append(Finding(NO_WORSE, Result.NO, (f'clients commit again beside "{worse}", but not here',)))
     return outcome, violations
 
 
-def _has_served(outcome: Outcome) -> bool:
+def has_served(outcome: Outcome) -> bool:
     """Returns whether clients committed right before everything healed."""
     record = outcome.record
     return any(record.healed_at - 1 <= at <= record.healed_at for at, _, _ in record.acknowledged)

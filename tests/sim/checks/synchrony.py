@@ -10,7 +10,7 @@ from tests.sim.checks import quiet, unknowable
 from tests.sim.checks.invariant import HELD, PRIORITY, SYNCHRONOUS, Invariant, Seen, Watch, watched
 from tests.sim.modes import OPEN, STALL, Mode
 from tests.sim.record import ActBegan, Event, FailsafeSet, KeySet, NamesSet, Record, SyncSet, WritesBegan, WritesEnded
-from tests.sim.record_agents import AgentBegan, ConfigSet
+from tests.sim.record_agents import AgentBegan, ConfigSet, JobEnded
 from tests.sim.sync_names_model import SyncNames
 
 
@@ -38,9 +38,16 @@ def states(record: Record) -> Iterator[tuple[Event, Watch, State]]:
 
 def promoted_from_sync(record: Record) -> Seen:
     """Who takes the key as a standby was leader or standby in `/sync` then; but by a manual failover that names it,
-    or with all WAL of a synchronous standby that may not be promoted.
+    or with all WAL of a synchronous standby that may not be promoted. In the fallback from a major upgrade `/sync` is
+    the lost version's, and the former leader has every commit of its own.
     """
+    fallen_back = set[str]()
     for event in record.events:
+        if isinstance(event, JobEnded) and event.job == "FallBack" and event.ok:
+            fallen_back.add(event.member)
+        if isinstance(event, KeySet) and event.holder in fallen_back:
+            fallen_back.remove(event.holder)
+            continue
         if not isinstance(event, KeySet) or event.holder is None or event.phase != "standby" or not event.sync.active:
             continue
         sources = event.contains & (_ineligible(record, event.at) | _missing_from_failsafe(record, event))
