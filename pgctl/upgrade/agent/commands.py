@@ -74,7 +74,7 @@ def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> R
     if not view.leads:
         return Reply(409, "only the leader can cancel an upgrade")
     job_owns_server = view.busy
-    is_handing_over = job_owns_server and not plan.fault
+    is_handing_over = (job_owns_server or view.server.yields_to != "") and not plan.fault
     waits_in_pause = view.settings.pause and view.server.phase is Phase.PRIMARY
     if not plan.revocable or (plan.stops_for_pg_upgrade(view.me) and not waits_in_pause) or is_handing_over:
         return Reply(409, f"it is too late: {plan.leader} is switching to PostgreSQL {plan.to}")
