@@ -32,6 +32,7 @@ _BYTES_PER_SECOND = 100 * 1024**2
 _COSTLY_CHECKS = ("unlogged", "physical-slot", "archive")
 """These checks warn of something that the upgrade gives up."""
 _ARCHIVE_GAP = Cost("a gap in the WAL archive")
+CLEANUP_AFTER_RESUME = "The cluster is in maintenance mode, so the agents clean up only after `pgctl resume`."
 _LOSS_IN_FIRST_SECONDS = "No data will be lost, unless the new leader's host is lost in its first seconds."
 _WAIT_IN_PLACE = WritesWait(
     "Writes will pause for as long as pg_upgrade takes. That is about 5 to 30 s, or more with many thousands of tables, "
@@ -232,6 +233,8 @@ def forecast_cancel(picture: Picture) -> Announcement:
         else:
             steps.append(f"{plan.new_primary} is cloned from it, and becomes a standby again.")
         costs = rollback.clone_costs((plan.new_primary,))
+    if picture.cluster.settings.pause and plan.method == LIVE:
+        steps.append(CLEANUP_AFTER_RESUME)
     return Announcement("cancellation", tuple(steps), WritesWait(NO_WAIT), NO_LOSS, costs=costs)
 
 
@@ -283,12 +286,17 @@ def forecast_finish(picture: Picture, reports: Mapping[str, HostReport | str]) -
         else:
             steps += [f"{name} removes {path}" for path in host.kept]
             costs += [Cost(f"the removal of {path} on {name}") for path in host.kept]
+    problems: tuple[str, ...] = ()
+    if plan.open:
+        problems = (f"the upgrade to PostgreSQL {plan.to} is not over: {plan.step}",)
+    elif plan.keeper and cluster.settings.pause:
+        problems = (f"the cluster is in maintenance mode, in which {plan.keeper} would not be cloned",)
     return Announcement(
         "finish",
         tuple(steps),
         WritesWait(NO_WAIT),
         "The former version's files will be gone. All data of the present version is kept.",
-        problems=(f"the upgrade to PostgreSQL {plan.to} is not over: {plan.step}",) if plan.open else (),
+        problems=problems,
         costs=tuple(costs),
         if_unfinished=finish_advice(cluster.scope),
     )

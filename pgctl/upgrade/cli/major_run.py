@@ -232,6 +232,10 @@ def cancel(context: CommandContext, before: Cluster) -> None:
         runner = Runner(context, before)
         request = Request(operations.CANCEL, DryRun(dry_run=False))
         _send(context, runner, request, f"cancel {subject}", lambda plan: not plan.open or plan.fault != "")
+        stored = runner.seen.keys
+        if stored.settings.pause and stored.upgrade.open and stored.upgrade.fault:
+            context.print_message(f"Cancelled {subject}. {major.CLEANUP_AFTER_RESUME}")
+            return
         plan = _await(runner, partial(_why_not_ended, cancelled)).upgrade
         if plan.to == cancelled.to and plan.step == Step.DONE:
             raise ChangeFailed(f"the cancellation came too late: {before.scope} runs PostgreSQL {cancelled.to}")

@@ -194,3 +194,26 @@ def test_a_cancellation_is_asked_of_the_leader(prod: FakeCluster) -> None:
     prod.agent("a").answers["POST", "/upgrade"] = (409, "it is too late")
     refused = prod.run("upgrade", "--cancel")
     assert refused.exit_code == 1 and "it is too late" in refused.stderr
+
+
+def test_in_maintenance_mode_a_cancellation_does_not_wait_for_the_cleanup(cluster: FakeCluster) -> None:
+    cluster.create({"pause": True})
+    plan = UpgradePlan(17, LIVE, Step.PUBLISHED, "a", "1", new_primary="b", former=15)
+    cluster.put("upgrade", json.loads(write_upgrade(plan)))
+
+    def cancel(body):
+        if not body.get("dry_run"):
+            cluster.put("upgrade", json.loads(write_upgrade(plan.abandoned("it was cancelled"))))
+        return 200, "it is possible"
+
+    cluster.agent("a").answers["POST", "/upgrade"] = cancel
+    assert "only after `pgctl resume`" in run_command(cluster, "upgrade --cancel --dry-run").stdout
+    run = run_command(cluster, "upgrade --cancel")
+    assert run.code == 0 and "Cancelled the upgrade" in run.stdout + run.stderr
+
+
+def test_in_maintenance_mode_the_rollback_is_not_given_up() -> None:
+    found = led_by("b")
+    paused = found._replace(settings=found.settings._replace(pause=True))
+    assert not major.forecast_finish(pictures.draw(found), {}).problems
+    assert "maintenance mode" in major.forecast_finish(pictures.draw(paused), {}).problems[0]
