@@ -103,7 +103,12 @@ def test_the_cluster_falls_back_by_itself_if_the_new_version_accepted_no_write(r
     with Writer(ready) as writer, begin(ready, to) as command:
         wait_step(ready, Step.FOLLOWING)
         lost = first(ready)
+        # Its agent passes the last check. It then cannot remove the mark of its data, and so never claims them.
+        mark = Path(ready.plan.data_dir(ready.plan.node(lost)), "pgctl.yields.json")
         ready.signal_agent(lost, signal.SIGSTOP)
+        mark.unlink()
+        mark.mkdir()
+        ready.signal_agent(lost, signal.SIGCONT)
         wait_step(ready, Step.UPGRADED)
         ready.lose_host(lost)
         ready.end_lease(lost)

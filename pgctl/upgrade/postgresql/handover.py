@@ -76,9 +76,9 @@ class Handover:
         """
         deadline = sessions.renewable_deadline(self.clock, until)
         meter = Meter(self.clock, self.report)
+        self._wait_for_same_objects(deadline())
         if not subscriber.has_subscription(next(iter(self.following.values())), deadline()):
             raise ServerError("the other version no longer follows", detail="an earlier handover could not be completed")
-        self._wait_for_same_objects(deadline())
         self._wait_for_changes(deadline, meter)
         subscriber.enable_synchronous_commit(self.following.values(), deadline())
         meter.begin("refreshing materialized views")
