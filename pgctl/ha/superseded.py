@@ -14,6 +14,7 @@ site. Nor does a cluster whose partner has never existed, or was declared lost b
 
 from typing import NamedTuple
 
+from pgctl.ha.replication import divergence
 from pgctl.ha.types.effects import Answer, ClaimTimeline, HoldLease, Request, StartJob
 from pgctl.ha.types.view import View
 from pgctl.model.members.member import Role, State
@@ -133,6 +134,10 @@ def has_handed_over_wal(view: View, term: Term) -> bool:
     server = view.server
     if term.forced or server.phase is Phase.PRIMARY:
         return True
+    if not server.running and divergence.was_primary(server.control):
+        # A server that was promoted in this term may have crashed before the end of the takeover was stored.
+        timeline = server.control.last_timeline if server.control is not None else 0
+        return timeline > term.timeline and not may_have_abandoned_commits(view)
     on_its_timeline = server.phase is Phase.STANDBY and (server.timeline or 0) >= term.timeline
     return on_its_timeline and (server.replay_lsn or 0) > term.lsn
 

@@ -23,6 +23,7 @@ def play(name, before):
         ("site-switch/read-only-dcs/east", "WriteConfig term 2 handed over"),
         ("site-switch/emptied-dcs/east", "WriteConfig term 2 handed over"),
         ("site-switch/pause/west", "WriteConfig term 2 taking over"),
+        ("site-switch/power-cut/w1", "WriteConfig term 2 settled"),
         ("site-promotion/frozen-agent", "StartJob stop by lead.05"),
         ("site-loss/restart", "ClaimTimeline"),
     ],
