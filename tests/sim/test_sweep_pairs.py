@@ -25,6 +25,7 @@ def play(name, before):
         ("site-switch/pause/west", "WriteConfig term 2 taking over"),
         ("site-switch/power-cut/w1", "WriteConfig term 2 settled"),
         ("site-promotion/frozen-agent", "StartJob stop by lead.05"),
+        ("site-loss/emptied-dcs/east", "ClaimTimeline"),
         ("site-loss/restart", "ClaimTimeline"),
     ],
 )

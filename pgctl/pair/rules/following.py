@@ -50,13 +50,13 @@ def config_to_write(view: ReadView) -> Document | None:
 
 
 def _lost_config(view: ReadView, pair: Pair) -> Document | None:
-    """Returns the settings to put back if the DCS has lost them during a change of roles.
+    """Returns the settings to put back if the DCS has lost them.
 
-    A leader otherwise does that once its server runs, which the change of roles may forbid. A request for a switch may have
+    A leader otherwise does that once its server is open, which the record may forbid. A request for a switch may have
     ended in a handover that this member has not read, so it returns only when the partner has been heard.
     """
     may_have_missed_handover = pair.step is Step.STOPPING and protocol.fresh_report(view) is None
-    if not view.leads or pair.step is Step.SETTLED or may_have_missed_handover:
+    if not view.leads or view.cluster.known_identifier is None or may_have_missed_handover:
         return None
     return remote_primary.initial_config(view)
 
