@@ -7,10 +7,10 @@ Invariant: a request that can make the server writable is refused unless a live 
 the lease is left (`may_write`). Acquiring the leader lock arms the fence first. A write that gets no reply is answered
 `unknown`; the next read of the DCS shows its outcome.
 
-Invariant: no request takes longer than its budget. All requests of a cycle share a third of the TTL, and a call that could
-hang runs in its own thread (`workers.timed_calls`). So a leader keeps the lock when its disk or name server hangs. A call
-that timed out keeps running, and no other call in its lane starts before it ends. Its result is a *late answer*, which a
-later request for the same work gets.
+Invariant: no request takes longer than its budget. All requests of a cycle but its first trial write share a third of the
+TTL, and a call that could hang runs in its own thread (`workers.timed_calls`). So a leader keeps the lock when its disk or
+name server hangs. A call that timed out keeps running, and no other call in its lane starts before it ends. Its result is a
+*late answer*, which a later request for the same work gets.
 """
 
 import logging
@@ -98,7 +98,7 @@ _HURRIED_READ = Seconds(0.2)
 _LEASE_QUESTION_WITHIN = 1.0
 """The question about the leader's lease gets this many seconds, because it must not delay a failover."""
 _TRIAL_TTL_SHARE = 1 / 8
-"""A trial write may take this share of the TTL, which leaves a leader time to ask the members."""
+"""The trial write that follows a leader's reading may take this share of the TTL, which leaves time to ask the members."""
 _TRIALS_TOLERATED_S = 1.0
 """Trial writes must fail for this many seconds before that is published."""
 _COMPARISON_WITHIN = Seconds(15.0)
@@ -135,11 +135,15 @@ class Driver:
         """The cycle continues after such a timeout, so the next cycle must request the write again."""
 
     def begin(self) -> None:
-        """Starts a cycle's budget: a third of the TTL, or less if a leader needs the time for an orderly stop."""
-        lease = self._services.lease.read()
+        """Starts a cycle's budget, which is a third of the TTL."""
         self._promise_at_begin = self._services.promise.read()
         self._has_passed_trial = False
-        self._cycle_deadline = Instant(self._services.clock.now() + self.settings.ttl / 3)
+        self._set_cycle_deadline(self._services.clock.now() + self.settings.ttl / 3)
+
+    def _set_cycle_deadline(self, deadline: float) -> None:
+        """Ends the cycle's budget at that time, or earlier if a leader needs the time for an orderly stop."""
+        lease = self._services.lease.read()
+        self._cycle_deadline = Instant(deadline)
         if self._has_unexpired_lease(lease):
             # The rules stop a primary when two margins of its lease are left, which is one margin before the fence would.
             must_stop_at = lease.deadline - 2 * leadership.margin(lease, self.settings)
@@ -219,7 +223,7 @@ class Driver:
         promise = self._services.promise
         if promise.read() is self._promise_at_begin and self._may_falsify_record(change):
             needs_trial = self._services.leader_record.read() is not None and not isinstance(change, Resign)
-            if needs_trial and not self._has_passed_trial and (problem := self._try_write()) is not None:
+            if needs_trial and not self._has_passed_trial and (problem := self._try_write(self._budget())) is not None:
                 return problem
             removal = self.perform(KeepLeaderRecord(None))
             if removal.outcome is not EffectOutcome.APPLIED:
@@ -318,7 +322,7 @@ class Driver:
             case ReadCluster(hurried):
                 return self._read_cluster(_HURRIED_READ if hurried else self._dcs_read_budget())
             case TryWrite():
-                return self._try_write()
+                return self._try_write_after_reading()
             case ReadServer():
                 return self._with_prober_results(self._read_server(services.server.probe))
             case ReadJobOwnership():
@@ -447,10 +451,20 @@ class Driver:
         leadership.end_if_lock_lost(self._services, cluster.leader)
         return cluster
 
-    def _try_write(self) -> str | None:
+    def _try_write_after_reading(self) -> str | None:
+        """Tries a write in addition to the cycle's budget, so that a DCS which is only slow still gets the real writes."""
+        services = self._services
+        began_at = services.clock.now()
+        budget = self._budget()
+        if self._has_unexpired_lease(services.lease.read()):
+            budget = Seconds(min(budget, self.settings.ttl * _TRIAL_TTL_SHARE))
+        problem = self._try_write(budget)
+        self._set_cycle_deadline(self._cycle_deadline + services.clock.now() - began_at)
+        return problem
+
+    def _try_write(self, budget: Seconds) -> str | None:
         """Returns why the DCS accepts no write, or None if it does. A lasting failure is published for the verdict."""
         services = self._services
-        budget = self._budget(min(self.settings.retry_timeout, self.settings.ttl * _TRIAL_TTL_SHARE))
         try:
             self._run_in_lane(lanes.DCS, partial(services.store.try_write, budget=budget), budget)
         except (StoreUnreachable, OutcomeUnknown, StillRunning) as error:

@@ -75,3 +75,24 @@ def test_no_primary_stops_for_a_scheduled_switchover():
 def test_a_primary_that_has_stopped_for_a_switchover_starts_again():
     changes = changes_of_primary(Act(1.5, "switchover", SYNCHRONOUS))
     assert changes == [("a", "stopped"), ("a", "started")]
+
+
+@pytest.mark.parametrize(("mode", "lost", "seconds"), [(Mode.ASYNCHRONOUS, "a", 2.0), (Mode.SYNCHRONOUS, SYNCHRONOUS, 1.2)])
+def test_slow_writes_do_not_count_as_refused(monkeypatch, mode, lost, seconds):
+    """They take less than retry_timeout, so a lost primary or synchronous standby is replaced."""
+    call = MemberStore._call
+
+    def write_slowly(store, verb, budget, apply):
+        delay = seconds if store._node.slow_store and verb in ("put", "hold", "delete") else 0.0
+        sleep(min(delay, budget))
+        if delay >= budget:
+            raise OutcomeUnknown("no answer in time")
+        return call(store, verb, budget - delay, apply)
+
+    monkeypatch.setattr(MemberStore, "_call", write_slowly)
+    monkeypatch.setattr(MemberStore, "_slowness", lambda store: 0.0)
+    acts = (Act(1, modes.SLOW_STORE, "a", 35, number=15), Act(6, "lose host", lost, 30))
+    outcome = run(1, Plan(9.0, "", acts, Mode.FAILSAFE, beside=(mode,), first="a", after=0.0))
+    healed_at = outcome.record.healed_at
+    assert not outcome.violations, shorter(outcome)
+    assert any(healed_at - 10 < at < healed_at - 5 for at, _, _ in outcome.record.acknowledged)
