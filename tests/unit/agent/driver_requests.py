@@ -36,7 +36,7 @@ SAMPLES: dict[str, Any] = {
     "guard": {}, "revision": Revision(0), "status": Status(), "stored": History(), "timeline": 2, "limit": 0,
     "value": "", "document": {}, "request": FailoverRequest(), "reason": "", "member": Member(ME), "conf": ServerConfig(),
     "plan": SlotPlan(), "action": "on_start", "role": "replica", "job": Stop(), "why": "", "armed": False,
-    "vouching_for": {}, "round": effects.AskMembers((), Ping("a", "", "")), "record": None,
+    "vouching_for": {}, "round": effects.AskMembers((), Ping("a", "", "")), "record": None, "yields_to": "",
     "sync": SyncState(), "arm": True, "writable": False, "ping": Ping("a", "", ""), "deadline": Instant(0),
     "event_history": EventHistory(), "claim": TimelineClaim(2, "a"),
     "leader": Upstream("b", "192.0.2.1", 5432), "lsn": Lsn(1), "replayed": None, "postmaster": Postmaster(99, 1.0),

@@ -457,6 +457,9 @@ class FakeServer(Server):
     def put_back_replaced_data(self) -> None:
         self._do("put back")
 
+    def mark_data(self, yields_to: str) -> None:
+        self._do("mark data")
+
     def remove_replaced_data(self, permission) -> None:
         self._do("remove replaced data")
 
