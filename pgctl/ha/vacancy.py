@@ -75,7 +75,8 @@ def observe(view: View) -> Vacancy:
     if last_cluster is not None and last_cluster.leader is not None:
         # The leader key has just vanished. If the leader's WAL position in `/status` went with it, all keys were lost.
         keys_lost = last_cluster.status.optime and not cluster.status.optime
-        vacancy = vacancy._replace(former_lease_until=Instant(view.now + former_ttl(view)) if keys_lost else None)
+        ttl = view.recall(LeaderTtl).seconds  # the settings were lost too
+        vacancy = vacancy._replace(former_lease_until=Instant(view.now + ttl) if keys_lost else None)
     awaiting_since = None if cluster.settings.pause else vacancy.awaiting_since
     return vacancy._replace(since=_leaderless_since(view, vacancy), awaiting_since=awaiting_since)
 
