@@ -208,6 +208,7 @@ CASES: list[tuple[str, Mode, tuple[Event, ...], tuple[Event, ...]]] = [
     ("rewound once", ANY, (ActBegan(30, "lose host", "a", 49), rewound(50), REWOUND), (rewound(52),)),
     ("rewound once", ANY, (rewound(50), REWOUND, TimelineTaken(52, 9, "c")), (rewound(60),)),
     ("rewound once", ANY, (rewound(50), REWOUND, WritesBegan(52, "b", "started", ())), (rewound(60),)),
+    ("rewound once", ANY, (rewound(50), REWOUND, WritesBegan(52, "c", "promoted by hand", ())), (rewound(60),)),
     ("rewound once", ANY, (rewound(40), replace(REWOUND, at=41, ok=False), rewound(50), REWOUND), (rewound(60),)),
     ("failsafe promises kept", Mode.FAILSAFE, (PROMISE, KeyRequested(31, "c")), (KeyRequested(29, "c"),)),
     (

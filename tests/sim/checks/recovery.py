@@ -124,7 +124,7 @@ def rejoins_once(record: Record) -> Seen:
             case WritesBegan(how="promoted" | "made"):
                 rewound.clear()
                 done.clear()
-            case TimelineTaken(follower=member):
+            case TimelineTaken(follower=member) | WritesBegan(member=member, how="promoted by hand"):
                 rewound.discard(member)
                 done.discard(member)
             case Rewound(at=at, member=member, source=source):
