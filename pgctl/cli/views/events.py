@@ -7,7 +7,6 @@ In an event, `source` is the former leader, `target` the new one, and `refused` 
 import textwrap
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from itertools import pairwise
 from typing import NamedTuple
 
 from pgctl.cli.output import formats
@@ -70,18 +69,16 @@ def leader_changes(history: History, event_history: EventHistory) -> list[Event]
     """Returns each change of leader, the oldest first: its event, or else what `/history` says of it."""
     changes = _leader_change_events(event_history)
     timelines_with_event = {event.timeline for event in changes if not event.standby_cluster}
-    recovered_timelines = {event.timeline for event in changes if event.restored_to}
     timelines = [timeline for _, timeline in history.promotions]
-    before_recoveries = {timeline for timeline, following in pairwise(timelines) if following in recovered_timelines}
+    recovery_timelines = leader_change.recovery_timelines(event_history, changes, timelines)
     upgrades = [event.timeline or 0 for event in changes if event.what == EventKind.UPGRADE]
     between_upgrades = range(min(upgrades), max(upgrades)) if upgrades else range(0)
     for promotion, timeline in history.promotions:
         # A promotion without an event belongs before the first change to its own or a later timeline.
         position = next((index for index, event in enumerate(changes) if (event.timeline or 0) >= timeline), len(changes))
-        # A point-in-time recovery adds a timeline on which no member was the leader. The event of the next one has
-        # `restored_to`, and stands for the whole recovery. A failover may have come between the two. The server that is
-        # kept for the rollback of an upgrade adds such a timeline at each start.
-        has_never_served = not promotion.leader and (timeline in before_recoveries or timeline in between_upgrades)
+        # A point-in-time recovery adds a timeline on which no member was the leader. The server that is kept for the
+        # rollback of an upgrade adds such a timeline at each start.
+        has_never_served = not promotion.leader and (timeline in recovery_timelines or timeline in between_upgrades)
         if timeline not in timelines_with_event and not has_never_served:
             changes.insert(
                 position, Event(promotion.timestamp, EventKind.PROMOTION, target=promotion.leader, timeline=timeline)

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from itertools import pairwise
 
 from pgctl.model.event_history.events import (
     AFTER_BOOT,
@@ -30,6 +31,8 @@ _CRASH_NOTICED_WITHIN_S = 15.0
 _SAME_PRIMARY_WITHIN_S = 60.0
 """A primary that is stopped longer after a failover may be one that somebody has started since, as after a boot."""
 _WITHOUT_EFFECT_ON_SERVER = ENDED_REQUESTS | INCIDENTS | {EventKind.GONE, EventKind.JOINED, EventKind.AGENT, EventKind.LEAD}
+_STANDBY_RECOVERY_RULES = frozenset({"restored.30", "restored.55"})
+"""These rules recover a standby, which stays at its recovery target until a promotion begins another timeline."""
 
 _STOP_REASONS_BY_RULE_GROUP = {
     "follow.10 restored.10": "it accepted writes while another member was the leader",
@@ -227,3 +230,15 @@ def show_loss(event: Event) -> str:
     if lost.commits == 0:
         return f"only uncommitted work ({show_bytes(lost.size)} of WAL)"
     return f"{lost}; all synchronous commits kept" if event.synchronous else str(lost)
+
+
+def recovery_timelines(event_history: EventHistory, changes: Sequence[Event], timelines: Sequence[int]) -> set[int]:
+    """Returns those of the cluster's `timelines` that a standby has begun by a point-in-time recovery.
+
+    The recovery's own event shows that, and so does `restored_to` in the change of leader that has begun the next timeline.
+    Either may be missing, as after a crash of the agent.
+    """
+    recoveries = (event for event in event_history.events if event.what == EventKind.RECOVER and not event.failed)
+    begun = {event.timeline for event in recoveries if event.rule in _STANDBY_RECOVERY_RULES}
+    promoted = {event.timeline for event in changes if event.restored_to}
+    return {timeline for timeline, following in pairwise(timelines) if timeline in begun or following in promoted}

@@ -97,6 +97,17 @@ def test_a_point_in_time_recovery_is_one_change(prod):
     assert [row["timeline"] for row in prod.rows("history", "--summary")] == [3]
 
 
+@pytest.mark.parametrize(
+    ("rule", "failed", "timelines"),
+    [("restored.30", "", [3]), ("restored.55", "", [3]), ("restored.30", "no WAL", [2, 3]), ("backup.40", "", [2, 3])],
+)
+def test_the_event_of_a_standbys_recovery_shows_that_its_timeline_has_never_served(prod, rule, failed, timelines):
+    prod.put("history", [[1, 100, "before 2030-01-01"], [2, 200, "why", FAILOVER.at, "b"]])
+    recovery = events.Event(FAILOVER.at, events.EventKind.RECOVER, "b", timeline=2, rule=rule, failed=failed)
+    prod.put("events", {"seen": {"leader": "b"}, "events": [events.to_mapping(each) for each in (recovery, FAILOVER)]})
+    assert [row["timeline"] for row in prod.rows("history", "--summary")] == timelines
+
+
 def test_a_failover_during_a_recovery_makes_no_change_of_its_timeline(prod):
     prod.put("history", [[1, 100, "before 2030-01-01"], [2, 200, "why"], [3, 200, SKIPPED_REASON, FAILOVER.at, "b"]])
     meanwhile = FAILOVER._replace(at="2030-01-02T00:00:10+00:00", member="c", target="c")
