@@ -34,8 +34,7 @@ from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Restart, StartPrimary, StartStandby
 from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.failover import election
-from pgctl.model.failover.election import Assume
+from pgctl.model.failover import data_assessment, election
 from pgctl.model.members.member import Role, slot_name
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import UNKNOWN_END, Phase, WalEnd
@@ -75,12 +74,12 @@ def members(view: ReadView) -> tuple[PeerStatus, ...]:
 
 
 def _must_wait_for(view: ReadView, peer: PeerStatus) -> bool:
-    """Returns whether the peer may have more WAL, still has time, and could take over or supply that WAL."""
+    """Returns whether the peer may have more WAL, still has time, and is worth the wait."""
     if not _may_have_more_wal(view, peer) or _time_left(view, peer) <= 0:
         return False
-    # Synchronous commits that are missing here are fetched from any member, whatever its tags and the settings say.
-    assume = Assume.STAYS_STANDBY if view.cluster.synchronous else Assume.RECOVERS
-    return election.blocker(candidates.election_for(view), peer, assume) is None
+    if view.cluster.synchronous:  # a member may have the only copy of a commit, whatever keeps it from a promotion
+        return not data_assessment.is_foreign(view.cluster, peer.identifier) and not peer.restored_to
+    return election.worth_waiting_for(candidates.election_for(view), peer)
 
 
 def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
@@ -151,7 +150,7 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
         return False
     local_status = replace(own_data.status(view), wal_end=local_end)
     if peer.reachable:  # its server runs
-        is_donor = view.cluster.synchronous and election.is_wal_donor(candidates.election_for(view), peer)
+        is_donor = view.cluster.synchronous and not election.worth_waiting_for(candidates.election_for(view), peer)
         return is_donor and peer.timeline == local_end.timeline and peer.position > local_end.lsn
     if peer.wal_end not in (None, UNKNOWN_END):  # its server recovers, and its agent knows where the WAL ends
         return peer.wal_end.lsn > local_end.lsn
