@@ -74,7 +74,7 @@ def test_an_upgrade_advises_no_restart_of_a_member_that_does_not_answer(fault, m
 
 def test_a_stop_does_not_promise_that_another_one_reaches_a_lost_host():
     ran = play("a host is down", "c", Act(1, "pgctl stop", LEADER))[0]
-    assert ran.code == 1 and "hint: If the agents on all hosts answer again, `pgctl stop`" in ran.output
+    assert ran.code == 1 and "hint: If the agents on all hosts answer again, `pgctl stop sim`" in ran.output
 
 
 def test_a_recovery_ends_although_a_standby_can_never_stream():

@@ -78,4 +78,4 @@ def test_what_patroni_has_promised_is_unknown(manager, is_unknown):
     promise = SharedPromise(agent.lease, file, lambda: False)
     predecessor.take_over(replace(agent.services, promise=promise), manager)
     assert file.kept == (Promise(now) if is_unknown else ended)
-    assert (promise.read().unknown_for(agent.settings._replace(failsafe_mode=True), now) > 0) is is_unknown
+    assert (promise.read().end(agent.settings.ttl) > now) is is_unknown
