@@ -35,6 +35,7 @@ STATUS = Status(
     lost_slots=("invoices",),
     local_commits="the role batch",
     failsafe_ttl=30,
+    confirmed={"pg2": LAG + 8},
     current_site="north",
 )
 SYNC = SyncState("pg1", ("pg2", "pg3"), quorum=1)
