@@ -177,7 +177,8 @@ def test_names_set_by_hand_are_taken_back(build: Build) -> None:
     cluster.query(leader, "SELECT pg_reload_conf()")
     cluster.wait("the agent says so", lambda: "postgresql.auto.conf" in cluster.log(leader))
     cluster.wait("the names are in force again", lambda: listed in str(cluster.query(leader, NAMES)[0][0]))
-    assert standbys(cluster) == (listed,)
+    # The standby leaves `/sync` if commits could bypass it, and returns once it has proven to have them all.
+    cluster.wait("the standby is published again", lambda: standbys(cluster) == (listed,))
     assert cluster.query(leader, "SELECT count(*) FROM pg_file_settings WHERE sourcefile LIKE '%auto.conf'") == [(0,)]
 
 
