@@ -70,7 +70,7 @@ def _changes_after_stop(view: View, memory: Memory, *, releases_lock: bool) -> t
     on_role_change when it is about to lose the leader lock.
     """
     notified = memory.of(Notified)
-    is_stopped = not view.server.running or (releases_lock and server_facts.nearly_stopped(view))
+    is_stopped = not view.server.running or releases_lock  # a server that hangs is killed before the release
     stop_was_notified = notified.server_run is None
     if not is_stopped or stop_was_notified:
         return (), memory
