@@ -387,6 +387,23 @@ def test_a_standby_that_is_promoted_by_hand_lacks_wal_that_it_had_confirmed(star
     assert not op.primaries(after=3 * TTL)
 
 
+@pytest.mark.parametrize("ahead", ["b", "c"])
+def test_a_stale_leader_has_a_synchronous_standby_with_nofailover_and_another_with_more_wal_than_itself(start, ahead):
+    op = start(mode=Mode.SYNCHRONOUS, count=1, members=("a", "b", "c"), tags=(("c", "nosync", True),))
+    c = op.world.nodes["c"]
+    snapshot = op.a.server.snapshot()
+    op.wait(TTL)
+    (c if ahead == "b" else op.b).lose_host()
+    op.wait(0.5)
+    op.b.tags = tag_documents.read({"nofailover": True})
+    op.lose(op.a, op.b, c)
+    acknowledged = {number for _, number, _ in op.world.record.acknowledged}
+    op.a.server.put_back(snapshot)
+    op.boot(op.a, op.b, c)
+    (primary,) = op.primaries(after=2 * TTL)
+    assert acknowledged <= set(op.world.servers[primary].wal)
+
+
 @pytest.mark.parametrize("is_patient", [True, False])
 def test_a_member_with_more_wal_does_not_finish_its_recovery(start, is_patient):
     op = start()

@@ -27,7 +27,7 @@ import math
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from pgctl.ha.failover import candidates, crash_recovery, failover_requests
+from pgctl.ha.failover import candidates, crash_recovery, failover_requests, takeover
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.replication import own_data
 from pgctl.ha.retries import Retries
@@ -151,7 +151,8 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
     local_status = replace(own_data.status(view), wal_end=local_end)
     if peer.reachable:  # its server runs
         is_donor = view.cluster.synchronous and not election.worth_waiting_for(candidates.election_for(view), peer)
-        return is_donor and peer.timeline == local_end.timeline and peer.position > local_end.lsn
+        is_ahead = peer.timeline == local_end.timeline and peer.position > local_end.lsn
+        return is_donor and is_ahead and not takeover.substitute_has_wal_of(view, peer)
     if peer.wal_end not in (None, UNKNOWN_END):  # its server recovers, and its agent knows where the WAL ends
         return peer.wal_end.lsn > local_end.lsn
     # The peer has reported no position. It is starting if it has yet to read its WAL, or if only its host is up so far.

@@ -30,7 +30,7 @@ def wal_source(view: ReadView) -> tuple[PeerStatus, Upstream | None] | None:
     if donor is None or view.server.phase is not Phase.STANDBY or candidates.race_backoff_left(view) > 0:
         return None
     # A member that can take over goes first, also as a substitute: the data here may be too old to stream from it.
-    if donor.name in candidates.rivals(view) or takeover.substitutes(view):
+    if donor.name in candidates.rivals(view) or takeover.substitute_has_wal_of(view, donor):
         return None
     time_is_over = view.since(view.recall(Vacancy).fetching_since) >= view.settings.failover_catchup_timeout
     wins_without_that_wal = standing.blocker is None and standing.elected

@@ -27,6 +27,7 @@ from pgctl.model.event_history.events import BY_AGENT_EXIT
 from pgctl.model.failover import election, failover_outcome, hazards, sites, sync_candidate
 from pgctl.model.failover.election import Assume, Election
 from pgctl.model.failover.failover_outcome import Outcome
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase, WalEnd
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_duration
@@ -221,6 +222,12 @@ def substitutes(view: ReadView) -> tuple[str, ...]:
             name for name, end in wal_ends.items() if end.timeline == local_end.timeline and end.lsn >= local_end.lsn
         )
     return ()
+
+
+def substitute_has_wal_of(view: ReadView, member: PeerStatus) -> bool:
+    """Returns whether a substitute lacks no WAL of that member, so that this one need not fetch it."""
+    ends = _wal_ends_of_possible_substitutes(view)
+    return any(ends[name] >= WalEnd(member.timeline or 0, member.position) for name in substitutes(view))
 
 
 def substitutes_for_backup(view: ReadView) -> tuple[str, ...]:
