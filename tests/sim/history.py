@@ -108,7 +108,11 @@ def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
         liveness_phases.await_recovery(world, drawn)
     injector.heal()
     ttl = admin.read(budget=Seconds(1)).settings.ttl
-    settled = _settle(world, admin, 2 * ttl + 45, steady=BRIEFLY_STEADY if drawn.is_brief else ttl + 15)
+    steady = BRIEFLY_STEADY if drawn.is_brief else ttl + 15
+    settled = _settle(world, admin, 2 * ttl + 45, steady=steady)
+    if drawn.is_brief and spread.has_sync_lost_timeline(world):  # no member can know which commits were acknowledged
+        liveness_phases.fail_over_as_advised(world)
+        settled = _settle(world, admin, 2 * ttl + 45, steady=steady)
     if drawn.questions:
         world.questioner.ask_at_the_end()
     world.record.end = _with_stranded(world, nodes, _end(world, admin, settled))

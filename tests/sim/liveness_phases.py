@@ -1,9 +1,12 @@
 """The phases in which a history waits for commits. The mode `liveness` has two: after its fault, and after its acts."""
 
 import math
+import re
+import shlex
 
 from tests.sim import stored
 from tests.sim.checks import liveness
+from tests.sim.command_line import Run
 from tests.sim.failure_modes import RECOVERS_WITHIN
 from tests.sim.generators import Plan
 from tests.sim.record import CommitsAwaited, LastingFault
@@ -36,6 +39,19 @@ def await_any_commit(world: World, plan: Plan) -> None:
     acknowledged = len(world.record.acknowledged)
     while len(world.record.acknowledged) == acknowledged and world.now < until:
         world.run(world.now + 1.0)
+
+
+def fail_over_as_advised(world: World) -> None:
+    """Runs the failover that `pgctl status` advises, if it advises one."""
+    if advised := re.search(r"`pgctl (failover [^`]*)`", _run_to_its_end(world, "status")):
+        _run_to_its_end(world, *shlex.split(advised[1]), "--force")
+
+
+def _run_to_its_end(world: World, *words: str) -> str:
+    run = Run(world, words)
+    while run.alive:
+        world.run(world.now + 0.2)
+    return run.output.getvalue()
 
 
 def _await_commits(world: World, plan: Plan, downtime: float) -> None:

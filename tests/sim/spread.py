@@ -85,6 +85,13 @@ def stranded(world: Any, identifier: str | None, latest: int) -> frozenset[str]:
     return frozenset() if any(ours[name] >= latest for name in ours.keys() - astray) else astray
 
 
+def has_sync_lost_timeline(world: Any) -> bool:
+    """Whether no member in `/sync` has the latest timeline, as after the leader's return to an earlier snapshot."""
+    sync, latest = stored.sync(world.shared_store), stored.latest_timeline(world.shared_store)
+    listed = [server for name, server in world.servers.items() if sync.lists(name)]
+    return bool(listed) and all(server.timeline < latest for server in listed)
+
+
 def _position(wal: list[int], number: int) -> int | None:
     """Records are numbered as they are written, so a later place never has an earlier number on one branch."""
     for place in range(len(wal) - 1, -1, -1):
