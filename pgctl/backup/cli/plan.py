@@ -79,7 +79,10 @@ def propose(
     (explanation,) = member_operations.explain(context, member)
     (status,) = member_operations.ask_status(context, [member])
     is_resumed = follow.has_recovery_target(status, to)
-    recovery_plan = None if is_resumed else recovery_plan or make(context, cluster, member, to)
+    if is_resumed:
+        recovery_plan = None
+    elif recovery_plan is None:  # it had these data a moment ago
+        recovery_plan = make(context, cluster, member, to)
     if not explanation.answered:
         raise PgctlError(f"{member.name} did not say what it is doing", hint="`pgctl list` shows the members.")
     event = follow.last_recovery_event(explanation)
