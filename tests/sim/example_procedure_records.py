@@ -8,7 +8,8 @@ from pgctl.model.server.server_state import Phase
 from tests.sim import callers, modes
 from tests.sim.checks import consent, costs, dry_runs, endings, procedures
 from tests.sim.example_records import A_LEADS, record
-from tests.sim.record import KeySet, LastingFault
+from tests.sim.record import JobStarted, KeySet, LastingFault
+from tests.sim.record_agents import AgentBegan
 from tests.sim.record_procedures import (
     NOTHING,
     AdviceFollowed,
@@ -72,6 +73,8 @@ TIMED_OUT = {"trouble": callers.DEADLINE, "troubled_at": 19, "requests": (TO_B,)
 ARRIVES_LATE = RequestAccepted(25, "run1", TO_B, arrived_at=25)
 SWITCHES = (StoppedOnRequest(13, "run1", "a", primary="a"), ran("switchover", code=3, **TIMED_OUT))
 STOPS_A = SWITCHES[0]
+STOPS_A_AGAIN = (JobStarted(15, "a", "Stop", "lead.70", paused=False), replace(STOPS_A, at=16))
+SWITCHED = ran("switchover", announcement=SHORT_PAUSE, **SAID_YES)
 LOST = {"trouble": callers.REQUEST_LOST, "troubled_at": 12, "requests": (TO_B,), "code": 3}
 C_IS_LOST = LastingFault(5, "lose host", "c", 90)
 WITHOUT_C = changed(SOUND._replace(is_sound=False), "c", phase=Phase.DOWN, is_well=False, has_lasting_fault=True)
@@ -128,6 +131,9 @@ _VIOLATING_EVENTS = (
     (consent.COVERED, replace(STOPS_B, primary="b"), ran("restart b", **SAID_YES)),
     (consent.COVERED, replace(STOPS_B, member="c"), ran("restart b", **SAID_YES)),
     (consent.COVERED, STOPS_B, STOPS_B, ran("restart b", **SAID_YES)),
+    (consent.COVERED, STOPS_A, *STOPS_A_AGAIN, SWITCHED),
+    (consent.COVERED, STOPS_A, AgentBegan(14, "a"), replace(STOPS_A, at=16), SWITCHED),
+    (consent.COVERED, STOPS_A, KeySet(13.5, "b"), AgentBegan(14, "a"), *STOPS_A_AGAIN, SWITCHED),
     (consent.COVERED, STOPS_B, STOPS_B, ran("restart --pending --all", **FOR_FLEET)),
     (consent.COVERED, replace(STOPS_B, member="c"), ran("restart --pending --all", **FOR_FLEET)),
     (consent.COVERED, STOPS_B, ran("stop", **SAID_YES)),

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 
 from tests.sim.checks import announcements, runs
 from tests.sim.checks.invariant import HELD, Invariant, Seen
-from tests.sim.record import KeySet, Record
+from tests.sim.record import JobStarted, KeySet, Record
+from tests.sim.record_agents import AgentBegan
 from tests.sim.record_procedures import Ran, StoppedOnRequest
 
 
@@ -17,6 +18,7 @@ def yes_covers_all(record: Record) -> Seen:
     """No server is stopped, and no second primary is made, beyond the announcement on which the run rests."""
     for ran in runs.events(record, Ran):
         stops = [each for each in runs.stops(record, ran) if _could_know(record, ran, each)]
+        stops = [each for each in stops if not any(_takes_up(record, each, later) for later in stops)]
         excesses = (*_excess_stops(record, ran, stops), *_second_primary(ran))
         yield from (f"{ran} {excess}. Announced: {announcements.quote(ran.announcement)}" for excess in excesses)
         yield HELD
@@ -29,6 +31,24 @@ def _could_know(record: Record, ran: Ran, stop: StoppedOnRequest) -> bool:
         return True
     sent_at = max((each.sent_at for each in ran.requests if each.sent_at <= stop.at), default=ran.began)
     return not any(sent_at - _LAST_READING_AGE < each.at < stop.at for each in runs.events(record, KeySet))
+
+
+def _takes_up(record: Record, first: StoppedOnRequest, later: StoppedOnRequest) -> bool:
+    """Returns whether `later` begins a handover again that the end of the leader's agent has cut short after `first`.
+
+    The request outlives the agent. The next one starts the primary, because only a running primary can check the candidate
+    and send it the last WAL. That second stop is a cost of the fault.
+    """
+
+    def between(kind: type) -> list:
+        return [each for each in runs.events(record, kind) if first.at < each.at <= later.at]
+
+    return (
+        first.member == first.primary == later.member
+        and any(each.member == first.member for each in between(AgentBegan))
+        and any((each.member, each.job) == (first.member, "Stop") for each in between(JobStarted))
+        and all(each.holder == first.member for each in between(KeySet))
+    )
 
 
 def _excess_stops(record: Record, ran: Ran, stops: list[StoppedOnRequest]) -> Iterator[str]:
