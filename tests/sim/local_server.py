@@ -340,7 +340,7 @@ class LocalServer:
             sleep(5 * LOOK)
         return True
 
-    def end_stalled_standbys(self, candidate: str) -> tuple[str, ...]:
+    def end_stalled_standbys(self, candidate: str, among: object) -> tuple[str, ...]:
         return ()
 
     def end_transactions(self, patience: float) -> EndedTransactions:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
+from pgctl.agent.workers.job_kinds import planned_stop
 from pgctl.agent.workers.job_kinds.server import PROMOTE_WITHIN
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.backup import repository
@@ -106,13 +107,13 @@ def recover_beside_primary(steps: Steps, job: RecoverBeside) -> str:
 
     history = job.line or TimelineHistory(1)
     used_source = _restore_from_any_archive(steps, job, history, run_restore)
-    server.checkpoint(deadline=steps.after(PROMOTE_WITHIN))
+    planned_stop.prepare(steps, PROMOTE_WITHIN, optional=False)
     steps.pass_point_of_no_return()
     # Until here the job has left the running server alone. From now on it has the server and its data to itself.
     steps.set_ownership(Owns.DATA)
     steps.tell_state(State.RESTARTING)
     with steps.poolers_paused():
-        steps.shut_down(_SHUTDOWN_WITHIN)
+        steps.shut_down(_SHUTDOWN_WITHIN, steps.slow_receiver_watcher())  # no server archives this WAL later
     old_data_path = _swap_data(server, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
     steps.start_primary(job.conf, steps.after(PROMOTE_WITHIN))
     return _result_with_source(used_source, f"the data from before the recovery is in {old_data_path}")

@@ -29,6 +29,7 @@ from pgctl.ha.types.jobs import Rebuild, StartStandby, Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.server.server_config import StopMode
+from pgctl.model.stored import membership
 from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.units import show_duration
 
@@ -45,12 +46,14 @@ def take_over_standby_cluster(view: ReadView) -> Plan:
     return Plan((*reconcile.set_fence(view, armed=False), acquire, *reconcile.close_replaced_request(view)), wake_in=0.0)
 
 
-def stop_primary(view: View) -> Plan:
+def stop_primary(view: ReadView) -> Plan:
     """Shuts down the primary of a cluster that has become a standby cluster. The lease and the fence stay as they are.
 
-    The shutdown is clean, so that the remote primary can continue where this server's WAL ends.
+    The shutdown is clean, so that the remote primary can continue where this server's WAL ends. So it waits for
+    the archiver, and for every standby that is not a member. A member can get the last WAL later.
     """
-    stop = Stop(mode=StopMode.FAST, checkpoint=True, timeout=STAND_DOWN_WITHIN)
+    members = tuple(member.name for member in membership.with_silent(view.cluster) if member.name != view.me)
+    stop = Stop(mode=StopMode.FAST, checkpoint=True, dispensable=members, timeout=STAND_DOWN_WITHIN)
     return Plan((StartJob(stop),), reason=f"to follow {_remote_address(view)}")
 
 

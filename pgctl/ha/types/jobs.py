@@ -226,6 +226,8 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event=EventKind.STOP, state=State
     """The job may give up and leave the server running. That is so in a switchover that would keep clients waiting."""
     candidate: str = ""
     """The member that is to take over, and so must receive all WAL."""
+    dispensable: tuple[str, ...] = ()
+    """If no candidate is known, only these standbys are disconnected for having stalled. Any other may take over."""
     to_partner: bool = False
     """The candidate is a member of the paired cluster, the partner."""
     resume_poolers: bool = False

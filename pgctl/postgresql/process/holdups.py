@@ -28,7 +28,7 @@ import math
 import os
 import re
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -166,15 +166,22 @@ def _wait_for_transactions(instance: Instance, conn: Connection, watched: _Trans
     return watched
 
 
-def end_stalled_standbys(instance: Instance, conn: Connection, candidate: str) -> tuple[str, ...]:
+def end_stalled_standbys(
+    instance: Instance, conn: Connection, candidate: str, among: Collection[str] | None
+) -> tuple[str, ...]:
     """Disconnects the standbys that lack WAL and confirm none within CONFIRM_WITHIN, except `candidate`, and names them.
 
-    A walsender that outlasts its signals is left to `ShutdownWatch`. Raises ServerError, also on a server in recovery.
+    If `among` is given, only the standbys with these names are disconnected. A walsender that outlasts its signals is left
+    to `ShutdownWatch`. Raises ServerError, also on a server in recovery.
     """
+
+    def is_dispensable(application_name: str) -> bool:
+        is_listed = among is None or any(sync.is_shown_as(name, application_name) for name in among)
+        return is_listed and not sync.is_shown_as(candidate, application_name)
 
     def read_unconfirmed() -> set[tuple[int, str, str]]:
         rows = conn.rows(_UNCONFIRMED_STANDBYS, None, instance.after(_QUERY_TIMEOUT_S))
-        return {(pid, lsn, client) for pid, lsn, name, client in rows if not sync.is_shown_as(candidate, name)}
+        return {(pid, lsn, client) for pid, lsn, name, client in rows if is_dispensable(name)}
 
     def await_progress(standbys: set[tuple[int, str, str]], seconds: float) -> set[tuple[int, str, str]]:
         """Returns those that are still connected at the same position after that time."""
@@ -270,7 +277,7 @@ class LastWalWatch:
 
     There are two steps. First SIGTERM tells the archiver to begin no further segment. Once neither the archiver nor the
     walsenders have time left, an immediate stop (SIGQUIT) ends whichever of them remain. Both steps come `grace`
-    seconds later.
+    seconds later. If there is a grace, its time starts over with each file that the archiver completes.
     """
 
     def __init__(self, instance: Instance, patience: float, grace: float = 0.0) -> None:
@@ -279,7 +286,8 @@ class LastWalWatch:
         self._grace = grace
         self._next_check_at = Instant(0)
         self._first_call_at: Instant | None = None
-        self._checkpoint_seen_at: Instant | None = None
+        self._counts_from: Instant | None = None
+        self._waiting_files = 0
 
     def __call__(self) -> tuple[str, ...]:
         """Ends the overdue archiver and walsenders, and returns their descriptions.
@@ -295,14 +303,17 @@ class LastWalWatch:
         control = controldata.read_if_possible(instance)
         if control is None or not control.cleanly_stopped:
             return ()
-        self._checkpoint_seen_at = self._checkpoint_seen_at or now
+        waiting_files = len(list(instance.wal_dir.glob("archive_status/*.ready"))) if self._grace else 0
+        if self._counts_from is None or waiting_files < self._waiting_files:
+            self._counts_from = now
+        self._waiting_files = waiting_files
         postmaster = postmasters.find(instance)
         # Right after the checkpoint no process is looked at, so that all may finish by themselves.
-        if now < self._checkpoint_seen_at + self._grace + _STOP_ARCHIVER_AFTER_S:
+        if now < self._counts_from + self._grace + _STOP_ARCHIVER_AFTER_S:
             return ()
         return _end_archiver_and_walsenders(
             postmaster,
-            is_archiver_overdue=now >= self._checkpoint_seen_at + self._grace + _END_ARCHIVE_COMMAND_AFTER_S,
+            is_archiver_overdue=now >= self._counts_from + self._grace + _END_ARCHIVE_COMMAND_AFTER_S,
             are_walsenders_overdue=now >= self._first_call_at + self._patience,
         )
 

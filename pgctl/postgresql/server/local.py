@@ -2,7 +2,7 @@
 
 import logging
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from copy import copy
 from dataclasses import replace
@@ -358,10 +358,13 @@ class Server:
         with self._session("holdups", self._instance.after(_SESSION_QUERY_TIMEOUT_S)) as conn:
             return holdups.end_transactions(self._instance, conn, patience)
 
-    def end_stalled_standbys(self, candidate: str) -> tuple[str, ...]:
-        """Disconnects the standbys that confirm no WAL, except `candidate`, and names them. Raises ServerError."""
+    def end_stalled_standbys(self, candidate: str, among: Collection[str] | None) -> tuple[str, ...]:
+        """Disconnects the standbys that confirm no WAL, except `candidate`, and names them. Raises ServerError.
+
+        If `among` is given, only the standbys with these names are disconnected.
+        """
         with self._session("holdups", self._instance.after(_SESSION_QUERY_TIMEOUT_S)) as conn:
-            return holdups.end_stalled_standbys(self._instance, conn, candidate)
+            return holdups.end_stalled_standbys(self._instance, conn, candidate, among)
 
     def send_padding_ahead(self, standby: str) -> None:
         """Sends a standby the padding of the last WAL segment before a stop, so that the shutdown need not.

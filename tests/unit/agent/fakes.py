@@ -369,7 +369,7 @@ class FakeServer(Server):
     def watch_shutdown(self, candidate: str, **_: object) -> Callable[[], tuple[str, ...]]:
         return lambda: self.holdups
 
-    def end_stalled_standbys(self, candidate: str) -> tuple[str, ...]:
+    def end_stalled_standbys(self, candidate: str, among: object) -> tuple[str, ...]:
         return ()
 
     def end_transactions(self, patience: float) -> EndedTransactions:

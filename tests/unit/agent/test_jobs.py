@@ -292,6 +292,23 @@ def test_the_archiver_is_ended_only_for_a_server_that_starts_again(runner: JobRu
 
 
 @pytest.mark.parametrize(
+    ("job", "asked"),
+    [
+        pytest.param(Restart(conf=PRIMARY), [("", None)], id="restart"),
+        pytest.param(Restart(), [], id="restart of a standby"),
+        pytest.param(SWITCHOVER, [("", None)], id="switchover"),
+        pytest.param(Stop(checkpoint=True, handover=True, candidate="b"), [("b", None)], id="failover"),
+        pytest.param(Stop(checkpoint=True, dispensable=("c",)), [("", ("c",))], id="demotion"),
+        pytest.param(Stop(checkpoint=True), [], id="exit of the agent"),
+    ],
+)
+def test_no_stalled_standby_is_disconnected_that_needs_the_last_wal(runner: JobRunner, job: Job, asked) -> None:
+    given = []
+    runner.server.end_stalled_standbys = lambda *arguments: given.append(arguments) or ()
+    assert runner.outcome(job).ok and given == asked
+
+
+@pytest.mark.parametrize(
     ("job", "stops"),
     [(Restart(conf=PRIMARY), False), (SWITCHOVER, False), (Restart(), True), (Stop(checkpoint=True, handover=True), True)],
 )

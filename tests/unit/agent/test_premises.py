@@ -25,7 +25,7 @@ from tests.inproc import CallOutcome, Fault
 from tests.unit.agent import all_handlers, api_server
 from tests.unit.agent.api_server import Site
 from tests.unit.agent.command_client import ME, CommandClient, done, view
-from tests.unit.agent.fakes import shared_services
+from tests.unit.agent.fakes import FakeServer, shared_services
 from tests.unit.agent.job_runner import JobRunner
 
 UNREADABLE = None
@@ -141,8 +141,7 @@ def test_a_restart_that_is_scheduled_for_a_standby_does_not_restart_a_primary():
 
 @pytest.mark.parametrize(("leader", "pause", "status"), [("", True, None), ("a", True, 412), ("b", False, 409)])
 def test_a_stop_looks_again_after_its_checkpoint(leader, pause, status):
-    stops = []
-    server = SimpleNamespace(is_running=lambda: True, checkpoint=lambda **_: True, stop=lambda *_, **__: stops.append(1))
+    server = FakeServer(Phase.PRIMARY)
     last_view = view(cluster=Cluster("prod", settings=Settings(pause=pause)))
     store = client_with(leader).executor.store
     services = shared_services(server=server, store=store, published_state=SimpleNamespace(last_view=last_view))
@@ -151,7 +150,7 @@ def test_a_stop_looks_again_after_its_checkpoint(leader, pause, status):
         stop_server.stop(services, Command(operations.STOP, None, print, premises=Premises("b")))
     except Refused as refused:
         refused_with = refused.reply.status
-    assert (refused_with, bool(stops)) == (status, status is None)
+    assert (refused_with, server.is_running()) == (status, status is not None)
 
 
 @pytest.mark.parametrize("sent", [None, Premises("")])

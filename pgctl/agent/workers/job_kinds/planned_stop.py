@@ -6,6 +6,7 @@ switchover there is also the candidate's restartpoint. `model.failover.holdups` 
 
 import logging
 import math
+from collections.abc import Collection
 from contextlib import suppress
 
 from pgctl.agent.workers.job_kinds.steps import Steps
@@ -33,23 +34,23 @@ def prepare(
     optional: bool,
     candidate: str = "",
     longest_replay: float = holdups.LONGEST_REPLAY,
+    dispensable: Collection[str] | None = None,
 ) -> None:
     """Prepares the server so that its stop will be short.
 
-    A stop that is not `optional` only gets a checkpoint. An optional one also waits for `candidate`, if there is one, and
-    ends long transactions. It is given up, with NotBegun, if it would still keep clients waiting. Stalled standbys are
-    disconnected before an optional stop, and before any handover.
+    Every stop gets a checkpoint, and stalled standbys other than `candidate` are disconnected. If `dispensable` is given,
+    only the standbys with these names are. An `optional` stop also waits for `candidate`, if there is one, and ends long
+    transactions. It is given up, with NotBegun, if it would still keep clients waiting.
     """
     if not optional:
         _checkpoint(steps, checkpoint_within)
-        if candidate:
-            _end_stalled_standbys(steps, candidate)
+        _end_stalled_standbys(steps, candidate, dispensable)
         return
     _checkpoint_and_await_candidate(steps, checkpoint_within, candidate, longest_replay)
     steps.check_not_cancelled()
     began_at = steps.clock.now()
     has_terminated_transactions = _end_transactions(steps)
-    _end_stalled_standbys(steps, candidate)
+    _end_stalled_standbys(steps, candidate, dispensable)
     # Clients have kept writing meanwhile, so the checkpoint and the candidate's replay may be behind again.
     if has_terminated_transactions or steps.clock.now() - began_at >= holdups.BRIEF_ROUND_S:
         _checkpoint_and_await_candidate(steps, checkpoint_within, candidate, longest_replay)
@@ -177,10 +178,12 @@ def _refuse_or_log_backlog(candidate: str, catch_up: CatchUp, longest_replay: fl
     log.warning("%s", cost)
 
 
-def _end_stalled_standbys(steps: Steps, candidate: str) -> None:
+def _end_stalled_standbys(steps: Steps, candidate: str, dispensable: Collection[str] | None) -> None:
     """Disconnects the standbys for which the shutdown would wait in vain, as for one whose host is lost."""
+    if dispensable is not None and not dispensable:
+        return
     try:
-        steps.note_disconnected(steps.server.end_stalled_standbys(candidate), "the shutdown")
+        steps.note_disconnected(steps.server.end_stalled_standbys(candidate, dispensable), "the shutdown")
     except ServerError as error:
         log.info("could not look for stalled standbys before the stop: %s", error)
 

@@ -62,7 +62,8 @@ def _prepare_restart(steps: Steps, job: Restart) -> None:
     if job.primary:
         steps.leave_server_to_rules()
         planned_stop.await_standbys(steps, job.standbys)
-    planned_stop.prepare(steps, max(job.timeout, holdups.CHECKPOINT_WITHIN), optional=job.primary)
+    checkpoint_within = max(job.timeout, holdups.CHECKPOINT_WITHIN)
+    planned_stop.prepare(steps, checkpoint_within, optional=job.primary, dispensable=None if job.primary else ())
 
 
 def _shut_down_for_restart(steps: Steps, job: Restart) -> None:
@@ -116,7 +117,12 @@ def _prepare_stop(steps: Steps, job: Stop) -> None:
     if is_switchover:
         steps.warm_candidates([job.candidate], steps.cancelled, steps.tell_step)
     planned_stop.prepare(
-        steps, job.checkpoint_timeout, optional=job.optional, candidate=job.candidate, longest_replay=job.longest_replay
+        steps,
+        job.checkpoint_timeout,
+        optional=job.optional,
+        candidate=job.candidate,
+        longest_replay=job.longest_replay,
+        dispensable=None if is_switchover or job.candidate else job.dispensable,
     )
     if is_switchover and job.other_site:  # the link to another site may be slow
         planned_stop.send_padding_ahead(steps, job.candidate)

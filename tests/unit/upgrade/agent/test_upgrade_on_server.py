@@ -63,7 +63,7 @@ def test_the_primary_stops_as_in_a_switchover(monkeypatch, is_live, waiting, gra
     monkeypatch.setattr(jobs, "live_upgrade", lambda *_: MagicMock())
     server = runner.server
     server.reload = Mock()
-    server.end_stalled_standbys = lambda _: ("a lost standby",)
+    server.end_stalled_standbys = lambda *_: ("a lost standby",)
     server.watch_shutdown = Mock(return_value=tuple)
     server.watch_last_wal = Mock(return_value=lambda: ("the archiver",))
 
