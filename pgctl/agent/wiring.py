@@ -152,6 +152,7 @@ class Agent:
             handlers=all_handlers,
             check_set_aside=lambda: self.driver.wait_for(CONFIGURATION, partial(server.check_set_aside, required=True)),
             forecast_change=lambda patch: self.driver.wait_for(CONFIGURATION, partial(server.forecast_change, patch)),
+            keep_data=lambda: self.driver.wait_for(CONFIGURATION, server.keep_data),
         )
 
     def _ask_member(self, name: str) -> PeerStatus:

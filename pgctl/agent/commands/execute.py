@@ -77,10 +77,12 @@ class CommandExecutor:
         handlers: Handlers,
         check_set_aside: Callable[[], object] = lambda: None,
         forecast_change: settings_command.AskForForecast = lambda _: None,
+        keep_data: Callable[[], object] = lambda: None,
     ) -> None:
         """`begin_long` starts a long command and answers it when it is done, or returns a refusal at once.
 
         `check_set_aside` raises ServerError if this member's data directory could not be kept while a new clone is made.
+        `keep_data` marks the data to be kept then, and raises ServerError if it cannot.
         """
         self._handlers = {handler.operation: handler for handler in handlers}
         self.store = services.store
@@ -93,6 +95,7 @@ class CommandExecutor:
         self._forecast_change = forecast_change
         self._begin_long_command = begin_long
         self.check_set_aside = check_set_aside
+        self.keep_data = keep_data
         self._command_deadline = Instant(0)
         self._require_premises: Callable[[Cluster | None], None] = lambda _: None
         """Raises Refused if a reading contradicts the premises of the command that is being carried out."""

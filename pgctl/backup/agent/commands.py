@@ -86,6 +86,8 @@ def hand_over(executor: CommandExecutor, command: Command[FailoverRequest], _vie
     (candidate,) = executor.client.status([member], budget=executor.budget(2.0))
     if (blocker := candidate_blocker(candidate, request.restored_to)) is not None:
         return Reply(409, blocker)
+    # The stop marks the data too, but the candidate also takes over if this host is lost before that.
+    executor.keep_data()
     outcome = executor.write_request(cluster, request)
     if not isinstance(outcome, Applied):
         return Reply(503, "another switchover or failover was requested meanwhile")

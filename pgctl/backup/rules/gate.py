@@ -8,7 +8,7 @@ those beside its data directory. The premises are these. The code enforces the f
 
 * A leader serves, and has every commit of the data that are replaced (`_why_keep_data`, `jobs._require_other_copy`).
 * Data at a recovery target win no election, and are promoted only by a request that names this target (`table`).
-* The leader can keep its data aside (`commands.hand_over`).
+* The leader can keep its data aside, and marks them for that before it stores the request (`commands.hand_over`).
 
 The others are the operator's, and `docs/reference/data-safety.md` names them:
 
