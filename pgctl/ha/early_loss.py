@@ -97,12 +97,12 @@ def time_to_wait(view: View) -> float:
     former_leader = view.recall(Vacancy).former_leader
     if not was_read(view) or vanished_at is None or former_leader in (None, view.me):
         return 0.0
-    if _answers_or_has_stopped(view, former_leader) or _is_fenced_by_synchronous_commit(view, former_leader):
+    if answers_or_has_stopped(view, former_leader) or _is_fenced_by_synchronous_commit(view, former_leader):
         return 0.0
     return max(0.0, vanished_at + vacancy.former_ttl(view) - view.now)
 
 
-def _answers_or_has_stopped(view: ReadView, former_leader: str) -> bool:
+def answers_or_has_stopped(view: ReadView, former_leader: str) -> bool:
     """Returns whether the former leader's agent rules out unnoticed writes, or its server is known to be stopped.
 
     If its server is still a primary, the election waits for that (rule race.60).

@@ -6,13 +6,13 @@ The end of a lease normally proves that the former leader's primary is stopped. 
   The former leader may then accept writes for one TTL more. The same holds for a member whose promotion the DCS has lost.
   Invariant: no member is promoted in that time, unless the former leader reports that its server is a standby.
 * A pause disarms the fence, and a leader that cannot reach the DCS does not hear that the pause is over. Then only its own
-  answer shows whether it still accepts writes.
+  answer shows whether it still accepts writes (`unfenced_leader`).
 """
 
 from typing import NamedTuple
 
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.members.member import Member
+from pgctl.model.members.member import Member, Role, State
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
@@ -38,6 +38,8 @@ class Vacancy(NamedTuple):
     """Since this time this member fetches WAL from another member that may not be promoted."""
     paused_at: Instant | None = None
     """The cluster was last known to be paused at this time."""
+    was_paused_primary: bool = False
+    """When the key of the last leader was last seen, it showed a running primary in a pause."""
 
 
 class LeaderTtl(NamedTuple):
@@ -71,7 +73,11 @@ def observe(view: View) -> Vacancy:
     if last_cluster is not None and last_cluster.settings.pause:
         vacancy = vacancy._replace(paused_at=view.now)
     if cluster.leader is not None:
-        return Vacancy(former_leader=cluster.leader.name, known_members=cluster.members, paused_at=vacancy.paused_at)
+        vacancy = Vacancy(former_leader=cluster.leader.name, known_members=cluster.members, paused_at=vacancy.paused_at)
+    if (key := cluster.member(vacancy.former_leader or "")) is not None:
+        vacancy = vacancy._replace(was_paused_primary=key.pause and key.role == Role.PRIMARY and key.state == State.RUNNING)
+    if cluster.leader is not None:
+        return vacancy
     if last_cluster is not None and last_cluster.leader is not None:
         # The leader key has just vanished. If the leader's WAL position in `/status` went with it, all keys were lost.
         keys_lost = last_cluster.status.optime and not cluster.status.optime

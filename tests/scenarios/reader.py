@@ -67,6 +67,7 @@ memory  leaderless 3  handover b  [offered 3]  failures 2  retry 5  rewind-faile
         refusals 8  foreign 3                       of the leader lock, in a row; a timeline that was found foreign
         unready 5                                   seconds since another member could not take over yet
         vanished 2                                  seconds since the leader lock was found gone before its lease had ended
+        unfenced                                    the former leader's last key showed a primary in a pause
         added c                                     the standby that was made synchronous for a switchover
         withheld 5                                  seconds for which the gate has held back a job
         seen-primary                                this agent has seen its server as a primary
@@ -728,7 +729,15 @@ def memory(draft: Draft, words: Words) -> None:
     retry_at, rewind_failed, claimed = ahead("retry"), words.number("rewind-failed") or 0, ago("claimed")
     told_of = None if words.flag("stopped") else (7, 1.0) if words.flag("earlier") else (99, 1.0)
     draft.memory = draft.memory._replace(fence_armed={"armed": True, "open": False, "": None}[words.value("fence")]).put(
-        Vacancy(ago("leaderless"), words.value("former") or None, (), ahead("keys-lost"), ago("awaiting"), ago("unready")),
+        Vacancy(
+            ago("leaderless"),
+            words.value("former") or None,
+            (),
+            ahead("keys-lost"),
+            ago("awaiting"),
+            ago("unready"),
+            was_paused_primary=words.flag("unfenced"),
+        ),
         Downtime(
             primary_up=words.flag("primary-up"),
             since=ago("away"),

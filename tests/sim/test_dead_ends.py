@@ -421,6 +421,35 @@ def test_a_member_with_more_wal_does_not_finish_its_recovery(start, is_patient):
     assert op.primaries(after=3) == ["b"]
 
 
+@pytest.mark.parametrize("fault", ["partition in a pause", "dead agent in a pause", "dead agent and fence"])
+def test_a_primary_without_a_fence_is_replaced_only_on_request(start, fault):
+    op = start()
+    if fault.endswith("pause"):
+        assert op.run("pause", "--wait").code == 0
+    if fault.startswith("partition"):
+        op.a.cut_from_store = True
+        op.world.cut_ways |= {("a", "b"), ("b", "a")}
+    else:
+        op.a.kill_agent()
+        op.a.fence.process.alive = False
+    op.wait(2 * TTL)
+    op.run("resume")
+    assert op.primaries(after=3 * TTL) == ["a"]
+    op.lose(op.a)
+    if fault.endswith("pause"):  # a lost host looks like a partition
+        advice = op.advice()
+        assert "make sure that its server is stopped" in advice
+        op.follow(advice.replace("--candidate b`", "--candidate b --force`"), "failover")
+    assert op.primaries(after=60) == ["b"]
+
+
+def test_a_primary_that_has_seen_the_end_of_a_pause_is_replaced(start):
+    op = start()
+    assert op.run("pause", "--wait").code == 0 and op.run("resume", "--wait").code == 0
+    op.lose(op.a)
+    assert op.primaries() == ["b"]
+
+
 def test_a_former_primary_has_diverged_in_maintenance_mode(start):
     op = start()
     op.b.lose_host()

@@ -6,7 +6,7 @@ has not asked them. A *substitute* is a member that would be eligible if `/sync`
 
 from collections.abc import Callable
 
-from pgctl.ha import early_loss, vacancy
+from pgctl.ha import early_loss, unfenced_leader, vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import (
     awaited,
@@ -247,6 +247,14 @@ def former_leader_may_accept_writes(view: ReadView) -> bool:
 @fact("another primary still answers", "no other member answers as a primary", _show_positions)
 def another_primary_answers(view: View) -> bool:
     return any(peer.reachable and peer.primary for peer in view.peers or ())
+
+
+@fact(
+    "the former leader's primary has no fence, and may still commit",
+    "no former leader is known to have a primary that commits without a fence",
+)
+def unfenced_primary_may_run(view: ReadView) -> bool:
+    return unfenced_leader.may_commit(view)
 
 
 @fact(

@@ -226,6 +226,16 @@ def for_other_primary(view: View) -> RuleWait:
     return RuleWait(f"waits for {names} to stop as a primary", way_out=way_out)
 
 
+def for_unfenced_primary(view: ReadView) -> RuleWait:
+    name = view.recall(Vacancy).former_leader
+    failover = _command(view, "failover", "--candidate", view.me)
+    way_out = (
+        f"bring back the agent of {name}. Or make sure that its server is stopped, and run `{failover}`, which loses the "
+        f"commits that {view.me} lacks"
+    )
+    return RuleWait(f"waits for {name}, whose primary may still run without a fence", way_out=way_out)
+
+
 def for_unaware_members(view: View) -> RuleWait:
     return timed("waits for the others to notice that the leader is gone", candidates.NOTICE_GRACE - vacancy.duration(view))
 
