@@ -36,6 +36,7 @@ mtype:Condition = {
     boot_leaves_member_bound,
     boot_waits_for_published_ttl,
     leader_asks_for_published_ttl,
+    lowered_ttl_counts_at_once,
     record_goes_before_attempt,
     record_goes_before_list_changes,
     checksum_covers_promotion,
@@ -64,6 +65,7 @@ mtype:Condition = {
 #define SHORT 1
 #define LONG 2
 #define max(a, b) ((a) > (b) -> (a) : (b))
+#define min(a, b) ((a) < (b) -> (a) : (b))
 
 /* --- the state ------------------------------------------------------------------------------------------------------- */
 
@@ -316,18 +318,19 @@ inline promote() {
 #define is_primary_with_lock (my.lease == by_dcs && promoted == me && me != C)
 
 /* failsafe.observe, and failsafe.promise_ttl */
+#define ttl_as_read (configured == OFF || holds(lowered_ttl_counts_at_once) -> min(configured, published) : published)
 inline read_settings() {
     is_primary_with_lock ->
     printf("%c reads the settings\n", 'A' + me);
-    my.ttl = (configured != OFF && holds(leader_asks_for_published_ttl) -> published : configured)
+    my.ttl = (holds(leader_asks_for_published_ttl) -> ttl_as_read : configured)
 }
 
 /* reconcile.write_failsafe_key, for /status */
-inline publish_ttl() {
+inline publish_ttl(is_answered) {
     is_primary_with_lock && published != configured ->
     printf("%c publishes the ttl\n", 'A' + me);
-    published = configured;
-    my.ttl = configured
+    my.ttl = (is_answered -> configured : ttl_as_read);
+    published = configured
 }
 
 /* reconcile.write_failsafe_key, and failsafe.after_failure */
@@ -357,7 +360,7 @@ inline list_request_arrives() {
 inline read_own_list() {
     is_primary_with_lock && (my.has_written || !holds(new_leader_writes_list)) && my.list_request == 0 && has(listed, me) ->
     printf("%c reads the list\n", 'A' + me);
-    my.ttl = (configured != OFF -> published : OFF);
+    my.ttl = ttl_as_read;
     my.asks = listed
 }
 
@@ -422,7 +425,8 @@ proctype agent(byte me) {
     :: step(promote())
 
     :: step(read_settings())
-    :: step(publish_ttl())
+    :: step(publish_ttl(true))
+    :: step(publish_ttl(false))
     :: step(write_list(A_AND_B))
     :: step(write_list(EVERYBODY))
     :: step(list_request_arrives())

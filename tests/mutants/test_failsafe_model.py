@@ -13,6 +13,7 @@ SCENARIO_OF = {
     "boot_leaves_member_bound": "settings_change",
     "boot_waits_for_published_ttl": "settings_change",
     "leader_asks_for_published_ttl": "settings_change",
+    "lowered_ttl_counts_at_once": "settings_change",
     "last_leader_reports_may_resume": "earlier_release",
     "no_member_reports_unbound": "earlier_release",
 }

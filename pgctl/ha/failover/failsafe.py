@@ -95,7 +95,7 @@ class Topology(NamedTuple):
     promised_until: Instant | None = None
     """The members' promises last until this time, and the leader has not been seen with the lock since it needed them."""
     ttl: float = 0.0
-    """This is `failsafe_ttl` in `/status`, as this leader has last read or written it."""
+    """This is `failsafe_ttl` in `/status`, as last read or written, or a lower TTL, whose write may get no answer."""
 
 
 def observe(view: View) -> Topology:
@@ -117,7 +117,7 @@ def observe(view: View) -> Topology:
         return last
     if not view.leads or not view.settings.failsafe_mode:
         return Topology()
-    last = last._replace(ttl=cluster.status.failsafe_ttl)
+    last = last._replace(ttl=min(cluster.status.failsafe_ttl, view.settings.ttl))
     if last.written_upon is None or cluster.revision("failsafe") == last.written_upon:
         return last
     # The key has changed since the last write, so no earlier write can arrive any more, and the stored value is certain.

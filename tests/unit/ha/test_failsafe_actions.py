@@ -101,3 +101,9 @@ def test_members_that_have_promised_are_asked_in_every_cycle() -> None:
 
     assert due(29, promised=True) and not due(0, promised=True)
     assert due(19, promised=False) and not due(27, promised=False)
+
+
+def test_a_lowered_ttl_shortens_promises_before_the_write_of_status_is_answered() -> None:
+    view = reader.read(["host a", "cluster ttl 30 failsafe a,b", "leader a leased", "server primary lsn 0/5000060"])
+    view = replace(view, cluster=view.cluster._replace(status=view.cluster.status._replace(failsafe_ttl=90.0)))
+    assert failsafe.promise_ttl(replace(view, memory=view.memory.put(failsafe.observe(view)))) == 30
