@@ -81,10 +81,12 @@ class Rotation:
     def _lost_host_hint(self, name: str) -> str:
         """Returns what to do about an unreachable host. Only its own cluster can forget it."""
         pair = self.cluster.settings.pair
-        hint = f"Bring that host back, or if it is permanently lost: pgctl forget {name}"
         if pair is None or name not in (*pair.members, *(voter.name for voter in self._partner_voters)):
-            return f"{hint}."
-        return f"{hint}, on a member of {pair.partner}. If all of {pair.partner} is lost, run `pgctl unpair` here."
+            return f"Bring that host back, or if it is permanently lost: pgctl forget {name}."
+        hint = f"Bring that host of {pair.partner} back. If all of {pair.partner} is permanently lost, run `pgctl unpair`."
+        if any(other != name for other in pair.members):
+            return f"{hint} If only {name} is, run `pgctl forget {name}` on another member of {pair.partner}."
+        return hint
 
     @property
     def premises(self) -> dict[str, str]:

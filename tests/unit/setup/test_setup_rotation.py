@@ -230,9 +230,17 @@ def test_an_account_that_is_named_twice_gets_one_password():
     assert [(each.password, each.previous) for each in passwords.accounts(changed)] == [("x", "1")] * 2
 
 
-@pytest.mark.parametrize(("name", "hint"), [("b", "pgctl forget b."), ("dr2", "pgctl forget dr2, on a member of dr.")])
-def test_only_its_own_cluster_is_advised_to_forget_a_host(name, hint):
+@pytest.mark.parametrize(
+    ("name", "partners", "ending"),
+    [
+        ("b", ["dr1"], "pgctl forget b."),
+        ("dr2", ["dr1", "dr2"], "`pgctl forget dr2` on another member of dr."),
+        ("dr1", ["dr1"], "run `pgctl unpair`."),
+    ],
+)
+def test_only_its_own_cluster_is_advised_to_forget_a_host(name, partners, ending):
     change = object.__new__(Rotation)
-    change.cluster = Cluster("prod", settings=Settings(pair=Pair("id", "dr", first=True, members={"dr2": Address()})))
+    pair = Pair("id", "dr", first=True, members=dict.fromkeys(partners, Address()))
+    change.cluster = Cluster("prod", settings=Settings(pair=pair))
     change._partner_voters = ()
-    assert hint in change._lost_host_hint(name)
+    assert change._lost_host_hint(name).endswith(ending)
