@@ -39,7 +39,9 @@ class Roles(Protocol):
     ) -> CommandOutput:
         """Makes the cluster `target` the primary cluster, by a switchover."""
 
-    def promote(self, context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> CommandOutput:
+    def promote(
+        self, context: CommandContext, cluster: Cluster, *, allow_hazard: bool, dry_run: bool, force: bool
+    ) -> CommandOutput:
         """Makes this cluster accept writes in an emergency, without the consent of its partner."""
 
     def warn_of_waiting_restart(self, context: CommandContext, cluster: Cluster) -> None:

@@ -165,10 +165,10 @@ def _rehearse(context: CommandContext, propose: Callable[[], Proposal[_Plan]]) -
     return plan
 
 
-def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> CommandOutput:
+def promote(context: CommandContext, cluster: Cluster, *, allow_hazard: bool, dry_run: bool, force: bool) -> CommandOutput:
     """Makes this cluster of a pair accept writes, without the consent of the other one. Raises PgctlError."""
     scope = cluster.scope
-    propose = partial(_propose_promotion, context, scope, force=force)
+    propose = partial(_propose_promotion, context, scope, allow_hazard=allow_hazard, force=force)
     cluster, pair, link, is_needed = (
         _rehearse(context, propose) if dry_run else consent.obtain_aloud(context, propose, force=force)
     )
@@ -201,7 +201,7 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     return _render("promotion", scope, "done", detail)
 
 
-def _propose_promotion(context: CommandContext, scope: str, *, force: bool) -> Proposal[_Plan]:
+def _propose_promotion(context: CommandContext, scope: str, *, allow_hazard: bool, force: bool) -> Proposal[_Plan]:
     """Reads the cluster and its link. Raises RequestRefused if it has no leader, or if two primaries are certain."""
     cluster, pair = _read_pair(context, scope)
     link = read_link(context, cluster, pair)
@@ -217,7 +217,7 @@ def _propose_promotion(context: CommandContext, scope: str, *, force: bool) -> P
     if not is_serving:
         acting_leader.require_dcs(cluster)
         hazard = None if pair.is_primary else readiness.promotion_hazard(pair, link)
-        unstoppable = _why_partner_may_not_stop(context, cluster, pair, link, force=force)
+        unstoppable = _why_partner_may_not_stop(context, cluster, pair, link, allow_hazard=allow_hazard, force=force)
         announcement = announcement._replace(
             steps=tuple(_promotion_risks(cluster, pair, link, will_stop=unstoppable is None)),
             question=f"Promote {scope}?",
@@ -244,11 +244,12 @@ def _propose_promotion(context: CommandContext, scope: str, *, force: bool) -> P
 
 
 def _why_partner_may_not_stop(
-    context: CommandContext, cluster: Cluster, pair: Pair, link: Link, *, force: bool
+    context: CommandContext, cluster: Cluster, pair: Pair, link: Link, *, allow_hazard: bool, force: bool
 ) -> str | None:
     """Returns a warning if the agent of the partner's last leader does not answer, and its server may outlive that.
 
-    Raises RequestRefused if that server is seen to accept writes, unless `force` is given.
+    Raises RequestRefused if that server is seen to accept writes, unless `force` is given. A script may mean no more by
+    that than "do not ask". So if the server's fence may be disarmed, and nothing would stop it, it takes `allow_hazard` too.
     """
     last_leader = cluster.member_of_pair(pair.leader)
     if last_leader is None:
@@ -259,13 +260,15 @@ def _why_partner_may_not_stop(
     result = member_operations.call(context, readiness.reporting_member(link.own), operations.EXAMINE, None)
     state = (result.read(operations.EXAMINE) or Examination()).remote
     silent_agent = f"its agent does not answer {cluster.scope}"
+    is_paused = link.partner is not None and bool(link.partner.paused_leader)
     if state == RemoteState.WRITABLE:
         problem = f"{pair.leader} still accepts writes, and cannot be stopped from here: {silent_agent}"
-        if force:
+        has_fence = link.partner is not None and not is_paused
+        if force and (has_fence or allow_hazard):
             return problem
-        hint = f"Stop PostgreSQL on {pair.leader}, or make its agent answer. --force promotes all the same."
+        override = "--force" if has_fence else "--force with --allow-hazard"
+        hint = f"Stop PostgreSQL on {pair.leader}, or make its agent answer. {override} promotes all the same."
         raise RequestRefused(f"no promotion of {cluster.scope}", detail=problem, hint=hint)
-    is_paused = link.partner is not None and bool(link.partner.paused_leader)
     if is_paused and state not in (RemoteState.STOPPED, RemoteState.STANDBY):
         return f"{pair.leader} may still accept writes: {silent_agent}, and maintenance mode has disarmed its fence"
     return None

@@ -123,7 +123,7 @@ def run(
     """Checks that the change is possible and needed, asks for confirmation, and carries it out. Raises PgctlError."""
     cluster = context.read_cluster(name)
     if cluster.settings.pair is not None and change.is_promotion:
-        return other_site.roles().promote(context, cluster, dry_run=dry_run, force=force)
+        return other_site.roles().promote(context, cluster, allow_hazard=allow_hazard, dry_run=dry_run, force=force)
     propose = partial(_propose, context, cluster.scope, change, force=force, allow_hazard=allow_hazard)
     if dry_run:
         announcement, plan = propose()
