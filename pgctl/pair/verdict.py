@@ -135,7 +135,8 @@ def _why_neither_is_primary(reading: Reading, pair: Pair, own: Report, partner: 
     evidence = named.obstacle or f"{named.member} reports this"
     if named.dcs_refuses_writes:
         remedy = f"make the DCS of {named.cluster} accept writes again"
-        if named.term != other.term:  # it has not stored the handover, so it has accepted no commit
+        is_handover = not (latest_term.forced or latest_term.declined)  # after any other term `other` may lack commits
+        if is_handover and named.term != other.term:  # it has not stored the handover, so it has accepted no commit
             remedy += f". Or take the role back with `{_PROMOTE_COMMAND}` at {other.cluster}, which loses nothing"
         return evidence, remedy
     if named is own:

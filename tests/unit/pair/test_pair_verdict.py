@@ -174,3 +174,11 @@ def test_two_clusters_without_a_primary_do_not_send_the_operator_to_each_other(i
         assert at_old == at_new and "DCS of prod-dr" in at_old and "promote-cluster` at prod," in at_old
     else:
         assert "`pgctl status` at prod-dr" in at_old and "pgctl status" not in at_new
+
+
+@pytest.mark.parametrize("term", [Term(4, declined="it lacked WAL"), Term(4, forced=True, declined="it was withdrawn")])
+def test_a_cluster_that_has_given_the_role_back_is_not_told_that_it_has_all_commits(term):
+    own = OWN._replace(term=term, accepts_writes=False)
+    full = PARTNER._replace(dcs_refuses_writes=True)
+    _, remedy = verdict._why_neither_is_primary(reading(LINK), PAIR._replace(term=term), own, full)
+    assert remedy == "make the DCS of prod-dr accept writes again"
