@@ -8,7 +8,7 @@ from collections.abc import Generator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pgctl.ha import decide, early_loss, irreversible, readings, unwritable_dcs, update_memory, yielding
+from pgctl.ha import decide, early_loss, irreversible, readings, superseded, unwritable_dcs, update_memory, yielding
 from pgctl.ha.facts.server import lease_nearly_out
 from pgctl.ha.failover import failsafe, failsafe_service, leader_records, vote
 from pgctl.ha.failover.failsafe import Topology
@@ -108,6 +108,8 @@ def _read_cluster_and_server(view: View) -> _Reading:
         # The job may have taken the server since this cycle began, and then a stopped server has not crashed.
         ownership = yield ReadJobOwnership()
         view = replace(view, job=replace(view.running, taken=ownership))
+    if isinstance(cluster, Cluster):
+        cluster = superseded.with_latest_record(cluster, view.memory.settings)
     last_read = cluster if isinstance(cluster, Cluster) else view.last_read
     return replace(
         view,

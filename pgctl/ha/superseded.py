@@ -21,6 +21,8 @@ from pgctl.model.members.member import Role, State
 from pgctl.model.reports.partner import Contact
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.pair_setting import Pair, Step, Term
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Instant
 
 CLEARED_FOR = 60.0
@@ -51,6 +53,19 @@ class GivenUpSwitch(NamedTuple):
     why: str = ""
     may_reopen: bool = False
     """No handover of this member can still reach the DCS, so its server may start again before the request is withdrawn."""
+
+
+def with_latest_record(cluster: Cluster, known: Settings) -> Cluster:
+    """Returns the reading with the roles of `known`, the settings last read, if the DCS has gone back to an earlier term.
+
+    That happens when it is restored from a backup. `cluster.config` stays as it is stored, so that the record is put back.
+    """
+    stored = cluster.settings.pair
+    if stored is None or known.pair is None or (stored.id, stored.first) != (known.pair.id, known.pair.first):
+        return cluster
+    if stored.term.rank >= known.pair.term.rank:
+        return cluster
+    return cluster._replace(settings=cluster.settings._replace(pair=known.pair, standby_cluster=known.standby_cluster))
 
 
 def observe(view: View) -> Clearance:

@@ -53,6 +53,7 @@ OF_EACH_SITE = {
     "pause": ("pause", _LONG),
     "read-only-dcs": ("fill DCS", _LONG),
     "emptied-dcs": ("empty DCS", 0.0),
+    "restored-dcs": ("restore DCS", 0.0),
     "blackout": ("power cut", 3.0),
 }
 OF_BOTH_SITES = {"cut-link": ("cut link", 20.0)}

@@ -27,6 +27,7 @@ def play(name, before):
         ("site-promotion/frozen-agent", "StartJob stop by lead.05"),
         ("site-loss/emptied-dcs/east", "ClaimTimeline"),
         ("site-loss/restart", "ClaimTimeline"),
+        ("site-loss/restored-dcs/west", "WriteHistory"),
     ],
 )
 def test_a_disturbance_between_two_steps(name, before):

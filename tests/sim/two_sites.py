@@ -37,7 +37,8 @@ from tests.sim.world import World
 
 FAULTS = ("cut link", "cut link", "cut agents", "cut one way", "power cut", "lose host", "kill agent", "crash server",
           "cut DCS", "lose replies", "silence repository")  # fmt: skip
-SWEPT_FAULTS = ("freeze agent", "delay requests", "lose all replies", "fill DCS", "empty DCS", "pause")
+SWEPT_FAULTS = ("freeze agent", "delay requests", "lose all replies", "fill DCS", "empty DCS", "restore DCS", "pause",
+                "recover slowly")  # fmt: skip
 """Only the sweep makes these (`sweep_pairs`)."""
 COMMANDS = ("switch", "promote", "withdraw", "switchover", "restart", "replace settings", "patch settings", "stop following")
 _FEED = {logical_model.FEED: {"type": "logical", "database": "postgres", "plugin": "pgoutput"}}
@@ -196,6 +197,7 @@ class History:
         self.checks = Checks(world, self.sites, self.repository)
         self.made = Counter()
         self._at_work = Counter()
+        self._snapshots = {}
         self._operator = Process(world, network.OPERATOR)
         self._client = network.client(world, network.OPERATOR, world.clock)
         world.replication.begin(world.now)
@@ -209,7 +211,9 @@ class History:
 
     def begin(self):
         self.start(*self.sites)
-        return self.expect("the pair does not begin", self.is_settled, steady=7)
+        has_begun = self.expect("the pair does not begin", self.is_settled, steady=7)
+        self._snapshots = {site: dict(site.shared_store.rows) for site in self.sites}
+        return has_begun
 
     def play(self, *acts):
         for act in acts:
@@ -311,6 +315,12 @@ class History:
         host.crash_server()
         return lambda: None
 
+    def _recover_slowly(self, site, host):
+        """The server crashes, and its recovery outlasts the time for which an emergency promotion waits."""
+        host.crash_server()
+        host.server.recovers_for = 2.5 * site.document["ttl"]
+        return lambda: None
+
     def _cut_dcs(self, site, host):
         host.cut_from_store = True
         return partial(setattr, host, "cut_from_store", False)
@@ -344,6 +354,16 @@ class History:
         with store.changing:
             for key in sorted(store.rows):
                 store.write(key, None)
+        return lambda: None
+
+    def _restore_dcs(self, site, host):
+        """The keys without a lease return to what they were when the history began."""
+        store = site.shared_store
+        snapshot = self._snapshots[site]
+        with store.changing:
+            for key, row in sorted((store.rows | snapshot).items()):
+                if row.lease is None:
+                    store.write(key, row.value if key in snapshot else None)
         return lambda: None
 
     def _pause(self, site, host):

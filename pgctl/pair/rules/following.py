@@ -32,8 +32,11 @@ def config_to_write(view: ReadView) -> Document | None:
     if stored_config is None:
         return _lost_config(view, pair)
     next_pair = protocol.next_record(view, pair)
+    # The view has a later term than `/config` if the DCS has gone back (`superseded.with_latest_record`).
+    stored_term = pair_setting.read_term(json_values.fields(stored_config.get("pair")).get("term"))
+    changes_record = next_pair != pair or (stored_term is not None and stored_term.rank < pair.term.rank)
     # Any member may store a change of the record. Only the leader writes merely to update the other two parts.
-    if next_pair == pair and not view.leads:
+    if not changes_record and not view.leads:
         return None
     document = dict(stored_config)
     report = protocol.fresh_report(view)
@@ -44,7 +47,7 @@ def config_to_write(view: ReadView) -> Document | None:
     stored_section = json_values.fields(stored_config.get("standby_cluster"))
     if standby_section := _standby_cluster_section(view, next_pair, stored_section):
         document["standby_cluster"] = standby_section
-    if next_pair != pair:
+    if changes_record:
         document["pair"] = pair_setting.to_mapping(next_pair)
     return None if document == stored_config else document
 

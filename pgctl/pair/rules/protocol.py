@@ -58,16 +58,20 @@ What an interruption leaves:
     term N + 1 in the old cluster   no cluster accepts writes until the two are in contact, or an operator promotes one
     term N + 1 in both              the new cluster promotes its leader, whichever member that is by then
 
-The premises are these. The code enforces the first three:
+The premises are these. The code enforces the first four:
 
 * Only the agents change the record and `standby_cluster` (`config_owners`).
 * A primary stops for a switch only right after both leaders have read their DCS, found no pause, and passed a trial write
-  (`agent.last_check`). The proof does not need that, but without it both clusters could be left without a primary.
+  (`agent.last_check`). The partner repeats that during the shutdown. The proof does not need it, but without it both
+  clusters could be left without a primary.
+* A member that has read a term acts on no earlier one, and puts the record back if its DCS has lost that term
+  (`superseded.with_latest_record`).
 * A partner counts as stopped by its members' word, and not by a missing leader lock alone (`reports._is_fenced`).
 
 The others are the operator's, and `docs/reference/second-site.md` names them:
 
-* Each DCS keeps the record. One that is restored from a backup, or emptied while no agent runs, has an earlier term.
+* If a DCS is restored from a backup or emptied, a member that has read the last term runs, or starts before the others.
+  The backup is not from before the pair was made.
 * Nobody opens a server for writes by hand. An agent that runs stops such a server, but it may have accepted commits by then.
 * During an emergency promotion, the partner's primary has its agent or its fence. In maintenance mode it has no fence.
   `pgctl promote-cluster` refuses if it sees such a server accept writes, but the agent may end a moment later.

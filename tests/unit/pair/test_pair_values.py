@@ -2,11 +2,14 @@
 
 import pytest
 
+from pgctl.ha import superseded
 from pgctl.model.features.backups import BackupState
 from pgctl.model.reports.partner import Lag, Report
 from pgctl.model.settings import pair_setting
 from pgctl.model.settings.pair_setting import Address, Pair, Step, Term
 from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.settings.settings_table import Settings
+from pgctl.model.stored.cluster import Cluster
 from pgctl.pair import networks
 from pgctl.pair.rules import following, lag, reports
 from pgctl.pair.rules.lag import Sample
@@ -72,3 +75,13 @@ def test_a_standby_cluster_keeps_the_highest_timeline_that_it_was_told():
     state = reports.with_repositories(BackupState(), told)
     assert (state.first.configuration, state.first.highest_timeline) == ("keys", 6)
     assert reports.with_repositories(state, told._replace(highest_timeline=0)) == state, "as by an earlier release"
+
+
+@pytest.mark.parametrize(
+    ("change", "is_kept"), [({}, True), ({"term": Term(1)}, False), ({"id": "earlier"}, False), ({"first": False}, False)]
+)
+def test_only_a_later_term_of_this_cluster_replaces_the_stored_one(change, is_kept):
+    stored = Pair("id", "dr", True, Term(2))
+    known = stored._replace(term=Term(5, forced=True))._replace(**change)
+    cluster = superseded.with_latest_record(Cluster("prod", settings=Settings(pair=stored)), Settings(pair=known))
+    assert cluster.settings.pair == (known if is_kept else stored)
