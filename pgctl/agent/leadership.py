@@ -16,6 +16,7 @@ import logging
 from pgctl.agent import store_writes
 from pgctl.agent.services import Services
 from pgctl.dcs.store import Applied, Rejected
+from pgctl.ha import superseded
 from pgctl.ha.types.effects import (
     APPLIED,
     Answer,
@@ -52,7 +53,12 @@ def margin(lease: Lease, settings: Settings) -> Seconds:
 
 
 def may_write(services: Services, settings: Settings) -> bool:
-    """Returns whether the server may be made writable now: it is guarded, and the fence is not due. Any thread may ask."""
+    """Returns whether the server may be made writable now: it is guarded, and the fence is not due. Any thread may ask.
+
+    In a pair of clusters, the partner must not have taken over since the job began.
+    """
+    if superseded.is_superseded(services.published_state.last_view):
+        return False
     lease = services.lease.read()
     watchdog_ready = settings.pause or not services.watchdog.missing  # a paused cluster needs no watchdog
     is_guarded = services.fence.alive() and watchdog_ready

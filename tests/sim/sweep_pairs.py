@@ -38,6 +38,7 @@ class Protocol(NamedTuple):
 PROTOCOLS = {
     "site-switch": Protocol(Plan((Act(0, "switch"),), sizes=(2, 2))),
     "site-promotion": Protocol(Plan((Act(0, "promote", "west"),), sizes=(2, 1))),
+    "site-in-recovery": Protocol(Plan((Act(0, "recover slowly"), Act(2, "promote", "west")))),
     "site-loss": Protocol(
         Plan((Act(0, "power cut", lasts=45), Act(7, "promote", "west")), sizes=(1, 2), repository=True), is_in_contact=False
     ),

@@ -3,7 +3,8 @@
 import pytest
 
 from pgctl.pair.agent import last_check
-from tests.sim import sweep_pairs
+from tests.sim import sweep, sweep_pairs, two_sites
+from tests.sim.two_sites import Act, Plan
 
 pytestmark = pytest.mark.sim
 
@@ -40,4 +41,43 @@ def test_the_primary_does_not_stop_for_a_partner_whose_dcs_is_full(monkeypatch, 
     if not is_checked:
         monkeypatch.setattr(last_check, "_partners_obstacle", lambda *_: None)
     story = "\n".join(play("site-switch/read-only-dcs/west", STOP).story)
-    assert ("handed over" not in story) == is_checked
+    assert ("takes no more writes" not in story) == is_checked
+
+
+def test_the_primary_starts_again_if_the_partners_dcs_fills_during_its_shutdown():
+    def script(history):
+        history.begin()
+        history.east.host().slow_stop = 3.0
+        history.play(Act(0, "switch"), Act(1, "fill DCS", "west", lasts=30))
+        assert not history.east.writes
+        history.expect("the primary stays down", lambda: history.east.writes, within=25)
+        assert history.east.pair.failure == "the DCS of west accepts no writes"
+
+    assert two_sites.run(sweep.SEED, Plan(), script).violations == {}
+
+
+def recover_slowly(history):
+    history.play(Act(0, "recover slowly"))
+
+
+def recover_without_the_agent(history):
+    history.east.host().server.dirty = 25.0
+    history.east.host().kill_backend()
+
+
+def restart_slowly(history):
+    history.east.host().slow_stop = 22.0
+    history.play(Act(0, "restart"))
+
+
+@pytest.mark.parametrize("begin_to_open", [recover_slowly, recover_without_the_agent, restart_slowly])
+def test_a_server_that_is_on_its_way_up_does_not_open_after_the_partners_promotion(begin_to_open):
+    def script(history):
+        history.begin()
+        history.checks.must_stop_first = True
+        begin_to_open(history)
+        history.play(Act(1, "promote", "west"))
+        history.expect("the pair does not settle", lambda: history.west.writes and history.is_settled(), steady=3)
+
+    outcome = two_sites.run(sweep.SEED, Plan(), script)
+    assert outcome.violations == {}, "\n".join(outcome.story)

@@ -36,9 +36,10 @@ def accepts_writes(view: View) -> bool:
 
 @fact("the server accepts writes or is about to", "the server is not about to accept writes", server.show_phase)
 def accepts_writes_soon(view: View) -> bool:
-    """Also holds during the crash recovery of a former primary that somebody has started while another member leads."""
+    """Also holds during the crash recovery of a primary that another member, or the partner, has replaced."""
     starts_as_primary = view.server.phase is Phase.STARTING and not (view.server.standby_signal or view.server.to_recover)
-    return accepts_writes(view) or (starts_as_primary and situation(view) is Situation.FOLLOW)
+    is_replaced = situation(view) is Situation.FOLLOW or superseded.is_superseded(view)
+    return accepts_writes(view) or (starts_as_primary and is_replaced)
 
 
 @fact("this member is known not to be the leader", "this member may be the leader", server.show_leader)
@@ -155,8 +156,8 @@ GUARDS = (
     # This applies even in a pause, and without the DCS.
     local_rule(
         "lead.05",
-        "the server accepts writes, and the partner has become the primary cluster: shut it down",
-        [cluster_superseded, accepts_writes, ~jobs.busy],
+        "the server accepts writes or is about to, and the partner has become the primary cluster: shut it down",
+        [cluster_superseded, accepts_writes_soon, ~jobs.busy],
         standby_cluster.stop_superseded,
     ),
     rule(

@@ -66,7 +66,7 @@ class Report(NamedTuple):
     dcs_refuses_writes: bool = False
     """The member's DCS answers, and accepts no writes from it. So its cluster cannot store a change of roles."""
     asks_for_check: bool = False
-    """The member is about to stop its primary. The receiver is to check its DCS now, and to answer with any `obstacle`."""
+    """The member stops its primary for a switch. The receiver is to check its DCS now, and to answer with any `obstacle`."""
     requests: int = 0
     """How many switchovers to the partner were requested in the member's cluster."""
     withdrawn: str = ""

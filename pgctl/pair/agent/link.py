@@ -154,7 +154,9 @@ class ReportExchanger:
         change_contact(
             self._services, pair, lambda contact: contact._replace(own=own_report, asked_since=contact.asked_since or began)
         )
-        problems = self._send_report(targets, pair, own_report)
+        # A shutdown may take long, and the switch can be given up until it ends. So the partner repeats its last check.
+        is_shutting_down = pair.stopping == view.me and not own_report.accepts_writes
+        problems = self._send_report(targets, pair, own_report._replace(asks_for_check=is_shutting_down))
         contact = self._services.published_state.contact
         has_partner_answered = _has_partner_answered(contact)
         if problems and not has_partner_answered:

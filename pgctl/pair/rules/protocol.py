@@ -6,8 +6,9 @@ of roles has come, and a *term*, which is a numbered period in which one cluster
 cluster: odd terms name the first cluster and even terms the second.
 
 A term never changes, and of two different terms one is the higher (`Term.rank`). A member opens its server for writes only
-while the stored term names its cluster, and stops it once it hears of a higher term (`ha.superseded`). A cluster adopts any
-higher term that it hears of. So once two clusters have been in contact, one term remains.
+while the stored term names its cluster. Once it hears of a higher term, it stops a server that is open or on its way there
+(`ha.superseded`). A cluster adopts any higher term that it hears of. So once two clusters have been in contact, one term
+remains.
 
 These are the steps, and the functions that lead to them:
 
@@ -91,6 +92,7 @@ from pgctl.model.settings.pair_setting import Pair, Step, Term
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal import lsns
 from pgctl.pair.rules import last_wal
+from pgctl.pair.rules.reports import describe_refused_writes
 from pgctl.primitives.units import Instant, show_duration
 
 IN_CONTACT_FOR = 5.0
@@ -139,7 +141,7 @@ def observe_given_up(view: View) -> GivenUpSwitch:
     # A trial write follows a reading. So `last_read` shows whatever a write before the failed trial has changed.
     are_writes_refused = view.recall(Writes).problem is not None
     if are_writes_refused:
-        why = why or f"the DCS of {view.last_read.scope} accepts no writes"
+        why = why or describe_refused_writes(view.last_read.scope)
     elif view.ended is not None and isinstance(view.ended.job, Stop) and not view.ended.ok:
         why = why or view.ended.message
     may_still_arrive = view.recall(UnansweredWrite).revision == view.last_read.revision("config")
@@ -252,7 +254,7 @@ def why_withdraw(view: ReadView, pair: Pair) -> str | None:
     """Returns why the requested switch cannot continue, or None if it can as far as this member knows.
 
     The reasons uphold way 1 of the proof: the member in `pair.stopping` must have run as the primary, kept the leader lock,
-    and shut its server down cleanly. A switch is also given up if the partner does not answer.
+    and shut its server down cleanly. A switch is also given up if the partner does not answer, or could not store the term.
 
     Maintenance mode ends a switch only while the primary runs, because nothing would start it again. Once the job that
     stops it has begun, that job checks this at its point of no return.
@@ -270,7 +272,10 @@ def why_withdraw(view: ReadView, pair: Pair) -> str | None:
     crashed = view.running is None and view.server.phase is not Phase.PRIMARY and not server_facts.nearly_stopped(view)
     if crashed or not view.recall(StepProgress).ran_as_primary:
         return f"the server of {view.me} was not shut down cleanly for it"
-    return None if fresh_report(view) is not None else f"{pair.partner} has stopped answering"
+    report = fresh_report(view)
+    if report is None:
+        return f"{pair.partner} has stopped answering"
+    return describe_refused_writes(pair.partner) if report.dcs_refuses_writes else None
 
 
 def _next_step(view: ReadView, pair: Pair) -> Step:

@@ -11,14 +11,14 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from pgctl.ha import superseded
-from pgctl.ha.actions import reconcile, standby_cluster, sync
+from pgctl.ha.actions import reconcile, server_jobs, standby_cluster, sync
 from pgctl.ha.facts import server
 from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import waits
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.effects import StartJob, WriteConfig
 from pgctl.ha.types.jobs import ReplayRepositories, Stop
-from pgctl.ha.types.rule import Plan, fact, rule
+from pgctl.ha.types.rule import Plan, fact, local_rule, rule
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.server.server_state import Phase
@@ -78,6 +78,18 @@ def store_pair(view: ReadView) -> Plan:
     details = () if pair is None else (f"term {pair.term.number}", pair.step, pair.failure)
     reason = ", ".join(detail for detail in details if detail)
     return Plan((WriteConfig(document, view.cluster.revision("config")),), wake_in=0.0, reason=reason)
+
+
+@fact("a job would open the server for writes beside the partner", "no job would open the server beside the partner")
+def opens_beside_partner(view: View) -> bool:
+    """Such a job has begun before this member heard of the partner's term. A crash recovery may take any time."""
+    job = view.running
+    return job is not None and job.job.makes_writable and not job.irrevocable and superseded.is_superseded(view)
+
+
+def cancel_opening(view: View) -> Plan:
+    """Cancels the job. If that leaves the server starting, a guard then stops it."""
+    return server_jobs.cancel_job(view, "the partner has become the primary cluster")
 
 
 @fact("this member is asked to hand over to the standby cluster", "no switch to a standby cluster is asked of this member")
@@ -151,6 +163,12 @@ def left_behind(view: ReadView) -> bool:
 EXTENSION = Extension(
     guards=(
         rule("job.50", "the record of the pair has to change: store it", [pair_outdated], store_pair),
+        local_rule(
+            "job.51",
+            "the partner has become the primary cluster, and a job would open the server for writes: cancel it",
+            [opens_beside_partner],
+            cancel_opening,
+        ),
         rule(
             "job.52",
             "a switch to the standby cluster is requested: shut the primary down to hand over",

@@ -10,7 +10,7 @@ heard 3  [ends 0/50]  [forced]  [declined]  [ago 9]  [since 20]  [fenced]  [keep
         the partner's term, and seconds since it was last and first heard; the partner has stopped; from where it keeps WAL;
         one of its settings
         [from dr2]  [no-dcs]  [writable]: the member that reports, if not its leader dr1; it cannot read its DCS; its server
-        accepts writes. There may be a line for each member.
+        accepts writes. There may be a line for each member. [refused]: its DCS accepts no writes
 """
 
 from pgctl.ha.superseded import Clearance, UnansweredWrite
@@ -72,6 +72,7 @@ def heard(draft, words):
     if name := words.value("from"):
         report = report._replace(member=name)
     report = report._replace(reads_dcs=not words.flag("no-dcs"), accepts_writes=words.flag("writable"))
+    report = report._replace(dcs_refuses_writes=words.flag("refused"))
     heard_at = NOW - (words.number("ago") or 0)
     answers = {**draft.contact.answers, report.member: (heard_at, report)}
     highest_at = NOW - (words.number("since") or 0)
