@@ -25,7 +25,7 @@ from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.features.backups import Ordinal
 from pgctl.model.members.member import Member, State
 from pgctl.model.overview import expectations
-from pgctl.model.reports.explanation import NO_EXPLANATION, Explanation
+from pgctl.model.reports.explanation import Explanation
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -257,20 +257,7 @@ def hand_over(context: CommandContext, cluster: Cluster, recovery: Recovery) -> 
         raise PgctlError(f"{name} is not the leader: {result.result}", detail=result.detail)
     context.print_message(f"{name} is the leader, and accepts writes.")
     standbys = [member for member in cluster.members if member.name != name]
-
-    def not_streaming(latest: Cluster) -> list[Member]:
-        return [_with_present_state(member, runner.seen) for member in _standbys_not_streaming(cluster, latest)]
-
-    jobs.await_standbys(runner, standbys, not_streaming)
-
-
-def _with_present_state(member: Member, seen: Observation) -> Member:
-    """Returns the member as running if its agent says so.
-
-    While the DCS accepts no writes, the member's key may show a clone that has ended, and the wait would take that for work.
-    """
-    is_running = seen.explanations.get(member.name, NO_EXPLANATION).state == State.RUNNING
-    return member._replace(state=State.RUNNING) if is_running else member
+    jobs.await_standbys(runner, standbys, partial(_standbys_not_streaming, cluster))
 
 
 def _await_end_of_boot_wait(name: str, seen: Observation) -> Wait | None:

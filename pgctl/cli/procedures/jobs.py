@@ -106,6 +106,8 @@ class _StandbyWait:
         distances: dict[str, int] = {}
         for member in standbys:
             explanation = seen.explanations.get(member.name, NO_EXPLANATION)
+            # While the DCS accepts no writes, the member's key may show a clone that has ended long ago.
+            member = member._replace(state=explanation.state or member.state)
             job = member_operations.describe_job(explanation)
             notes[str(member.name)] = job or "; ".join(member.problems) or member.state
             distances |= _distances_of_work(member, self._seconds_in_state(member, seen.now), explanation.running_job)

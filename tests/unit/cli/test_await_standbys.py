@@ -16,7 +16,7 @@ HOUR = 3600
 LONGER = 3 * HOUR
 
 
-def seconds_until_given_up(standby_at, lag_at=lambda _: 0):
+def seconds_until_given_up(standby_at, lag_at=lambda _: 0, answered_state=""):
     """`standby_at` returns the standby's state and its job at a time. The result is LONGER if the wait has not ended."""
     waits = {}
     condition = jobs._StandbyWait(lambda cluster: cluster.members)
@@ -26,7 +26,7 @@ def seconds_until_given_up(standby_at, lag_at=lambda _: 0):
         standby = Member("b", state=state, replay_lsn=leader_lsn - lag_at(now))
         cluster = Cluster("prod", members=(standby,), status=Status(leader_lsn))
         reading = Reading("prod", datetime(2026, 1, 1, tzinfo=UTC), cluster)
-        seen = Observation(reading, now, explanations={"b": Explanation(job=job)}, waits=waits)
+        seen = Observation(reading, now, explanations={"b": Explanation(job=job, state=answered_state)}, waits=waits)
         wait = condition.judge(seen)
         if isinstance(wait, TimeUp):
             return now
@@ -52,6 +52,11 @@ def failing_start(now):
 )
 def test_when_a_standby_is_given_up(standby_at, seconds):
     assert seconds_until_given_up(standby_at) == seconds
+
+
+@pytest.mark.parametrize("state", [State.RUNNING, State.STOPPED])
+def test_a_clone_that_only_an_outdated_key_shows_is_no_progress(state):
+    assert seconds_until_given_up(lambda _: (State.CREATING_REPLICA, None), answered_state=state) == 300
 
 
 def test_replay_is_progress_only_while_the_standby_comes_closer():
