@@ -63,6 +63,14 @@ def test_a_crashed_primary_is_started_again(any_form):
     assert changes_of_primary(Act(15, "crash server", "a")) == [("a", "crashed"), ("a", "started")]
 
 
+@pytest.mark.parametrize("mode", [Mode.SYNCHRONOUS, Mode.QUORUM])
+def test_a_crashed_primary_needs_no_write_of_sync_while_its_lease_is_renewed(mode):
+    acts = (Act(2, modes.ONLY_READS, "a", 20), Act(6, "crash server", "a"))
+    outcome = run(1, Plan(9.0, "", acts, mode, first="a", after=0.0))
+    crashed, started = [event for event in outcome.record.events if isinstance(event, WritesBegan | WritesEnded)][1:3]
+    assert not outcome.violations and started.member == "a" and started.at - crashed.at < 10
+
+
 def test_a_leader_whose_lease_is_renewed_outlives_a_standby_and_keeps_its_record():
     """It would take that standby out of `/sync` and `/failsafe`, and so give up its record."""
     assert changes_of_primary(Act(5, "lose host", "b", 15), Act(30, "restart agent", "a", 0.5)) == []

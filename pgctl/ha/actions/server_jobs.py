@@ -6,7 +6,7 @@ disarmed only when it cannot.
 
 from dataclasses import replace
 
-from pgctl.ha import reset_guard
+from pgctl.ha import reset_guard, unwritable_dcs
 from pgctl.ha.actions import reconcile, waiting
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.failover import failover_requests, failsafe, switchover
@@ -97,9 +97,21 @@ def start_primary(view: View) -> Plan:
     close_request: reconcile.Effects = ()
     if was_read(view) and failover_requests.is_handing_over(view):
         close_request = failover_requests.close(view, f"{switchover.why_failed(view)}, so {view.me} stays the primary")
-    preparation = (*reconcile.set_fence(view, armed=True), *next_step.rewrite_sync(view), *close_request)
+    preparation = (*reconcile.set_fence(view, armed=True), *_rewrite_sync_before_start(view), *close_request)
     job = StartPrimary(conf=upstreams.primary_conf(view), timeout=start_job_timeout(view))
     return Plan((*preparation, StartJob(job)), view.memory.put(failover_requests.NO_HANDOVER))
+
+
+def _rewrite_sync_before_start(view: View) -> reconcile.Effects:
+    """Writes `/sync` again before the leader's primary starts, unless that write would fail and is not needed.
+
+    It is not needed if the reading gives the names that the primary last ran with, as those enforce any later `/sync` too.
+    """
+    if was_read(view) and unwritable_dcs.is_suspected(view) and view.cluster.sync.leader == view.me:
+        last_in_effect = view.recall(next_step.NamesInEffect)
+        if not last_in_effect.were_too_weak and last_in_effect.names == next_step.names_at_start(view):
+            return ()
+    return next_step.rewrite_sync(view)
 
 
 def restart(view: View) -> Plan:
