@@ -119,7 +119,7 @@ def observe(view: View) -> Outage:
         return Outage(
             last_accepted_at=min(last_good_probe_at, outage.last_accepted_at or last_good_probe_at), was_failing_probes=True
         )
-    if server.phase is Phase.PRIMARY and not server.problem:
+    if server.phase is Phase.PRIMARY and not server.problem and not server.is_read_only_subscriber:
         return Outage(last_accepted_at=view.now, was_serving=True)
     may_accept_writes = server.phase in (Phase.PRIMARY, Phase.HUNG) or _others_may_accept_writes(view)
     if may_accept_writes:

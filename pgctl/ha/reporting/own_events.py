@@ -230,7 +230,8 @@ def _record_stop_without_job(view: View, events: OwnEvents) -> OwnEvents:
     server = view.server
     ended = view.ended
     if server.phase in (Phase.PRIMARY, Phase.STANDBY):
-        return events._replace(last_running_phase=server.phase)
+        # The stop of an upgrade's subscriber ends no writes, although that server is out of recovery.
+        return events._replace(last_running_phase=Phase.STANDBY if server.is_read_only_subscriber else server.phase)
     # A job that has owned the server accounts for its stop, so that stop is not unexpected.
     has_owned_server = ended is not None and ended.owns is not Owns.NOTHING
     was_primary = events.last_running_phase is Phase.PRIMARY
@@ -297,6 +298,8 @@ def _open_job_event(view: View, events: OwnEvents, job: Job, rule: str, why: str
         return events  # the upgrade's event stays open until the new version serves
     reason = job.why if isinstance(job, Rebuild) else why
     event = _event_at_job_start(view, job, job.event)._replace(rule=rule, why=reason)
+    if isinstance(job, Promote) and was_read(view) and not view.cluster.upgrade.fallback:
+        event = _as_upgrade_event(view, event)  # a new primary that was restarted has come up as a standby
     return events._replace(open_event=OpenEvent(event, view.now))
 
 
@@ -356,7 +359,7 @@ def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None
 
 
 def _as_upgrade_event(view: ReadView, lock_event: Event) -> Event:
-    """Returns the event of acquiring the leader lock, turned into the upgrade's event if it completes a live upgrade."""
+    """Returns the event of a lock or a promotion, turned into the upgrade's event if it completes a live upgrade."""
     upgrade = view.cluster.upgrade
     completes_live_upgrade = upgrade.method == LIVE and upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me
     if not completes_live_upgrade:
@@ -396,7 +399,7 @@ def _event_at_job_start(view: View, job: Job, what: EventKind) -> Event:
         case Promote():
             return _as_promotion_event(view, event)
         case Stop():
-            was_primary = view.server.phase is Phase.PRIMARY
+            was_primary = view.server.phase is Phase.PRIMARY and not view.server.is_read_only_subscriber
             by = request.by if request and request_is_due and job.handover else ""
             return event._replace(what=EventKind.DEMOTION if was_primary else EventKind.STOP, by=by)
         case Restart() if view.server.phase is Phase.DOWN:  # in maintenance mode, a server is started by this job
