@@ -30,6 +30,7 @@ def advice(cluster: Cluster, reading: Reading) -> str:
         upgrade_status.lost_primary_advice(cluster)
         or dcs_outage.advice_without_writes(reading)
         or _for_primary_without_lock(cluster, reading)
+        or _for_new_primary_with_stale_data(cluster, reading)
         or _for_members_without_data(cluster, reading)
         or _for_maintenance_mode(cluster, reading)
         or _for_pending_takeover(cluster, reading)
@@ -79,6 +80,26 @@ def _for_primary_without_lock(cluster: Cluster, reading: Reading) -> str | None:
 def _is_running_primary(cluster: Cluster, answer: PeerStatus) -> bool:
     is_primary = answer.role == Role.PRIMARY and answer.state == State.RUNNING
     return is_primary and not cluster.upgrade.is_upgrade_subscriber(answer.name)
+
+
+def _for_new_primary_with_stale_data(cluster: Cluster, reading: Reading) -> str | None:
+    """Returns the advice if the new primary of a live upgrade is back without the data that it was handed.
+
+    Its promotion would lose more than a fallback to the former leader, which has all that was written until the handover.
+    """
+    plan = cluster.upgrade
+    may_fall_back = plan.can_fall_back and (plan.open or plan.keeper) and not _is_absent(reading, plan.leader)
+    answer = reading.answer_by_name.get(plan.new_primary)
+    if not may_fall_back or answer is None or reading.outcome.candidates or cluster.settings.pause:
+        return None
+    has_other_data = answer.identifier not in ("", plan.new)
+    is_on_old_timeline = 0 < (answer.timeline or 0) < plan.timeline
+    if not has_other_data and not is_on_old_timeline:
+        return None
+    return (
+        f"{plan.new_primary} has data from before its switchover to PostgreSQL {plan.to}. Unless you can bring back its "
+        f"later data, `{reading.command('upgrade', '--back')}` falls back to {plan.leader}, and loses what only those had"
+    )
 
 
 def _for_members_without_data(cluster: Cluster, reading: Reading) -> str | None:
@@ -226,4 +247,18 @@ def _without_eligible_member(cluster: Cluster, reading: Reading) -> str:
         return f"wait for the clone of {show_list(cloning)}"
     reasons = "; ".join(election.explain(manual_election, members))
     last_resort = f"if no member's data can be used, {_RESTORE_BACKUP}. That loses what was not archived"
-    return f"{last_resort}. At present {reasons}" if reasons else last_resort
+    advice = f"{last_resort}. At present {reasons}" if reasons else last_resort
+    return waits.sentences(advice, _return_to_former_version(cluster, reading))
+
+
+def _return_to_former_version(cluster: Cluster, reading: Reading) -> str | None:
+    """Returns a sentence on how to serve the data from before a major upgrade again, if a member still has them."""
+    plan = cluster.upgrade
+    holders = sorted(answer.name for answer in reading.answers if answer.identifier == plan.old != "")
+    if cluster.known_identifier != plan.new or not holders:
+        return None
+    return (
+        f"If the data of PostgreSQL {plan.to} are lost, the former version can serve again, without the writes since the "
+        f"upgrade: run `{reading.command('remove')}`, and then delete pgctl.yields.json in the data directory of "
+        f"{show_list(holders)}"
+    )

@@ -4,6 +4,7 @@ import math
 import re
 import shlex
 
+from pgctl.model.stored.cluster import Cluster
 from tests.sim import stored
 from tests.sim.checks import liveness
 from tests.sim.command_line import Run
@@ -45,6 +46,26 @@ def fail_over_as_advised(world: World) -> None:
     """Runs the failover that `pgctl status` advises, if it advises one."""
     if advised := re.search(r"`pgctl (failover [^`]*)`", _run_to_its_end(world, "status")):
         _run_to_its_end(world, *shlex.split(advised[1]), "--force")
+
+
+def has_upgrade_lost_its_data(world: World, cluster: Cluster) -> bool:
+    """Returns whether the cluster has no leader, and the member that an upgrade has made its primary is from a snapshot."""
+    plan = cluster.upgrade
+    primary = world.nodes.get(plan.new_primary or plan.leader)
+    return (
+        cluster.leader is None and cluster.known_identifier == plan.new and primary is not None and bool(primary.forgotten)
+    )
+
+
+def give_up_version_as_advised(world: World) -> None:
+    """Returns to the version before an upgrade, if `pgctl status` advises a way."""
+    said = " ".join(_run_to_its_end(world, "status").split())
+    if advised := re.search(r"`pgctl (upgrade [^`]*--back)`", said):
+        _run_to_its_end(world, *shlex.split(advised[1]), "--force")
+    elif "`, and then delete pgctl.yields.json" in said:
+        _run_to_its_end(world, "remove", world.scope, "--yes")
+        for server in world.servers.values():
+            server.yields_to = ""
 
 
 def _run_to_its_end(world: World, *words: str) -> str:

@@ -430,7 +430,7 @@ def render(
         )
         pretty.append(table(title(cluster), drawn_rows, extended=extended))
         pretty.extend(f" {name}: {delay}" for name, delay in availability.delays(picture).items())
-        pretty.extend(footer(cluster))
+        pretty.extend(footer(picture))
         json_members.extend(member_documents(cluster.scope, member_rows, _cluster_fields(picture, now)))
         tsv_rows.extend((cluster.scope, row) for row in member_rows)
     return CommandOutput(tuple(pretty), tsv_table(tsv_rows, extended=extended), json_members)
@@ -446,8 +446,9 @@ def _cluster_fields(picture: Picture, now: float | None) -> dict[str, object]:
     return fields | documents.scheduled_switchover(cluster) | {"problems": list(availability.problems(picture, excused))}
 
 
-def footer(cluster: Cluster) -> tuple[str, ...]:
+def footer(picture: Picture) -> tuple[str, ...]:
     """Returns the lines below the table: members' problems, maintenance mode, the rollback, and a pending switchover."""
+    cluster = picture.cluster
     lines = [f" {member.name}: {problem}" for member in cluster.members for problem in member.problems]
     lines += [f" {name}: {drain}" for name, drain in cluster.drains.items()]
     lines += [f" {alarm.problem}: the table may be out of date" for alarm in cluster.alarms]
@@ -455,7 +456,7 @@ def footer(cluster: Cluster) -> tuple[str, ...]:
         lines.append(f" Settings: {settings_problem}")
     if cluster.settings.pause:
         lines.append(" Maintenance mode: on")
-    upgrade_note = upgrade_status.note(cluster) or rollback_state(cluster)
+    upgrade_note = upgrade_status.note(cluster) or rollback_state(picture)
     if upgrade_note is not None:
         lines.append(f" {upgrade_note}")
     request = cluster.failover_request
@@ -475,12 +476,12 @@ def _failover_request_lines(request: FailoverRequest) -> tuple[str, ...]:
     return (headline, *(f"{label:>24}: {name}" for label, name in names if name))
 
 
-def rollback_state(cluster: Cluster) -> str | None:
+def rollback_state(picture: Picture) -> str | None:
     """Describes whether a live upgrade can be rolled back. Returns None if there is nothing to report.
 
     The *keeper* is the member that stays on the former major version, and follows the new primary for a rollback.
     """
-    upgrade = cluster.upgrade
+    upgrade = picture.cluster.upgrade
     fault_suffix = f": {upgrade.fault}" if upgrade.fault else ""
     keeper_clause = f"{upgrade.keeper} keeps PostgreSQL {upgrade.former}"
     if not upgrade.keeper:
@@ -489,6 +490,6 @@ def rollback_state(cluster: Cluster) -> str | None:
     if upgrade.rollback_step != Step.FOLLOWING:
         return f"{keeper_clause}, and does not follow{fault_suffix}"
     return (
-        f"{keeper_clause}, and {upgrade_status.keeper_state(cluster)}: "
+        f"{keeper_clause}, and {upgrade_status.keeper_state(picture)}: "
         "`pgctl upgrade --back` rolls back to it, `pgctl upgrade --finish` makes it a standby"
     )

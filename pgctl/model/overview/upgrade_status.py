@@ -29,9 +29,10 @@ def lag(cluster: Cluster) -> int | None:
     return None if confirmed is None else lsns.lag(cluster.status.optime, confirmed)
 
 
-def keeper_state(cluster: Cluster) -> str:
+def keeper_state(picture: Picture) -> str:
     """Says how the member that is kept for a rollback follows, after its name in a sentence."""
-    if cluster.member(cluster.upgrade.keeper) is None:
+    cluster = picture.cluster
+    if is_unreachable(picture, cluster.upgrade.keeper):
         return "is unreachable"
     if not membership.is_leading(cluster.leader_member):
         return "has no primary to follow"
@@ -53,6 +54,8 @@ def lost_primary_advice(cluster: Cluster) -> str | None:
     plan = cluster.upgrade
     if not plan.can_fall_back or cluster.leader is not None or cluster.member(plan.new_primary) is not None:
         return None
+    if cluster.alarms:  # the new primary cannot write its key, and no member could take over
+        return None
     if cluster.member(plan.leader) is None or not (plan.open or plan.keeper):
         return None
     how = "by itself" if plan.unclaimed else f"by `pgctl upgrade --back`, which loses what only {plan.new_primary} has"
@@ -60,10 +63,19 @@ def lost_primary_advice(cluster: Cluster) -> str | None:
     return f"{what_happened}. Unless a standby takes over within seconds, the cluster falls back to {plan.leader} {how}"
 
 
+def wait_for_dcs(cluster: Cluster) -> str | None:
+    """Says that an upgrade or a rollback waits, if the DCS shows that it accepts no writes. Returns None otherwise."""
+    plan = cluster.upgrade
+    if not plan.open or not cluster.alarms:
+        return None
+    alarm = cluster.alarms[0]
+    return f"The change to PostgreSQL {plan.to} waits, because {alarm.problem}. It continues by itself once that is fixed"
+
+
 def note(cluster: Cluster) -> str | None:
     """Returns a sentence about an upgrade or a rollback that is under way; None if there is none."""
     plan = cluster.upgrade
-    if (advice := lost_primary_advice(cluster)) is not None:
+    if (advice := wait_for_dcs(cluster) or lost_primary_advice(cluster)) is not None:
         return advice
     if not plan.open:
         return None

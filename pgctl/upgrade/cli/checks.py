@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from pgctl.primitives.units import show_duration
 from pgctl.upgrade.cli import databases, hosts
-from pgctl.upgrade.cli.reading import Reading
+from pgctl.upgrade.cli.reading import Reading, StuckArchive
 from pgctl.upgrade.objects import OBJECT_KINDS, Method, ObjectKind
 from pgctl.verdict.finding import Finding, Severity
 
@@ -55,20 +55,28 @@ def _standby_cluster(reading: Reading) -> Iterable[Finding]:
         yield Finding(f"the standby cluster {reading.partner} must be cloned again", "it replays this version's WAL", remedy)
 
 
-def _stuck_archive(reading: Reading) -> Iterable[Finding]:
+def _stuck_archive(leader: str, stuck: StuckArchive | str | None) -> Iterable[Finding]:
     """Reports an archive_command that fails or hangs on the leader."""
-    stuck = reading.stuck_archive
     if isinstance(stuck, str):
         remedy = "run the command as a superuser, with -U"
-        yield Finding(f"it is not known whether {reading.leader} archives its WAL", stuck, remedy, reading.leader)
+        yield Finding(f"it is not known whether {leader} archives its WAL", stuck, remedy, leader)
     elif stuck is not None:
         waiting = f"{stuck.file} has waited for {show_duration(stuck.seconds)}, and the archiver completes no file"
         yield Finding(
-            f"{reading.leader} does not archive its WAL",
+            f"{leader} does not archive its WAL",
             f"the archiver has failed on {stuck.file}" if stuck.has_failed else waiting,
             "fix what makes archive_command fail or hang. The server's log has its output",
-            reading.leader,
+            leader,
         )
+
+
+_ARCHIVE_CHECK = Check(
+    "archive",
+    Severity.WARNING,
+    Method.BOTH,
+    "What is not archived before the upgrade never will be.",
+    lambda reading: _stuck_archive(reading.leader, reading.stuck_archive),
+)
 
 
 _ERROR = Severity.ERROR
@@ -99,7 +107,7 @@ CHECKS = (
         "Consumers of logical slots stop.",
         lambda reading: hosts.rejected_plugins(reading.scope, reading.hosts),
     ),
-    Check("archive", _WARNING, Method.BOTH, "What is not archived before the upgrade never will be.", _stuck_archive),
+    _ARCHIVE_CHECK,
     Check(
         "physical-slot",
         _WARNING,
@@ -178,6 +186,15 @@ def obstacles(reading: Reading) -> tuple[Obstacle, ...]:
         for finding in check.find(reading):
             all_obstacles.append(Obstacle(finding.with_check(check.id, check.severity, check.risk), check.method))
     return tuple(sorted(all_obstacles, key=lambda obstacle: not obstacle.is_error))
+
+
+def rollback_obstacles(leader: str, stuck: StuckArchive | str | None) -> list[Obstacle]:
+    """Returns what the check of the archive finds before a rollback, which stops the primary as an upgrade does."""
+    check = _ARCHIVE_CHECK
+    risk = "What is not archived before the rollback never will be."
+    return [
+        Obstacle(each.with_check(check.id, check.severity, risk), check.method) for each in _stuck_archive(leader, stuck)
+    ]
 
 
 def _check_of_kind(kind: ObjectKind, reading: Reading) -> Check:

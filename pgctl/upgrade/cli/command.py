@@ -52,7 +52,7 @@ _MIN_FIXES_FOR_SCRIPT = 3
 @click.option("--finish", is_flag=True, help="Give up the rollback, and remove what is kept of the former major version.")
 @options.dry_run
 @options.force
-@click.option("-U", "--username", metavar="NAME", help="With --to: the role that reads the databases.  [default: as psql]")
+@click.option("-U", "--username", metavar="NAME", help="The role that reads the databases.  [default: as psql]")
 @click.option("--password", "ask_password", is_flag=True, help="Ask for the password.")
 @click.option("--json", "as_json", is_flag=True, help="The same as -f json.")
 def upgrade(
@@ -108,7 +108,7 @@ def upgrade(
         major_plan.require_no_pending_rollback(current, to)
         reading = read.read_for_checks(context, current, to, login)
         return _render_fix_script(reading) if sql else render(reading, checks.obstacles(reading))
-    propose = partial(major_plan.propose_rollback, context, scope, dry_run=read_only)
+    propose = partial(major_plan.propose_rollback, context, scope, login, dry_run=read_only)
     if to is not None:
         method = Method.IN_PLACE if in_place else Method.LIVE
         propose = partial(major_plan.propose_upgrade, context, scope, to, method, keep_rollback, login, dry_run=read_only)

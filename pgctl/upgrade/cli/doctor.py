@@ -25,9 +25,7 @@ def broken_rollback(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             f"start {plan.keeper} again, or give up the rollback with `{reading.command('upgrade', '--finish')}`",
             plan.keeper,
         )
-    elif (
-        plan.fault and plan.rollback_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(cluster)) is not None
-    ):
+    elif plan.fault and plan.rollback_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(reading.picture)):
         yield Finding(
             problem, "the DCS has this in its record of the upgrade", reading.command("upgrade", "--finish"), plan.keeper
         )

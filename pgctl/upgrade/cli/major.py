@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member, State
-from pgctl.model.overview import expectations, upgrade_status
+from pgctl.model.overview import expectations, pictures, upgrade_status
 from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Cost, WritesWait
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.forecast import pooler_steps
@@ -60,10 +60,10 @@ def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Sequence[Ob
     problems = _problems(cluster, obstacles, Method.IN_PLACE)
     costs = rollback.clone_costs(other_names)
     announcement = Announcement("upgrade", tuple(steps), _WAIT_IN_PLACE, LOSS_UNTIL_COPIED, problems, costs=costs)
-    return _with_costly_findings(announcement, obstacles, Method.IN_PLACE)
+    return with_costly_findings(announcement, obstacles, Method.IN_PLACE)
 
 
-def _with_costly_findings(announcement: Announcement, obstacles: Iterable[Obstacle], method: Method) -> Announcement:
+def with_costly_findings(announcement: Announcement, obstacles: Iterable[Obstacle], method: Method) -> Announcement:
     """Returns the announcement with a warning and a cost for each thing that this method does not carry over."""
     findings = [finding for finding, way in obstacles if way in (method, Method.BOTH) and finding.check in _COSTLY_CHECKS]
     warnings = tuple(f"{finding.problem}: {finding.evidence}. {finding.risk}" for finding in findings)
@@ -93,6 +93,9 @@ def _problems(
 def describe(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
     """Yields a line for the step that the plan has reached, and after the last step one for each standby that streams."""
     if plan.step == Step.GIVEN_UP:
+        return
+    if (wait := upgrade_status.wait_for_dcs(cluster)) is not None:
+        yield f"{wait}."
         return
     if plan.method == LIVE:
         yield from _describe_live(plan, cluster)
@@ -187,7 +190,7 @@ def forecast_live(
     announcement = Announcement(
         "upgrade", tuple(steps), WritesWait(write_downtime), loss, problems, premises=premises, costs=tuple(costs)
     )
-    return _with_costly_findings(announcement, obstacles, Method.LIVE)
+    return with_costly_findings(announcement, obstacles, Method.LIVE)
 
 
 def _steps_after_handover(
@@ -255,7 +258,7 @@ def conclusion(cluster: Cluster) -> tuple[str, ...]:
     if plan.fallback:
         todo.append("Refresh the materialized views.")
     if plan.keeper:
-        todo.append(f"{cluster_view.rollback_state(cluster)}. Run no DDL until you have decided.")
+        todo.append(f"{cluster_view.rollback_state(pictures.draw(cluster))}. Run no DDL until you have decided.")
     else:
         todo.append(f"Once all is well, {finish} removes the former version's files.")
     if not plan.is_rollback:

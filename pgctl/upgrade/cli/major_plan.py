@@ -61,7 +61,7 @@ def require_no_pending_rollback(cluster: Cluster, to: int) -> None:
         )
 
 
-def propose_rollback(context: CommandContext, scope: str, *, dry_run: bool) -> Proposal[Move]:
+def propose_rollback(context: CommandContext, scope: str, login: Login, *, dry_run: bool) -> Proposal[Move]:
     """Proposes to roll the cluster back to its former major version, or to follow a rollback that is under way."""
     cluster = context.read_cluster(scope)
     plan = cluster.upgrade
@@ -76,6 +76,9 @@ def propose_rollback(context: CommandContext, scope: str, *, dry_run: bool) -> P
     problems = announcement.problems or major_run.read_blockers(context, cluster, operations.CHECK_ROLLBACK)
     announcement = announcement._replace(problems=problems)
     _require_possible(announcement, "nothing was changed", _LIST_HINT, dry_run=dry_run)
+    if not problems:
+        obstacles = checks.rollback_obstacles(str(cluster.leader_name), read.read_archive(cluster, login))
+        announcement = major.with_costly_findings(announcement, obstacles, Method.LIVE)
     move = Move(cluster, plan.reversed(Step.FOLLOWING), Request(operations.ROLL_BACK, RollBack(members_with_space)))
     return _propose_move(announcement, move, f"Roll {scope} back to its former major version?")
 

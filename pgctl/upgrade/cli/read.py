@@ -58,6 +58,15 @@ def read_for_checks(context: CommandContext, cluster: Cluster, to: int, login: L
     )
 
 
+def read_archive(cluster: Cluster, login: Login) -> StuckArchive | str | None:
+    """Returns `Reading.stuck_archive` alone. If there is no session on the leader, the text says why."""
+    try:
+        with _connect_to_default_database(leader_connector(cluster, login), str(cluster.leader_name)) as session:
+            return _read_stuck_archive(session)
+    except PgctlError as error:
+        return error.detail or error.message
+
+
 def _read_stuck_archive(session: Session) -> StuckArchive | str | None:
     try:
         rows = session.run(catalogs.STUCK_ARCHIVE, _QUERY_TIMEOUT).rows

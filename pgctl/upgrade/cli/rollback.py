@@ -77,7 +77,7 @@ def forecast(picture: Picture, may_clone: Collection[str] = ()) -> Announcement:
     problems = []
     is_keeper_following = plan.keeper != "" and plan.rollback_step == Step.FOLLOWING
     if not is_keeper_following:
-        problems.append(cluster_view.rollback_state(cluster) or _NO_ROLLBACK_MEMBER)
+        problems.append(cluster_view.rollback_state(picture) or _NO_ROLLBACK_MEMBER)
     elif upgrade_status.is_unreachable(picture, plan.keeper):
         problems.append(f"{plan.keeper}, which has the former version, is unreachable")
     if blocker := assignment.strict_mode_blocker(cluster, copies, plan.keeper):

@@ -13,9 +13,10 @@ from pgctl.model.documents.member_document import read_member, write_member
 from pgctl.model.features.backups import BackupState, RepositoryState
 from pgctl.model.features.upgrade import LIVE, SLOT_PREFIX, Step, UpgradePlan, UpgradeProgress
 from pgctl.model.members.member import Member, MemberName, Tags
-from pgctl.model.overview import pictures
-from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
+from pgctl.model.overview import pictures, upgrade_status
+from pgctl.model.stored.cluster import Alarm, Cluster, Leader, Revision, Status
 from pgctl.model.wal.lsns import Lsn
+from pgctl.rest import schema
 from pgctl.upgrade.cli import doctor, major, rollback
 from pgctl.upgrade.host_report import HostReport
 from pgctl.verdict.reading import Reading
@@ -72,10 +73,12 @@ def test_the_member_that_keeps_the_former_version_is_shown_as_what_it_is() -> No
     cluster = led_by("b")
     assert cluster_view.role(cluster, "a") == "Subscriber" and cluster_view.role(cluster, "c") == "Replica"
     assert [member.name for member in target.select_members(cluster, role="replica")] == ["c"]
-    (line,) = cluster_view.footer(cluster)
+    (line,) = cluster_view.footer(pictures.draw(cluster))
     assert "a keeps PostgreSQL 15, and is 2 MB behind: `pgctl upgrade --back` rolls back to it" in line
-    assert "and is unreachable" in cluster_view.rollback_state(led_by("b", KEPT, "b", "c"))
-    assert "behind" not in cluster_view.rollback_state(cluster._replace(leader=None)), (
+    assert "and is unreachable" in cluster_view.rollback_state(pictures.draw(led_by("b", KEPT, "b", "c")))
+    answers = [schema.read_status("a", ""), schema.read_status("b", json.dumps({"state": "running", "role": "primary"}))]
+    assert "and is unreachable" in cluster_view.footer(pictures.draw(cluster, answers))[0], "its key has not expired yet"
+    assert "behind" not in cluster_view.rollback_state(pictures.draw(cluster._replace(leader=None))), (
         "the slots are older than its last position"
     )
 
@@ -92,11 +95,13 @@ def test_the_member_that_keeps_the_former_version_is_shown_as_what_it_is() -> No
 )
 def test_why_there_is_no_rollback_is_told_until_the_upgrade_is_finished(changes: dict[str, str], words: str) -> None:
     cluster = led_by("b", KEPT._replace(**changes))  # type: ignore[arg-type]
-    assert words in cluster_view.footer(cluster)[0]
+    assert words in cluster_view.footer(pictures.draw(cluster))[0]
     (found,) = doctor.broken_rollback(cluster, Reading("prod", AT, cluster))
     assert words in found.problem and found.remedy == "pgctl upgrade prod --finish"
     finished = led_by("b", KEPT._replace(rollback_step=Step.GIVEN_UP, rollback_member=""))
-    assert cluster_view.footer(finished) == () and not list(doctor.broken_rollback(finished, Reading("prod", AT)))
+    assert cluster_view.footer(pictures.draw(finished)) == () and not list(
+        doctor.broken_rollback(finished, Reading("prod", AT))
+    )
     assert not list(doctor.broken_rollback(led_by("b"), Reading("prod", AT, led_by("b"))))
 
 
@@ -162,7 +167,7 @@ def test_list_and_doctor_show_how_far_an_upgrade_is() -> None:
     cloning = cluster.members[2]._replace(upgrade=UpgradeProgress("cloning", bytes=MB, bytes_total=4 * MB, seconds_left=90))
     cluster = cluster._replace(members=(*cluster.members[:2], read_member("c", write_member(cloning))))
     note = "Upgrade to PostgreSQL 17 under way: c: cloning, 1 MB of 4 MB, about 90 s left; replication lag 2 MB."
-    assert note in cluster_view.footer(cluster)[0]
+    assert note in cluster_view.footer(pictures.draw(cluster))[0]
     (found,) = doctor.unfinished_upgrade(cluster, Reading("prod", AT))
     assert note in found.evidence and found.remedy.endswith("`pgctl upgrade prod --cancel`")
     assert not list(doctor.unfinished_upgrade(led_by("b"), Reading("prod", AT)))
@@ -170,8 +175,19 @@ def test_list_and_doctor_show_how_far_an_upgrade_is() -> None:
 
 def test_list_and_doctor_name_the_way_out_if_the_new_primary_is_lost() -> None:
     cluster = led_by("b", KEPT, "a", "c")._replace(leader=None)
-    assert "falls back to a by `pgctl upgrade --back`, which loses what only b has" in cluster_view.footer(cluster)[0]
+    assert (
+        "falls back to a by `pgctl upgrade --back`, which loses what only b has"
+        in cluster_view.footer(pictures.draw(cluster))[0]
+    )
     assert [each.severity for each in doctor.unfinished_upgrade(cluster, Reading("prod", AT))] == ["error"]
+
+
+def test_an_upgrade_says_that_it_waits_for_a_full_dcs_and_calls_no_primary_lost() -> None:
+    plan = KEPT._replace(step=Step.UPGRADED, claimed=True)
+    cluster = led_by("b", plan, "a", "c")._replace(leader=None, alarms=(Alarm("etcd is full", "compact it"),))
+    words = "The change to PostgreSQL 17 waits, because etcd is full. It continues by itself once that is fixed"
+    assert upgrade_status.note(cluster) == words and list(major.describe(plan, cluster)) == [f"{words}."]
+    assert upgrade_status.lost_primary_advice(cluster) is None
 
 
 def test_the_last_lines_say_what_is_left_to_do() -> None:

@@ -12,7 +12,7 @@ from pgctl.model.features.upgrade import FORCED, LIVE, Step, UpgradePlan
 from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.primitives.errors import OutcomeUnknown
 from pgctl.upgrade.cli import read
-from pgctl.upgrade.cli.reading import Database, Reading, Row
+from pgctl.upgrade.cli.reading import Database, Reading, Row, StuckArchive
 from pgctl.upgrade.host_report import HostReport, write_host_report
 from pgctl.upgrade.operations import ARCHIVE_LAST_WAL
 from tests.unit.cli import troubles
@@ -41,6 +41,7 @@ def database(monkeypatch):
     session = MagicMock(**{"__exit__.return_value": False})
     session.__enter__().run.return_value = QueryResult(("",), ((17,),), "SELECT 1")
     monkeypatch.setattr(read, "read_for_checks", read_for_checks)
+    monkeypatch.setattr(read, "read_archive", lambda *_: None)
     monkeypatch.setattr(read, "leader_connector", lambda *_: lambda _: session)
     return rows
 
@@ -328,6 +329,14 @@ def test_there_is_no_rollback_to_a_host_that_is_off(prod):
     refused = prod.run("upgrade", "--back", "--force")
     assert refused.exit_code == 1 and "b, which has the former version, is unreachable" in refused.stderr
     assert "b keeps PostgreSQL 15 for a rollback, and is unreachable" in prod.run("doctor").output
+
+
+def test_a_rollback_names_a_stuck_archive_before_it_begins(prod, monkeypatch):
+    given(KEPT)(prod)
+    assert "archiv" not in prod.run("upgrade", "--back", "--dry-run").output
+    monkeypatch.setattr(read, "read_archive", lambda *_: StuckArchive("00000002.history", 9, True))
+    tried = prod.run("upgrade", "--back", "--dry-run")
+    assert tried.exit_code == 0 and "a does not archive its WAL: the archiver has failed on 00000002.history" in tried.output
 
 
 def test_the_command_warns_of_wal_that_the_former_primary_has_not_archived(prod):
