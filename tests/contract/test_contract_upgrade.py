@@ -82,6 +82,18 @@ def test_a_failing_pg_upgrade_leaves_the_old_version_whole(old: Member, to: int)
     assert beside(old) == [] and serves(old) != to
 
 
+@pytest.mark.slow
+def test_a_failed_last_check_undoes_a_finished_pg_upgrade(old: Member, to: int) -> None:
+    def refuse() -> None:
+        raise ServerError("the DCS is full")
+
+    on_server.data_upgrade(old.server).prepare(to, soon(120))
+    stop_fast(old)
+    with pytest.raises(ServerError, match="the DCS is full"):
+        on_server.data_upgrade(old.server).upgrade(0, soon(240), refuse)
+    assert beside(old) == [] and serves(old) != to
+
+
 def test_what_pg_upgrade_objects_to_is_told_while_the_server_serves(old: Member, to: int) -> None:
     old.sql("CREATE TABLE public.names_a_function (called regproc)")
     with pytest.raises(NotBegun, match="names_a_function"):

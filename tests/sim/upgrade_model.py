@@ -44,13 +44,16 @@ class DataUpgrade:
         local.model.prepared = local.new_identifier()
         return local.model.prepared
 
-    def upgrade(self, timeline: int, until: None) -> str:
+    def upgrade(self, timeline: int, until: None, last_check=nothing) -> str:
         local = self._local
         local.work(1.0, 8.0)
         local.need_disk_space()
         server = local.model
         if not server.shut_down or server.control != "shut down" or not server.prepared:
             raise ServerError("only the data of a primary that was shut down in order can be upgraded")
+        prepared, server.prepared = server.prepared, ""
+        last_check()
+        server.prepared = prepared
         server.upgrade(timeline)
         return "a directory beside it"
 

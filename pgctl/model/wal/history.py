@@ -13,6 +13,8 @@ from pgctl.model.wal.timelines import Switch, TimelineHistory
 
 SKIPPED_REASON = "claimed by a promotion that did not come to its end"
 """The `reason` in the line of a skipped number."""
+UPGRADED_REASON = "upgraded to PostgreSQL"
+"""How the `reason` begins where a major upgrade has reset the WAL, after a clean shutdown."""
 _ALL_FIELDS = 5
 """The number of fields in a complete line: timeline, LSN, reason, time and leader."""
 

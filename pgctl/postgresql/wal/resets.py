@@ -23,6 +23,7 @@ from contextlib import suppress
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import ControlData
 from pgctl.model.values import json_values
+from pgctl.model.wal.history import UPGRADED_REASON
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
@@ -38,8 +39,6 @@ RECORD_FILE = "pgctl.resetwal.json"
 """This file in the data directory holds the position of the last reset."""
 HELD_BACK = "pgctl.held-back"
 """This file marks data that must get no WAL, because they are from before a reset of their upstream."""
-UPGRADED = "upgraded to PostgreSQL"
-"""How the reason in a timeline history begins where a major upgrade has reset the WAL, after a clean shutdown."""
 
 _FIRST_RECORD_OFFSET = 40
 """The first record of a segment begins after a page header of this many bytes."""
@@ -83,7 +82,7 @@ def upstream_was_reset(instance: Instance, upstream: Upstream, control: ControlD
         return False
     history = timeline_history.remote(instance, upstream, control.system_identifier, deadline)
     later_switches = [switch for switch in history.switches if switch.timeline >= control.last_timeline]
-    was_upgraded = any(switch.reason.startswith(UPGRADED) for switch in later_switches)
+    was_upgraded = any(switch.reason.startswith(UPGRADED_REASON) for switch in later_switches)
     return not was_upgraded
 
 

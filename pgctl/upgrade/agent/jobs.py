@@ -17,7 +17,7 @@ from pgctl.model.features.upgrade import SLOT_PREFIX, UpgradeProgress
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_config import StopMode
 from pgctl.primitives.errors import ServerError
-from pgctl.primitives.units import show_count
+from pgctl.primitives.units import Seconds, show_count
 from pgctl.upgrade.agent.on_server import archiver, data_upgrade, live_upgrade
 from pgctl.upgrade.operations import ARCHIVE_LAST_WAL
 from pgctl.upgrade.postgresql.handover import Handover
@@ -39,6 +39,7 @@ from pgctl.upgrade.rules.jobs import (
 log = logging.getLogger(__name__)
 
 _NO_DEADLINE = None
+_POLL_INTERVAL = Seconds(0.5)
 _STEP_TIMEOUT = 600.0
 _SHORT_STEP_TIMEOUT = 60.0
 _LONG_STEP_TIMEOUT = 86400.0
@@ -62,8 +63,14 @@ def upgrade_data(steps: Steps, job: UpgradeData) -> str:
         # No consumer could fetch its last changes from the new version.
         _shut_down(steps, job.timeout, awaits_slot=lambda _: True, archiver_works=archiver_works)
         _report_unarchived_wal(steps)
-        old_data_dir = data_upgrade(steps.server).upgrade(job.timeline, _NO_DEADLINE)
+        old_data_dir = data_upgrade(steps.server).upgrade(job.timeline, _NO_DEADLINE, partial(_require_premises, steps))
     return f"the former version's data are kept in {old_data_dir}"
+
+
+def _require_premises(steps: Steps) -> None:
+    """Raises ServerError if the new data could not be made authoritative now (`last_check`)."""
+    if (why := steps.contradiction()) is not None:
+        raise ServerError("the upgrade was undone", detail=why)
 
 
 def _prepare_stop(steps: Steps) -> bool:
@@ -122,6 +129,7 @@ def build(steps: Steps, job: BuildUpgrade) -> None:
     live_upgrade(steps.server, partial(_report_progress, steps)).build(
         job.conf, job.source, job.to, steps.after(_LONG_STEP_TIMEOUT)
     )
+    steps.server.write_conf(job.subscriber_conf, reload=False)  # or else a start by hand would accept writes
 
 
 def follow(steps: Steps, job: FollowUpgrade) -> None:
@@ -174,12 +182,27 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
         if job.is_rollback:
             # The former version's unlogged tables still have the rows from before the upgrade.
             live_upgrade(server).empty_unlogged(job.new_primary, steps.after(_STEP_TIMEOUT))
+        _await_end_of_promise(steps, job.new_primary.name)
         handover.wait_for_low_lag(steps.after(_LONG_STEP_TIMEOUT))  # no transaction is ended for a handover that would fail
         archiver_works = _prepare_stop(steps)
         handover.wait_for_low_lag(steps.after(_LONG_STEP_TIMEOUT))
         steps.pass_point_of_no_return()
         _stop_primary_for_subscriber(steps, job, handover, archiver_works=archiver_works)
     _report_unarchived_wal(steps)
+
+
+def _await_end_of_promise(steps: Steps, new_primary: str) -> None:
+    """Waits while that member has promised in failsafe mode not to take over. After the stop, clients would wait for that.
+
+    Raises ServerError if the promise does not end.
+    """
+    until = steps.after(_LONG_STEP_TIMEOUT)
+    while steps.ask_member(new_primary).failsafe:
+        steps.check_not_cancelled()
+        if steps.clock.now() > until:
+            raise ServerError(f"{new_primary} may not take over", detail="the cluster has stayed in failsafe mode")
+        steps.tell_step(f"waiting until {new_primary} may take over after failsafe mode")
+        steps.clock.sleep(_POLL_INTERVAL)
 
 
 def _stop_primary_for_subscriber(steps: Steps, job: HandOverUpgrade, handover: Handover, *, archiver_works: bool) -> None:

@@ -2,6 +2,8 @@
 
 Nobody has paused the cluster, the plan still stands, and whoever must write to the DCS next has just shown that it can. That
 is the leader, and in a live upgrade also the new primary.
+
+An upgrade in place asks once more after pg_upgrade, which may take minutes, while the old data can still be restored.
 """
 
 from http import HTTPStatus
@@ -27,18 +29,21 @@ def why_not_stop(services: SharedServices, job: Job) -> str | None:
     """Returns why the job must not stop the primary for another major version, or None if it may, or is another job."""
     if not isinstance(job, HandOverUpgrade | UpgradeData):
         return None
+    has_stopped = isinstance(job, UpgradeData) and not services.server.is_running()
+    if has_stopped:  # a pause no longer counts, because the upgrade ends the write downtime
+        return _own_refusal(services)
     # The other member is asked first, so that its delay does not age the reading.
     if isinstance(job, HandOverUpgrade) and (why := _new_primarys_obstacle(services, job.new_primary.name)) is not None:
         return why
     if (why := stop_premises.leaders_obstacle(services, _obstacle_in_plan)) is not None:
         return why
-    return None if stop_premises.try_write(services) else _describe_refusal(services.name)
+    return _own_refusal(services)
 
 
 def try_write(services: SharedServices, _command: Command[DryRun]) -> str:
     """Shows the leader that this member can write to the DCS. Raises Refused if it cannot."""
-    if not stop_premises.try_write(services):
-        raise Refused(HTTPStatus.CONFLICT, _describe_refusal(services.name))
+    if (why := _own_refusal(services)) is not None:
+        raise Refused(HTTPStatus.CONFLICT, why)
     return "the DCS accepts writes"
 
 
@@ -60,5 +65,5 @@ def _obstacle_in_plan(cluster: Cluster) -> str | None:
     return "the upgrade was given up" if cluster.upgrade.fault or not cluster.upgrade.revocable else None
 
 
-def _describe_refusal(name: str) -> str:
-    return f"the DCS accepts no writes from {name}"
+def _own_refusal(services: SharedServices) -> str | None:
+    return None if stop_premises.try_write(services) else f"the DCS accepts no writes from {services.name}"

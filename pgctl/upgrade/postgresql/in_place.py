@@ -11,18 +11,20 @@ import logging
 import os
 import shlex
 import stat
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
 from pgctl.model.server.server_state import ControlData
 from pgctl.model.wal import lsns
-from pgctl.postgresql import files, listening, programs
+from pgctl.model.wal.history import UPGRADED_REASON
+from pgctl.postgresql import files, listening, programs, run
 from pgctl.postgresql.config import paths
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, parameter_check, postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.postgresql.wal import resets, segments
+from pgctl.postgresql.wal import segments
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Instant, show_duration
@@ -114,11 +116,12 @@ class DataUpgrade:
             settings[PLUGINS_PARAMETER] = trusted_plugins  # without it the new version would not load the plugins of slots
         return settings
 
-    def upgrade(self, timeline: int, until: Instant | None) -> Path:
+    def upgrade(self, timeline: int, until: Instant | None, last_check: Callable[[], None] = run.ignore) -> Path:
         """Upgrades the data of a cleanly stopped server to the prepared version, and returns where the old data are kept.
 
-        The new version begins on `timeline`, or on the one after the old version's if that is later. Raises ServerError; the
-        old data are then in place and complete.
+        The new version begins on `timeline`, or on the one after the old version's if that is later. `last_check` is called
+        at the last moment at which the upgrade can be undone. Raises ServerError, as that may; the old data are then in
+        place and complete.
         """
         instance = self.instance
         if not directories.prepared_identifier(instance.data_dir):
@@ -136,6 +139,7 @@ class DataUpgrade:
                 _recreate_logical_slots(new)
                 directories.copy_extra_files(instance.data_dir.resolve(), new.data_dir)
                 directories.sync_new_data(instance)
+                last_check()
                 return directories.swap_in_new_data(instance.data_dir, instance.clock.wall())
         except ServerError:
             directories.clean_up(instance)
@@ -184,7 +188,7 @@ class DataUpgrade:
         history_name = f"{timeline:08X}.history"
         old_history = files.read_text(self.instance.wal_dir / f"{old_timeline:08X}.history") or ""
         switch_point = lsns.show(control.checkpoint_lsn)
-        new_entry = f"{old_timeline}\t{switch_point}\t{resets.UPGRADED} {files.known_major(new.data_dir)}\n"
+        new_entry = f"{old_timeline}\t{switch_point}\t{UPGRADED_REASON} {files.known_major(new.data_dir)}\n"
         files.write(wal_dir / history_name, old_history + new_entry, files.default_file_mode(new.data_dir))
         (wal_dir / "archive_status" / f"{history_name}.ready").touch(mode=0o600)
 

@@ -20,7 +20,8 @@ the plan half done continues according to the state of its own data.
 The premises are these:
 
 * Nobody has paused the cluster, and the DCS accepts writes. The leader checks both right before it stops
-  (`agent.last_check`), and ignores a later pause. If the DCS fails during pg_upgrade, the cluster waits for it.
+  (`agent.last_check`), and ignores a later pause. It tries a write again after pg_upgrade, and restores the old data if
+  that fails. If only the write of UPGRADED fails, the cluster waits for the DCS, which may have applied it all the same.
 * The shutdown was clean. The job runs pg_upgrade only then.
 * Members with the old data learn of UPGRADED, and mark them (`ha.yielding`). One that was away needs the plan for that.
   `docs/reference/data-safety.md` names what happens if the DCS has lost it.
@@ -151,12 +152,13 @@ def give_up(view: ReadView) -> CyclePlan:
 def give_up_and_start(view: ReadView) -> CyclePlan:
     """Gives up the upgrade while the server is down. The old version's data is intact, and nothing was written meanwhile.
 
-    If pg_upgrade has just failed, the server starts at once, because a pause or a DCS that accepts no writes must not keep
-    it down. Otherwise the core's rules decide in the next cycle whether it may start.
+    If pg_upgrade has just failed, or the DCS accepts no writes, the server starts at once, because neither a pause nor the
+    DCS must keep it down. Otherwise the core's rules decide in the next cycle whether it may start.
     """
     why = view.recall(Retries).last_failure or "the agent ended meanwhile"
     has_just_failed = view.ended is not None and isinstance(view.ended.job, UpgradeData)
-    if has_just_failed and not server_facts.lease_nearly_out(view):
+    cannot_close_plan = unwritable_dcs.is_suspected(view) and not server_facts.failed_recently(view)
+    if (has_just_failed or cannot_close_plan) and not server_facts.lease_nearly_out(view):
         return reconcile.extend_plan(server_jobs.restart_in_place(view), *_write_given_up(view, why), reason=why, alarm=True)
     return CyclePlan(_write_given_up(view, why), view.memory, wake_in=0.0, reason=why, alarm=True)
 

@@ -57,6 +57,8 @@ class BuildUpgrade(Job, name="build upgrade", owns=Owns.DATA, backs_off=False):
     to: int = 0
     source: Upstream = Upstream("", "", 0)
     conf: ServerConfig = ServerConfig()
+    subscriber_conf: ServerConfig = ServerConfig(standby=False, closed=True)
+    """The upgraded data are left with this configuration, which accepts no writes."""
 
 
 class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=False):

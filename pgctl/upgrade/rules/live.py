@@ -26,6 +26,7 @@ The premises are those of `ha.yielding`, and these:
 
 * The leader can take its next step. Right before it stops, it checks that nobody has paused the cluster, and that it and the
   new primary can write to the DCS (`agent.last_check`). If the DCS refuses the handover all the same, it starts again.
+  Once the handover is in the DCS, the new primary needs the leader lock, so the cluster waits until the DCS accepts writes.
 * The new primary has all changes. The job closes the server to clients, compares both versions, and needs a clean shutdown.
 * The new primary's disk keeps those changes, and nobody opens either server to clients by hand. No agent can know otherwise,
   so `docs/reference/data-safety.md` names both.
@@ -99,7 +100,8 @@ def should_clone(view: ReadView) -> bool:
 def has_clone(view: ReadView) -> bool:
     """Returns whether this member has a complete clone with the system identifier of the new version's data."""
     clone_identifier = view.server.upgraded_copy
-    new_system_identifier = view.cluster.upgrade.new
+    # An emptied DCS has lost the plan, and shows only whose data are the cluster's.
+    new_system_identifier = view.cluster.upgrade.new if view.cluster.upgrade.to else view.cluster.known_identifier
     return clone_identifier != "" and clone_identifier == new_system_identifier
 
 
@@ -237,6 +239,11 @@ def subscriber_conf(view: ReadView) -> ServerConfig:
     return replace(conf, read_only=True, sync_names=ABSENT_STANDBY)
 
 
+def _new_version_conf(view: ReadView) -> ServerConfig:
+    """Returns the configuration of the new version's server until the handover. Its WAL must not reach the archive yet."""
+    return replace(subscriber_conf(view), archive=False)
+
+
 def next_job(view: ReadView) -> Job | None:
     """Returns the leader's next job, or None while it waits for the new primary or for the clones."""
     upgrade = open_plan(view)
@@ -339,7 +346,8 @@ def upgrade_standby(view: ReadView) -> CyclePlan:
     leader = upstreams.leader_upstream(view)
     if leader is None:
         return standby.follow_soon(view)
-    job = BuildUpgrade(to=view.cluster.upgrade.to, source=leader, conf=upstreams.standby_conf(view))
+    conf = upstreams.standby_conf(view)
+    job = BuildUpgrade(to=view.cluster.upgrade.to, source=leader, conf=conf, subscriber_conf=_new_version_conf(view))
     return replace(server_jobs.start_job(view, job), reason=f"to PostgreSQL {job.to}")
 
 
@@ -361,7 +369,7 @@ def follow(view: ReadView) -> CyclePlan:
     # The job needs a leader to subscribe to, and a server that either runs or is down.
     if leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return waiting.wait_soon(view)
-    return server_jobs.start_job(view, FollowUpgrade(source=leader, conf=replace(subscriber_conf(view), archive=False)))
+    return server_jobs.start_job(view, FollowUpgrade(source=leader, conf=_new_version_conf(view)))
 
 
 def leave_recovery(view: ReadView) -> CyclePlan:
