@@ -5,7 +5,7 @@ helps. If such a step does not end, nothing is stopped. A client that delays the
 by `postgresql.process.holdups`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase, ServerState
@@ -34,6 +34,14 @@ _USEFUL_ROUND_RATIO = 0.8
 _DEFAULT_START_TIMEOUT_S = 300
 """Seconds that a start may take if its timeout is 0."""
 _MAX_CLIENTS_SHOWN = 3
+
+SlotPatience = Callable[[str], float]
+"""Returns the seconds for which a shutdown waits for the consumer of the logical slot with this name."""
+
+
+def briefly(_slot: str) -> float:
+    """Returns the usual `SlotPatience`. It suits a stop after which the consumer can fetch its last changes."""
+    return CONFIRM_WITHIN
 
 
 def is_worth_repeating(durations: Sequence[float]) -> bool:

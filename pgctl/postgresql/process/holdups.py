@@ -28,12 +28,12 @@ import math
 import os
 import re
 import signal
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from pgctl.model.failover.holdups import CANDIDATE_WITHIN, CONFIRM_WITHIN, SESSIONS_END_WITHIN
+from pgctl.model.failover.holdups import CANDIDATE_WITHIN, CONFIRM_WITHIN, SESSIONS_END_WITHIN, SlotPatience, briefly
 from pgctl.model.server.server_state import Postmaster, ServerState
 from pgctl.model.stored import sync
 from pgctl.postgresql.instance import Instance
@@ -215,20 +215,19 @@ def slow_receivers(
     deadline: Instant,
     *,
     patient: bool = False,
-    awaits_slot: Callable[[str], bool] = lambda _: False,
+    slot_patience: SlotPatience = briefly,
 ) -> dict[int, Receiver]:
     """Returns the clients of the walsenders that could hold up a shutdown, by the walsender's pid. Raises ServerError.
 
     The standby `candidate`, which is to be promoted, may take longer than the others. With `patient` it has no limit.
-    Nor has the consumer of a logical slot for whose name `awaits_slot` holds.
+    `slot_patience` gives the time of the logical consumers.
     """
     candidate_patience = math.inf if patient else CANDIDATE_WITHIN
     receivers = {}
     for pid, application_name, is_logical, slot, description in conn.rows(_SLOW_WALSENDERS, None, deadline):
-        if is_logical and awaits_slot(slot):
-            continue
-        is_candidate = bool(candidate) and not is_logical and sync.is_shown_as(candidate, application_name)
-        receivers[pid] = Receiver(description, candidate_patience if is_candidate else CONFIRM_WITHIN)
+        is_candidate = bool(candidate) and sync.is_shown_as(candidate, application_name)
+        standby_patience = candidate_patience if is_candidate else CONFIRM_WITHIN
+        receivers[pid] = Receiver(description, slot_patience(slot) if is_logical else standby_patience)
     return receivers
 
 

@@ -11,6 +11,7 @@ from typing import Self
 
 from pgctl.config.sections import BootstrapSection, PostgresSection
 from pgctl.model.event_history.events import LostWal
+from pgctl.model.failover.holdups import SlotPatience, briefly
 from pgctl.model.members.member import FailedStart, RejectedParameter, State
 from pgctl.model.server.clone_plan import ClonePlan
 from pgctl.model.server.error_messages import Subject
@@ -374,17 +375,16 @@ class Server:
         padding.send_ahead(self.configured(), standby)
 
     def watch_shutdown(
-        self, candidate: str, *, patient: bool = False, awaits_slot: Callable[[str], bool] = lambda _: False
+        self, candidate: str, *, patient: bool = False, slot_patience: SlotPatience = briefly
     ) -> Callable[[], tuple[str, ...]]:
         """Returns a function to call repeatedly during a stop, which ends the walsenders that hold it up.
 
         Call this before the stop. The standby `candidate`, which is to be promoted, may take longer than the others, and
-        with `patient` it has no limit. Nor have the consumers of the logical slots that `awaits_slot` selects.
-        Raises ServerError.
+        with `patient` it has no limit. `slot_patience` gives the time of the logical consumers. Raises ServerError.
         """
         deadline = self._instance.after(_SESSION_QUERY_TIMEOUT_S)
         with self._session("holdups", deadline) as conn:
-            receivers = holdups.slow_receivers(conn, candidate, deadline, patient=patient, awaits_slot=awaits_slot)
+            receivers = holdups.slow_receivers(conn, candidate, deadline, patient=patient, slot_patience=slot_patience)
         return holdups.ShutdownWatch(self._instance, receivers)
 
     def watch_last_wal(self, patience: float = 0.0, grace: float = 0.0) -> Callable[[], tuple[str, ...]]:

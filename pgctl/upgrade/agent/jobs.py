@@ -5,7 +5,7 @@ sentence for the log, and raises ServerError if its job fails.
 """
 
 import logging
-from collections.abc import Callable
+import math
 from dataclasses import replace
 from functools import partial
 
@@ -13,6 +13,7 @@ from pgctl.agent.workers.job_kinds import planned_stop
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import Owns
 from pgctl.model.failover import holdups
+from pgctl.model.failover.holdups import SlotPatience
 from pgctl.model.features.upgrade import SLOT_PREFIX, UpgradeProgress
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_config import StopMode
@@ -60,8 +61,9 @@ def upgrade_data(steps: Steps, job: UpgradeData) -> str:
     archiver_works = _prepare_stop(steps)
     steps.pass_point_of_no_return()
     with steps.poolers_paused():
-        # No consumer could fetch its last changes from the new version.
-        _shut_down(steps, job.timeout, awaits_slot=lambda _: True, archiver_works=archiver_works)
+        # No consumer could fetch its last changes from the new version, so each gets the time of a switchover's candidate.
+        # pg_upgrade refuses a slot that has changes left. A forced shutdown would empty the unlogged tables instead.
+        _shut_down(steps, job.timeout, slot_patience=lambda _: holdups.CANDIDATE_WITHIN, archiver_works=archiver_works)
         _report_unarchived_wal(steps)
         old_data_dir = data_upgrade(steps.server).upgrade(job.timeline, _NO_DEADLINE, partial(_require_premises, steps))
     return f"the former version's data are kept in {old_data_dir}"
@@ -80,14 +82,14 @@ def _prepare_stop(steps: Steps) -> bool:
     return archiver_works
 
 
-def _shut_down(steps: Steps, timeout: float, *, awaits_slot: Callable[[str], bool], archiver_works: bool) -> None:
-    """Shuts the primary down as a switchover does, but waits for the logical consumers that `awaits_slot` selects.
+def _shut_down(steps: Steps, timeout: float, *, slot_patience: SlotPatience, archiver_works: bool) -> None:
+    """Shuts the primary down as a switchover does, but gives the logical consumers `slot_patience`.
 
     No server archives the last segment later, so an archiver that has just shown that it works gets time for it.
     """
     grace = holdups.ARCHIVER_WITHIN if archiver_works else 0.0
     steps.shut_down(
-        timeout, steps.handover_watcher("", wait_for_candidate=False, awaits_slot=awaits_slot, archiver_grace=grace)
+        timeout, steps.handover_watcher("", wait_for_candidate=False, slot_patience=slot_patience, archiver_grace=grace)
     )
 
 
@@ -219,10 +221,7 @@ def _stop_primary_for_subscriber(steps: Steps, job: HandOverUpgrade, handover: H
             steps.note_writes_refused()
             server.reload()  # this closes the server to clients
             handover.transfer_last_changes(steps.after(_HANDOVER_TIMEOUT))
-            # The shutdown is clean only once the subscriber has confirmed all changes, so that is never disconnected.
-            _shut_down(
-                steps, job.timeout, awaits_slot=lambda slot: slot.startswith(SLOT_PREFIX), archiver_works=archiver_works
-            )
+            _shut_down(steps, job.timeout, slot_patience=_await_subscriber, archiver_works=archiver_works)
             handover.drop_subscriptions(steps.after(_HANDOVER_TIMEOUT))
             if job.keep_rollback:
                 live_upgrade(server).record_rollback_start(handover, steps.after(_HANDOVER_TIMEOUT))
@@ -230,6 +229,11 @@ def _stop_primary_for_subscriber(steps: Steps, job: HandOverUpgrade, handover: H
         if server.is_running():
             server.write_conf(job.conf, reload=True)
         raise
+
+
+def _await_subscriber(slot: str) -> float:
+    """Returns the `SlotPatience` of a handover, whose shutdown is clean only once the subscriber has all changes."""
+    return math.inf if slot.startswith(SLOT_PREFIX) else holdups.CONFIRM_WITHIN
 
 
 def copy(steps: Steps, job: CopyUpgrade) -> str:

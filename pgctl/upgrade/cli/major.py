@@ -9,6 +9,7 @@ error that has ended the upgrade or made the rollback impossible.
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from pgctl.cli.views import cluster_view
+from pgctl.model.failover import holdups
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member, State
 from pgctl.model.overview import expectations, pictures, upgrade_status
@@ -48,6 +49,7 @@ def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Sequence[Ob
         f"{leader} makes an empty server of PostgreSQL {reading.to} beside its own, which keeps running.",
         f"{leader} is shut down, pg_upgrade links its data to the new version, and it starts again as the leader.",
         *pooler_steps(cluster),
+        *_consumer_steps(reading),
         "Until it accepts writes everything can be undone, and is undone if it fails. After that there is no rollback.",
     ]
     if other_names:
@@ -70,6 +72,15 @@ def with_costly_findings(announcement: Announcement, obstacles: Iterable[Obstacl
     # The evidence of a stuck archive changes with every reading, which must not count as another cost.
     costs = (_ARCHIVE_GAP if finding.check == "archive" else Cost(f"the loss of {finding.evidence}") for finding in findings)
     return announcement._replace(warnings=warnings, costs=(*announcement.costs, *costs))
+
+
+def _consumer_steps(reading: Reading) -> Iterator[str]:
+    """Yields what the consumers of logical slots may cost an upgrade in place, if there are any."""
+    if slots := [row.name for database in reading.databases for row in database.rows("logical-slot")]:
+        yield (
+            f"Writes also wait up to {show_duration(holdups.CANDIDATE_WITHIN)} for the consumers of the logical slots "
+            f"({holdups.show(slots)}). If one has not confirmed all changes by then, the upgrade fails."
+        )
 
 
 def _show_clone_cost(reading: Reading) -> str:

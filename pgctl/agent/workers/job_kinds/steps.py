@@ -15,6 +15,7 @@ from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import JobState
 from pgctl.model.event_history.events import LostWal
 from pgctl.model.failover import holdups
+from pgctl.model.failover.holdups import SlotPatience
 from pgctl.model.members.member import State
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.peer_status import PeerStatus
@@ -162,16 +163,17 @@ class Steps:
             self.note_disconnected(self.server.end_replay_blockers(), "the promotion")
 
     def slow_receiver_watcher(
-        self, candidate: str = "", *, wait_for_candidate: bool = False, awaits_slot: Callable[[str], bool] = lambda _: False
+        self, candidate: str = "", *, wait_for_candidate: bool = False, slot_patience: SlotPatience = holdups.briefly
     ) -> Callable[[], None]:
         """Returns a function to call repeatedly during a shutdown, which disconnects WAL receivers that delay it.
 
         A slow receiver would hold up the shutdown checkpoint. The switchover's `candidate` gets more time than the other
-        receivers, and with `wait_for_candidate` as much as it needs. So do the consumers of the logical slots that
-        `awaits_slot` selects by name.
+        receivers, and with `wait_for_candidate` as much as it needs. Logical consumers get `slot_patience`.
         """
         try:
-            end_slow_receivers = self.server.watch_shutdown(candidate, patient=wait_for_candidate, awaits_slot=awaits_slot)
+            end_slow_receivers = self.server.watch_shutdown(
+                candidate, patient=wait_for_candidate, slot_patience=slot_patience
+            )
         except ServerError as error:
             log.info("could not list the walsenders before the stop: %s", error)
             return lambda: None
@@ -189,17 +191,17 @@ class Steps:
         candidate: str,
         *,
         wait_for_candidate: bool,
-        awaits_slot: Callable[[str], bool] = lambda _: False,
+        slot_patience: SlotPatience = holdups.briefly,
         archiver_grace: float = 0.0,
     ) -> Callable[[], None]:
         """Returns a function to call repeatedly during the shutdown for a handover, which ends whatever delays it.
 
         `candidate` names the standby that takes over, or is empty if any may. That standby needs the last WAL, so the
         walsenders get some time to send it, and with `wait_for_candidate` as much as they need. The archiver gets
-        `archiver_grace` seconds more than usual. For `awaits_slot`, see `slow_receiver_watcher`.
+        `archiver_grace` seconds more than usual. For `slot_patience`, see `slow_receiver_watcher`.
         """
         end_slow_receivers = self.slow_receiver_watcher(
-            candidate, wait_for_candidate=wait_for_candidate, awaits_slot=awaits_slot
+            candidate, wait_for_candidate=wait_for_candidate, slot_patience=slot_patience
         )
         walsender_timeout = math.inf if wait_for_candidate else holdups.CANDIDATE_WITHIN
         return self._holdup_watcher(end_slow_receivers, walsender_timeout, archiver_grace)
@@ -259,7 +261,10 @@ class Steps:
 
     def start_primary(self, conf: ServerConfig, deadline: Instant) -> None:
         if not self.may_write():
-            raise ServerError("the server was not started as a primary", detail="the lease has nearly expired")
+            raise ServerError(
+                "the server was not started as a primary",
+                detail="the lease has nearly expired, or the partner has taken over",
+            )
         self.start(conf, deadline)
         self.call_standbys()
 

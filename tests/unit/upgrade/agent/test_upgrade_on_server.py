@@ -72,9 +72,8 @@ def test_the_primary_stops_as_in_a_switchover(monkeypatch, is_live, waiting, gra
     assert outcome.ok
     assert outcome.disconnected == ("a lost standby", "the archiver")
     server.watch_last_wal.assert_called_once_with(holdups.CANDIDATE_WITHIN, grace)
-    awaits_slot = server.watch_shutdown.call_args.kwargs["awaits_slot"]
-    assert awaits_slot(publisher.slot_name("shop"))
-    assert awaits_slot("feed") is not is_live
+    patience = server.watch_shutdown.call_args.kwargs["slot_patience"]
+    assert (patience(publisher.slot_name("shop")), patience("feed")) == ((float("inf"), 1) if is_live else (10, 10))
     assert [error.message.split()[-1] for error in server.failures.published()] == waiting
 
 

@@ -42,6 +42,15 @@ def test_an_archive_that_hangs_for_longer_is_no_new_cost() -> None:
     assert announced(6).costs == announced(9).costs != ()
 
 
+def test_an_upgrade_in_place_announces_its_wait_for_logical_consumers() -> None:
+    def announced(reading: Reading) -> str:
+        return " ".join(major.forecast_in_place(Cluster("prod"), reading, ()).steps)
+
+    with_slot = replace(CLEAR, running=170004, to=18, **shop("logical-slot", Row("feed", "pgoutput, in use")))
+    assert "up to 10 s for the consumers of the logical slots (feed)" in announced(with_slot)
+    assert "consumers" not in announced(CLEAR)
+
+
 def test_nothing_is_in_the_way() -> None:
     assert checks.obstacles(CLEAR) == ()
     assert command.render(CLEAR, ()).pretty == ("prod to PostgreSQL 17, live: no blockers, in place: no blockers",)
