@@ -99,8 +99,9 @@ def _report_unarchived_wal(steps: Steps) -> None:
     if names := archiver(steps.server).waiting_segments():
         error = ServerError(
             f"the primary has stopped for another major version with {show_count(len(names), 'WAL segment')} not archived",
-            detail=f"a point-in-time recovery from an earlier backup may end before {names[0]}",
-            hint="Make sure that archiving works, and take a full backup.",
+            detail=f"the other version does not archive them, and without them no time from {names[0]} until the next "
+            "full backup can be restored",
+            hint="Make archiving work, and take that backup at once.",
         )
         log.error("%s", error.with_hint)
         steps.server.failures.note(Subject.REQUEST, ARCHIVE_LAST_WAL, error)

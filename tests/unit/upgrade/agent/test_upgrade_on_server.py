@@ -1,5 +1,6 @@
 """The jobs and long commands of upgrades, on a fake server; and that an idle agent does not load their steps."""
 
+import re
 from types import SimpleNamespace
 from unittest.mock import MagicMock, Mock
 
@@ -74,7 +75,7 @@ def test_the_primary_stops_as_in_a_switchover(monkeypatch, is_live, waiting, gra
     server.watch_last_wal.assert_called_once_with(holdups.CANDIDATE_WITHIN, grace)
     patience = server.watch_shutdown.call_args.kwargs["slot_patience"]
     assert (patience(publisher.slot_name("shop")), patience("feed")) == ((float("inf"), 1) if is_live else (10, 10))
-    assert [error.message.split()[-1] for error in server.failures.published()] == waiting
+    assert [re.findall("[0-9A-F]{24}", error.message)[0] for error in server.failures.published()] == waiting
 
 
 def test_the_report_is_read_back_as_it_was(monkeypatch):
