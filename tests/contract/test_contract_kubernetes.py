@@ -39,6 +39,20 @@ def patroni_record(name: str, renewed: int, ttl: int = 2) -> dict[str, Any]:
     }
 
 
+def test_a_trial_write_changes_no_object_whose_version_patroni_compares(namespace: Namespace) -> None:
+    store = namespace.open()
+    for key in ("status", "config", "sync", "failover", "events"):
+        applied(store.put(key, "{}", budget=SOON))
+
+    def versions() -> dict[str, str]:
+        objects = namespace.server.ask("GET", f"{namespace.path}/configmaps")["items"]
+        return {each["metadata"]["name"]: each["metadata"]["resourceVersion"] for each in objects}
+
+    before = versions()
+    store.try_write(budget=SOON)
+    assert [name for name, version in versions().items() if version != before[name]] == ["prod-events"]
+
+
 def test_a_lead_that_patroni_keeps_is_seen_and_taken_when_it_stands_still(namespace: Namespace) -> None:
     store = namespace.open()
     document = patroni_record("p", 0)

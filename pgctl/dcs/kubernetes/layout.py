@@ -75,7 +75,7 @@ LEADER_ON_CONFIGMAP = f"{keys.LEADER}{_ON_CONFIGMAP}"
 KEPT_ON = f"{_PREFIX}kept-on"
 """Annotation of a member's pod: the resource on which that member keeps the cluster's documents."""
 TRIAL = f"{_PREFIX}trial"
-"""Annotation of the leader's object: members change it to find out whether their writes are accepted."""
+"""Members change this annotation to find out whether their writes are accepted."""
 ENDLESS = 10 * 365 * 86400
 """The ttl of a leader lock on a ConfigMap that no member may take over."""
 

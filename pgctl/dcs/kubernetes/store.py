@@ -154,10 +154,14 @@ class KubernetesStore(Store):
         return outcome
 
     def try_write(self, *, budget: Seconds) -> None:
-        """Changes an annotation of no meaning on the leader's object, because Kubernetes stores only a real change."""
+        """Changes an annotation of no meaning, because Kubernetes stores only a real change.
+
+        That is done on an object that only pgctl uses. Patroni fails to acquire the leader lock if its object has changed.
+        """
         change = ObjectChange({layouts.TRIAL: self._objects.stamps.token()})
+        key = keys.LEADER if self._layout.leases else keys.EVENTS
         try:
-            self._objects.write(self._layout.object_of(keys.LEADER), change, self._end_of_budget(budget))
+            self._objects.write(self._layout.object_of(key), change, self._end_of_budget(budget))
         except KubernetesRefusal as error:
             if error.code not in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
                 raise
