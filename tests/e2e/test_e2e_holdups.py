@@ -143,6 +143,30 @@ def test_a_planned_operation_waits_while_clients_write_and_cuts_short_the_rest(b
 
 
 @pytest.mark.slow
+def test_pgctl_stop_waits_for_no_stalled_standby_consumer_or_archiver(build: Build) -> None:
+    hangs = {"archive_mode": "on", "archive_command": "sleep 600", "wal_level": "logical"}
+    cluster = build({"postgresql": {"parameters": {**PATIENT, **hangs}}}, nodes=2).start()
+    leader, (standby,) = cluster.wait_leader(), cluster.replicas()
+    with receiver_frozen(cluster, standby), deaf_consumer(cluster, leader):
+        stop = cluster.begin("stop", "--force")
+        cluster.wait("the primary has stopped", lambda: cluster.server(leader) is None, 90)
+    said = stop.communicate(timeout=120)
+    assert stop.returncode == 0 and "did not stop before the deadline" not in cluster.log(leader), said
+    for who in ("a standby (pid", "the logical consumer", "the archiver"):
+        assert f"disconnected {who}" in cluster.log(leader)
+
+
+@pytest.mark.slow
+def test_a_demotion_waits_for_no_stalled_member(build: Build) -> None:
+    cluster = build({"postgresql": {"parameters": PATIENT}}, nodes=2).start()
+    leader, (standby,) = cluster.wait_leader(), cluster.replicas()
+    with receiver_frozen(cluster, standby):
+        demotion = cluster.pgctl("demote-cluster", "--restore-command", "false", "--force")
+        assert cluster.query(leader, "SELECT pg_is_in_recovery()") == [(True,)], demotion
+    assert "disconnected a standby (pid" in cluster.log(leader)
+
+
+@pytest.mark.slow
 def test_a_session_that_cannot_be_ended_calls_a_planned_operation_off(build: Build) -> None:
     cluster = build(NEVER_FORCED, nodes=2).start()
     leader = cluster.wait_leader()
