@@ -176,7 +176,7 @@ def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
     if includes_own_promotion:
         return missed
     if promotions:
-        return [*missed, _extend_upgrade_downtime(view, promotions[0])]
+        return [*missed, promotions[0]]
     return [*missed, _timeline_change_event(view, cluster) or _noticed_leader_change(view, cluster)]
 
 
@@ -239,19 +239,6 @@ def _noticed_leader_change(view: View, cluster: Cluster) -> Event:
         noticed=True,
         standby_cluster=is_standby_leader,
     )
-
-
-def _extend_upgrade_downtime(view: View, event: Event) -> Event:
-    """Returns a live upgrade's event with its downtime extended up to now, and any other event as it is.
-
-    The event was made when this member acquired the leader lock, but its server accepts writes only from this cycle on.
-    """
-    # The downtime of a live upgrade has no upper bound.
-    if event.what != EventKind.UPGRADE or event.refused is None or event.refused.max_s is not None:
-        return event
-    now = own_events.event_time(view)
-    since_lock = max(0.0, _seconds_between(event.at, now) or 0.0)
-    return event._replace(at=now, refused=WriteDowntime(round(event.refused.min_s + since_lock, 3), None))
 
 
 def _recorded_settings(view: View, cluster: Cluster) -> Mapping[str, object] | None:

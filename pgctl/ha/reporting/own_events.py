@@ -174,10 +174,20 @@ def _shutdown_checkpoint(view: View) -> WalEnd | None:
 
 
 def _correct_lock_event_time(view: View, events: OwnEvents) -> OwnEvents:
-    """Sets the time of the newest event, which records that the leader lock was acquired, to the present."""
+    """Sets the time of the newest event, which records that the leader lock was acquired, to the present.
+
+    The write downtime of a live upgrade grows with it, until the cycle that opens the new primary to clients.
+    """
     *earlier_events, lock_event = events.recent_events
+    is_still_closed = lock_event.what == EventKind.UPGRADE and view.leads and view.server.is_read_only_subscriber
+    if lock_event.what != EventKind.LEAD and not is_still_closed:
+        return events._replace(lock_event_needs_time=False)
     corrected_event = lock_event._replace(at=event_time(view))
-    return events._replace(recent_events=(*earlier_events, corrected_event), lock_event_needs_time=False)
+    if lock_event.refused is not None:
+        since_stamp = (leader_change.time_of(corrected_event) - leader_change.time_of(lock_event)).total_seconds()
+        downtime_so_far = WriteDowntime(round(lock_event.refused.min_s + max(0.0, since_stamp), 3), None)
+        corrected_event = corrected_event._replace(refused=downtime_so_far)
+    return events._replace(recent_events=(*earlier_events, corrected_event), lock_event_needs_time=is_still_closed)
 
 
 def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> OwnEvents:
@@ -339,7 +349,7 @@ def _record_acquired_lock(view: ReadView, events: OwnEvents, rule: str, why: str
     event = _as_upgrade_event(view, event)
     if any((recent.at, recent.what) == (event.at, event.what) for recent in events.recent_events):
         return events  # the last cycle has acquired the lock already, which an outdated reading of the DCS does not show
-    return _with_event(events, event)._replace(lock_event_needs_time=event.what == EventKind.LEAD)
+    return _with_event(events, event)._replace(lock_event_needs_time=True)
 
 
 def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None:
