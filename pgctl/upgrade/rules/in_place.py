@@ -331,6 +331,8 @@ def clone_leader(view: ReadView) -> CyclePlan:
 
     The data of a former primary is kept, because it may have WAL that no other member has.
     """
+    if view.server.system_identifier == view.cluster.known_identifier:
+        return replace(waiting.wait_soon(view), reason="its data are the leader's, once pgctl.yields.json can be removed")
     leader = view.cluster.leader_member
     source = upstreams.member_as_upstream(view, leader, slot=False) if leader is not None else None
     why = "its data is of a major version that the cluster has left"
