@@ -107,8 +107,12 @@ def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
     if drawn.downtime is not None:
         liveness_phases.await_recovery(world, drawn)
     injector.heal()
-    ttl = admin.read(budget=Seconds(1)).settings.ttl
+    healed = admin.read(budget=Seconds(1))
+    ttl = healed.settings.ttl
     steady = BRIEFLY_STEADY if drawn.is_brief else ttl + 15
+    if drawn.is_brief and healed.upgrade.rollback_member:
+        # That member begins to stream only now. Its slot moves on a standby after a cycle of the leader and one of its own.
+        steady += 2 * healed.settings.loop_wait
     settled = _settle(world, admin, 2 * ttl + 45, steady=steady)
     if drawn.is_brief and liveness_phases.has_upgrade_lost_its_data(world, admin.read(budget=Seconds(1))):
         liveness_phases.give_up_version_as_advised(world)  # no member can know what the lost data had acknowledged
