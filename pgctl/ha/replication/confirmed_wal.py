@@ -2,13 +2,13 @@
 
 `/status` has the positions of the leader's slots, but that is not enough. A slot moves back when its standby returns from a
 snapshot, a cluster may use no slots, and a leader in failsafe mode cannot write `/status`. So the leader keeps the highest
-position that each synchronous standby has confirmed. It writes that into `/status` wherever it is more than the standby is
-seen to have, and sends it with each request for promises. Without a leader, all members report what they know.
+position that each synchronous standby has confirmed. It writes that into `/status` wherever no slot there shows as much,
+and sends it with each request for promises. Without a leader, all members report what they know.
 
 Invariant: on one timeline no such position decreases, and no timeout discards one.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from pgctl.ha.replication import own_data
@@ -58,12 +58,12 @@ def _present_positions(view: View) -> dict[str, int]:
     return confirmed.highest(of_slots, of_senders)
 
 
-def for_status(view: ReadView) -> Mapping[str, int]:
-    """Returns the positions that synchronous standbys have confirmed, and are not seen to have now."""
+def for_status(view: ReadView, published_slots: Collection[str]) -> Mapping[str, int]:
+    """Returns what the synchronous standbys have confirmed that are seen to have less now, or have no slot in `/status`."""
     if not view.server.queried:
         return view.cluster.status.confirmed
     listed = {slot_name(name) for name in view.cluster.sync.standbys}
-    present = _present_positions(view)
+    present = {name: lsn for name, lsn in _present_positions(view).items() if name in published_slots}
     known = view.recall(ConfirmedWal).on(view.server.timeline or 0)
     return {name: lsn for name, lsn in known.items() if name in listed and lsn > present.get(name, 0)}
 

@@ -286,10 +286,11 @@ def status(view: ReadView) -> Status:
     """Returns `/status` as the leader should write it."""
     stored = view.cluster.status
     retained = wanted_slots.retained(view)
+    slots = wanted_slots.positions(view)
     return Status(
         optime=view.server.lsn or stored.optime,
-        slots=wanted_slots.positions(view),
-        confirmed=confirmed_wal.for_status(view),
+        slots=slots,
+        confirmed=confirmed_wal.for_status(view, slots),
         retain_slots=retained.names,
         retain_members=tuple(name for name, _ in retained.other_members),
         lost_slots=lost_slots.names(view),

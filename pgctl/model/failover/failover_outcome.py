@@ -271,7 +271,10 @@ def _status_at_election(election: Election, member: PeerStatus) -> PeerStatus:
     follows_leader = (
         cluster.leader is not None and not member.primary and membership.is_streaming(cluster.member(member.name))
     )
-    confirmed = cluster.status.slots.get(slot_name(member.name), 0) if follows_leader else 0
+    # Without a slot or a walsender nothing is more recent than the member's answer, except what it has confirmed.
+    has_sender = election.leader is not None and election.leader.sender_to(member.name) is not None
+    without_slot = 0 if has_sender else data_assessment.confirmed_lsn(cluster, member.name)
+    confirmed = cluster.status.slots.get(slot_name(member.name), without_slot) if follows_leader else 0
     lsn = max(data_assessment.received_lsn(member, election.leader), confirmed)
     is_unverified = member.data_unverified and not follows_leader
     return replace(member, lsn=Lsn(lsn), up_to_date=True, final=True, detached=True, data_unverified=is_unverified)

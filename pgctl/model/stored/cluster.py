@@ -39,7 +39,7 @@ class Status(NamedTuple):
     failsafe_ttl: float = 0.0
     """The seconds for which the last leader asks for promises in failsafe mode. It may have missed a change of `/config`."""
     confirmed: Mapping[str, int] = MappingProxyType({})
-    """What synchronous standbys had confirmed, by slot name, where that is more than the leader sees them to have."""
+    """What synchronous standbys had confirmed, by slot name, unless `slots` shows as much."""
 
 
 class Leader(NamedTuple):

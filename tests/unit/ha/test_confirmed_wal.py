@@ -25,8 +25,21 @@ def observed(text, before=None):
     return replace(view, memory=view.memory.put(confirmed_wal.observe(view)))
 
 
-def test_status_has_no_such_position_while_the_standby_has_what_it_confirmed():
-    assert member_key.status(observed(f"{LEADER}\nwalsender b lsn 0/800 sync")).confirmed == {}
+def test_status_has_no_such_position_while_a_slot_shows_what_the_standby_has_confirmed():
+    assert member_key.status(observed(f"{LEADER}\nwalsender b lsn 0/800 sync\nslot b at 0/800")).confirmed == {}
+
+
+@pytest.mark.parametrize("slots", ["", "\nsetting member_slots_ttl 0\nslot b at 0/800"], ids=["no slot", "not published"])
+def test_status_always_has_the_position_of_a_standby_whose_slot_it_lacks(slots):
+    assert member_key.status(observed(f"{LEADER}\nwalsender b lsn 0/800 sync{slots}")).confirmed == {"b": 0x800}
+
+
+@pytest.mark.parametrize(("flushed", "candidates"), [(None, ("b",)), (0x800, ("b",)), (0x100, ())])
+def test_an_earlier_answer_of_a_standby_without_a_slot_is_no_sign_of_a_loss(flushed, candidates):
+    view = observed(f"{LEADER}\nconfirmed b 0/800\nwalsender b lsn 0/{flushed or 0:X} sync")
+    leader = PeerStatus("a", reachable=True, state="running", primary=True, senders=view.server.senders if flushed else None)
+    statuses = {"a": leader, "b": PeerStatus("b", reachable=True, state="running", lsn=0x100, timeline=1)}
+    assert failover_outcome.if_leader_fails(view.cluster, statuses).candidates == candidates
 
 
 @pytest.mark.parametrize("now", ["\nwalsender b lsn 0/100 sync", "\nslot b at 0/100", ""], ids=["behind", "slot", "gone"])
@@ -44,7 +57,7 @@ def test_a_new_agent_continues_with_the_position_in_status(stored):
 
 @pytest.mark.parametrize("stored", ["status-slots b 0/A00", "cluster timeline 2 promoted b\nstatus-slots b 0/800"])
 def test_a_position_of_another_history_is_dropped(stored):
-    assert member_key.status(observed(f"{LEADER}\n{stored}\nwalsender b lsn 0/100 sync")).confirmed == {}
+    assert member_key.status(observed(f"{LEADER}\n{stored}\nwalsender b lsn 0/100 sync\nslot b at 0/100")).confirmed == {}
 
 
 def test_a_standby_keeps_the_highest_positions_of_a_leader_in_failsafe_mode_until_a_leader_has_the_lock():
