@@ -18,7 +18,9 @@ class Progress(NamedTuple):
     streamed_at: Instant | None = None
     """When this standby was last seen to stream from a leader."""
     seen_primary: bool = False
-    """This agent has seen its server as a primary."""
+    """This agent has seen its server as a primary, and has not seen it stream from a leader since."""
+    restarted: bool = False
+    """The server has been down, or its WAL position has moved back, since it last streamed from a leader."""
     stalled_since: Instant | None = None
     """Since when this standby has neither streamed nor advanced its WAL position."""
     ending_since: Instant | None = None
@@ -34,6 +36,8 @@ def observe(view: View) -> Progress:
     previous = view.recall(Progress)
     server = view.server
     wal_grew = server.lsn is not None and previous.lsn is not None and server.lsn > previous.lsn
+    wal_moved_back = server.lsn is not None and previous.lsn is not None and server.lsn < previous.lsn
+    restarts = server.phase in (Phase.DOWN, Phase.STARTING) or wal_moved_back
     streams = server.replication_state == "streaming"
     may_be_deposed = server.phase is Phase.HUNG and view.another_leads and not server.standby_signal
     is_ending = server.phase is Phase.STOPPING or server.lost_data or may_be_deposed
@@ -42,7 +46,8 @@ def observe(view: View) -> Progress:
         lsn=server.lsn,
         wal_grew_at=view.now if wal_grew else previous.wal_grew_at,
         streamed_at=view.now if view.follows else previous.streamed_at,
-        seen_primary=previous.seen_primary or server.phase is Phase.PRIMARY,
+        seen_primary=not view.follows and (previous.seen_primary or server.phase is Phase.PRIMARY),
+        restarted=not view.follows and (previous.restarted or restarts),
         stalled_since=view.began(previous.stalled_since) if is_stalled else None,
         ending_since=view.began(previous.ending_since) if is_ending else None,
         remote_lost_since=view.began(previous.remote_lost_since) if remote_primary.is_stream_lost(view) else None,

@@ -29,7 +29,7 @@ All that assumes that a listed member still has the WAL that it had. Two signs s
 
 * A standby has less WAL than it has confirmed, or the leader less than its primary is known to have had. It is *stale*,
   and gives no vote. A stale standby is not eligible, and a stale leader needs the votes of its standbys.
-* A member's data are *unverified*: its agent has not seen the server work since it started, so they may be from a snapshot.
+* A member's data are *unverified*: its agent has not seen the server work since a start, so they may be from a snapshot.
   It then vouches, as a candidate, voter or source, only for a candidate that lacks no WAL of any member that answers.
   The candidate fetches that WAL.
 

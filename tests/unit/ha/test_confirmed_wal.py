@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from pgctl.ha.failover import failsafe
-from pgctl.ha.replication import confirmed_wal
+from pgctl.ha.replication import confirmed_wal, own_data, progress
+from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting import member_key
 from pgctl.model.documents import cluster_documents
 from pgctl.model.failover import failover_outcome
@@ -84,3 +85,25 @@ def test_no_failover_is_forecast_to_a_stale_leader_whose_standby_is_silent(lsn, 
     cluster = observed("host a\ncluster optime 0/800\nmember a\nsync on published a,b\nserver standby").cluster
     statuses = {"a": PeerStatus("a", reachable=True, state="running", lsn=lsn, timeline=1)}
     assert failover_outcome.if_leader_fails(cluster, statuses).candidates == candidates
+
+
+FOLLOWS = "leader a\nserver standby streaming lsn 0/800"
+
+
+@pytest.mark.parametrize(
+    ("states", "is_unverified"),
+    [
+        ((FOLLOWS, "server standby lsn 0/800"), False),
+        ((FOLLOWS, "server down", "server standby lsn 0/800"), True),
+        ((FOLLOWS, "server standby lsn 0/100", "server standby lsn 0/200"), True),
+        ((FOLLOWS, "server down", FOLLOWS, "server standby lsn 0/800"), False),
+        (("server primary lsn 0/800", "server down"), False),
+        (("server primary lsn 0/800", FOLLOWS, "server down", "server standby lsn 0/800"), True),
+    ],
+)
+def test_the_data_of_a_standby_are_unverified_from_each_start_until_it_streams(states, is_unverified):
+    last = Progress()
+    for state in states:
+        view = reader.read(f"host b\n{state}".split("\n"))
+        last = progress.observe(replace(view, memory=view.memory.put(last)))
+    assert own_data.is_unverified(replace(view, memory=view.memory.put(last))) is is_unverified
