@@ -583,6 +583,23 @@ def test_an_unwritable_standby_gets_only_the_names_for_its_promotion(pair: tuple
         data.chmod(0o700)
 
 
+def test_a_standby_reports_the_end_of_its_wal_until_it_has_replayed_it(pair: tuple[Member, Member]) -> None:
+    alpha, beta = pair
+    conf = beta.standby_conf(alpha)
+    delayed = replace(conf, postgresql={**conf.postgresql, "recovery_conf": {"recovery_min_apply_delay": "1h"}})
+    beta.server.restart(delayed, deadline=soon())
+    alpha.sql("CREATE TABLE public.t ()")
+    committed = alpha.look().lsn
+    wait_for(lambda: beta.look().lsn >= committed, what="the commit")
+    assert beta.look().wal_end is None
+    beta.server.restart(replace(delayed, upstream=None), deadline=soon())
+    state = beta.look()
+    assert state.phase is Phase.STANDBY and state.lsn < committed <= state.wal_end.lsn
+    beta.server.write_conf(replace(conf, upstream=None), reload=True)
+    wait_for(lambda: beta.look().awaits_wal, what="the end of the replay")
+    assert beta.look().wal_end is None
+
+
 def test_a_stop_can_be_called_off(alpha: Member) -> None:
     alpha.look()
     until = soon(0.3)

@@ -3,6 +3,7 @@
 confirmed b 0/50                               after `cluster`: `/status` says that b had confirmed that position
 knows b 0/50  [says c]  [timeline 2]           this member remembers that b had that position, or that peer reports it
 unverified c                                   after `peer c`: its agent has not yet seen its server work
+on-disk b 0/50                                 after `peer b`: it still replays its WAL, which ends there
 verified                                       this agent has seen its standby stream from a leader
 address c                                      after `peer c`: its answer has the address of its server
 remembers a b,c                                after `peer a`: the DCS is empty, and a last saw these in `/sync`
@@ -11,6 +12,7 @@ remembers a b,c                                after `peer a`: the DCS is empty,
 from dataclasses import replace
 
 from pgctl.ha.replication.progress import Progress
+from pgctl.model.server.server_state import WalEnd
 from pgctl.model.wal import lsns
 from pgctl.model.wal.confirmed import ConfirmedWal
 
@@ -43,6 +45,11 @@ def unverified(draft, words):
     draft.peers = [replace(peer, data_unverified=True) if peer.name == name else peer for peer in draft.peers]
 
 
+def on_disk(draft, words):
+    ((name, lsn),) = _position(words).items()
+    draft.peers = [replace(peer, wal_end=WalEnd(peer.timeline, lsn)) if peer.name == name else peer for peer in draft.peers]
+
+
 def verified(draft, words):
     draft.memory = draft.memory.put(draft.memory.of(Progress)._replace(streamed_at=1.0))
 
@@ -61,6 +68,7 @@ READERS = {
     "confirmed": confirmed,
     "knows": knows,
     "unverified": unverified,
+    "on-disk": on_disk,
     "verified": verified,
     "address": address,
 }

@@ -364,6 +364,7 @@ class Server:
             redo_lsn=position(self.last_redo) if up else None,
             lsn=reached if up else None,
             receive_lsn=reached if standby and has_asked else None,
+            wal_end=self._wal_end() if standby and not has_asked and to_replay else None,
             awaits_wal=standby and not has_asked and not to_replay,
             detached=standby and self.upstream is None and not self.streams,
             replay_lsn=replayed if standby else None,

@@ -45,7 +45,7 @@ from pgctl.model.wal import lsns
 def reported_wal_end(view: View) -> WalEnd | None:
     """Returns where the WAL of the recovering server here ends, so that other members can wait for it.
 
-    Returns None if they should not wait: the server runs already, has failed to start, or would not be eligible.
+    Returns None if they should not wait: the server has replayed it all, has failed to start, or would not be eligible.
     """
     server = view.server
     running = view.running
@@ -53,9 +53,9 @@ def reported_wal_end(view: View) -> WalEnd | None:
     fails_to_start = view.recall(Retries).start_failures >= crash_recovery.MAX_STARTS
     has_given_up = view.recall(Downtime).gave_up_at is not None
     is_ineligible = fails_to_start or has_given_up or failover_requests.is_handing_over(view) or server.restored_to
-    if server.phase not in (Phase.DOWN, Phase.STARTING) or is_busy_otherwise or is_ineligible:
+    if is_busy_otherwise or is_ineligible:
         return None
-    if server.wal_end is not None:
+    if server.wal_end is not None or server.phase not in (Phase.DOWN, Phase.STARTING):
         return server.wal_end
     # Until pg_control has been read, the end is reported as not known yet. If it is unknown after that, none is reported.
     return UNKNOWN_END if server.control is None else None
@@ -149,7 +149,7 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
     if local_end is None:
         return False
     local_status = replace(own_data.status(view), wal_end=local_end)
-    if peer.reachable:  # its server runs
+    if peer.reachable and peer.position >= peer.end_on_disk.lsn:  # its server runs, and shows all of its WAL
         is_donor = view.cluster.synchronous and not election.worth_waiting_for(candidates.election_for(view), peer)
         is_ahead = peer.timeline == local_end.timeline and peer.position > local_end.lsn
         return is_donor and is_ahead and not takeover.substitute_has_wal_of(view, peer)
@@ -184,4 +184,4 @@ def describe(view: ReadView) -> str:
 def _describe_position(peer: PeerStatus) -> str:
     if peer.outdated or not peer.position:
         return f"{peer.name} has not reported yet how much WAL it has"
-    return f"{peer.name} has WAL up to {lsns.show(peer.position)}"
+    return f"{peer.name} has WAL up to {lsns.show(peer.end_on_disk.lsn)}"

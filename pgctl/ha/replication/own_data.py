@@ -214,7 +214,7 @@ def _known_end_of_primary_wal(view: ReadView, local_end: WalEnd) -> WalEnd:
     # Until the new timeline is recorded, the position in `/status` is the former leader's.
     lsn_in_dcs = Lsn(0) if unrecorded_timeline else view.cluster.status.optime
     timeline = unrecorded_timeline or local_end.timeline
-    standby_lsns = [peer.position for peer in standbys if peer.timeline == timeline]
+    standby_lsns = [peer.end_on_disk.lsn for peer in standbys if peer.end_on_disk.timeline == timeline]
     lsn = max([lsn_in_dcs, *standby_lsns, *view.recall(ConfirmedWal).on(timeline).values()])
     last_timeline = max(local_end.timeline, view.cluster.history.timeline, unrecorded_timeline)
     return WalEnd(last_timeline, _end_of_records(view, local_end, lsn))

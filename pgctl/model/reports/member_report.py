@@ -132,7 +132,7 @@ class MemberReport(NamedTuple):
 
     # --- what an election needs to know ---
     wal_end: WalEnd | None = None
-    """The `timeline` and `location` at which the WAL of a server ends that is down or starting. 0 means not known yet."""
+    """The `timeline` and `location` at which the WAL on disk ends, until it is replayed. 0 means not known yet."""
     senders: tuple[Sender, ...] | None = None
     """The standbys that are connected to this primary."""
     holdups: tuple[str, ...] | None = None

@@ -9,7 +9,7 @@ from enum import Enum, auto
 
 from pgctl.model.members.member import State, Tags
 from pgctl.model.reports.member_report import NO_REPORT, MemberReport
-from pgctl.model.server.server_state import WalEnd, WalSender
+from pgctl.model.server.server_state import UNKNOWN_END, WalEnd, WalSender
 from pgctl.model.wal import lsns
 from pgctl.model.wal.history import History
 from pgctl.model.wal.lsns import Lsn
@@ -174,3 +174,8 @@ class PeerStatus:
         if self.reachable or self.wal_end is None:
             return self.lsn or Lsn(0)
         return self.wal_end.lsn
+
+    @property
+    def end_on_disk(self) -> WalEnd:
+        """The same with its timeline, and with the WAL that a standby has yet to replay after its start."""
+        return max(WalEnd(self.timeline or 0, self.position), self.wal_end or UNKNOWN_END)

@@ -227,8 +227,7 @@ class ServerState:
     lsn: Lsn | None = None
     """Primary: flushed. Standby: the larger of received (written) and replayed."""
     wal_end: WalEnd | None = None
-    """For a server that is down or starting: the end of its WAL on disk. None if unknown, or for an incomplete base backup.
-    """
+    """The end of the WAL on disk, until the server has replayed it. None if unknown, or for an incomplete base backup."""
     next_record_end: Lsn | None = None
     """For a server that gets no more WAL: where the incomplete record at the end of its WAL would end.
 

@@ -268,20 +268,22 @@ class Probe:
         subscriptions = observations.async_subscriptions(conn, deadline) if row["may_subscribe"] else ()
         state = replace(self._state_from_row(postmaster, row), wraparound=ages, async_subscriptions=subscriptions)
         state = holdups.with_replay_wait(state, row, conn, deadline)
-        self._last_state = replace(state, awaits_wal=True) if self._has_replayed_all_files(state, deadline) else state
+        self._last_state = self._with_end_of_files(state, deadline)
         self._last_row = row
         return self._last_state
 
-    def _has_replayed_all_files(self, state: ServerState, deadline: Instant) -> bool:
-        """Returns whether the replay of a standby that has never had an upstream stands at the end of pg_wal.
+    def _with_end_of_files(self, state: ServerState, deadline: Instant) -> ServerState:
+        """Adds for a standby that has not asked for WAL yet where pg_wal ends, or that its replay stands there.
 
         Its wait event may never show that: while a restore_command is slow to fail, the startup process does not sleep.
         """
+        if state.phase is not Phase.STANDBY or state.awaits_wal or state.receive_lsn is not None:
+            return state
+        wal_end = waldump.read_end(self._instance, min(deadline, self._instance.after(_WALDUMP_TIMEOUT_S)))
+        if wal_end != (state.timeline, state.replay_lsn):
+            return replace(state, wal_end=wal_end)
         stands_still = self._last_state is not None and self._last_state.replay_lsn == state.replay_lsn
-        if state.phase is not Phase.STANDBY or state.awaits_wal or state.receive_lsn is not None or not stands_still:
-            return False
-        until = min(deadline, self._instance.after(_WALDUMP_TIMEOUT_S))
-        return waldump.read_end(self._instance, until) == (state.timeline, state.replay_lsn)
+        return replace(state, awaits_wal=stands_still)
 
     def _state_after_failed_query(
         self, postmaster: Postmaster, failure: ServerError, attempt_began: float, deadline: Instant
