@@ -101,11 +101,14 @@ def _take_snapshot(node: Node) -> bool:
 
 
 def _revert(node: Node, off_for: float) -> bool:
-    """The host loses its power, and boots from its latest snapshot."""
+    """The host loses its power, and boots from its latest snapshot. If it is never off, only the server crashes."""
     world, server = node.world, node.server
     if node.snapshot is None:
         return False
-    node.lose_host()
+    if off_for:
+        node.lose_host()
+    else:
+        node.crash_server()
     node.forgotten = frozenset(server.wal).difference(node.snapshot.wal)
     copies = {name: node.forgotten.intersection(other.server.wal) for name, other in node.peers.items()}
     is_shown = records(stored.known_position(world.shared_store, node.name)) > len(node.snapshot.wal)
@@ -113,5 +116,6 @@ def _revert(node: Node, off_for: float) -> bool:
     server.replaced, server.cloning = None, False
     server.put_back(node.snapshot)
     server.copy_configuration(node.snapshot)
-    world.at(off_for, node.boot)
+    if off_for:
+        world.at(off_for, node.boot)
     return True

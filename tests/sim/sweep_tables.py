@@ -130,6 +130,7 @@ DISTURBANCES: Mapping[str, Disturbance] = {
     "lost-answer": Disturbance(Whom.SENDER, _act("lose replies", ONE_REQUEST)),
     "power-cut": Disturbance(Whom.EACH, _act("lose host", 3)),
     "snapshot": Disturbance(Whom.EACH, _act(modes.REVERT, 3), suspends=_OF_OTHER_DATA),
+    "reverted-volume": Disturbance(Whom.EACH, _act(modes.REVERT), Phase.STANDBY, suspends=_OF_OTHER_DATA),
     "started-by-hand": Disturbance(Whom.EACH, _act(modes.START_BY_HAND), Phase.DOWN, suspends=_OF_THE_PAST),
     "promoted-by-hand": Disturbance(Whom.EACH, _act(modes.PROMOTE_BY_HAND), Phase.STANDBY, suspends=_OF_OTHER_DATA),
     "alter-system": Disturbance(Whom.EACH, _act(modes.ALTER_SYSTEM), Phase.PRIMARY, suspends=_OF_DISKS | _OF_THE_PAST),
