@@ -600,6 +600,12 @@ def test_a_standby_reports_the_end_of_its_wal_until_it_has_replayed_it(pair: tup
     assert beta.look().wal_end is None
 
 
+def test_bypassed_standbys_are_marked_until_a_configuration_says_otherwise(alpha: Member) -> None:
+    for is_bypassed in (True, False):
+        alpha.server.write_conf(alpha.primary_conf(sync_bypassed=is_bypassed), reload=True)
+        assert alpha.look().sync_bypassed is is_bypassed
+
+
 def test_a_stop_can_be_called_off(alpha: Member) -> None:
     alpha.look()
     until = soon(0.3)

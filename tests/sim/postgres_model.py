@@ -311,7 +311,7 @@ class Server:
             state = replace(state, replaced_data=ReplacedData("beside", self.replaced_end), history=self.history())
         begun = self.cut_at == self.flushed and not self.writable and not self.streams
         return replace(state, prepared_upgrade=self.prepared, upgraded_from=former, upgraded_copy=copy,
-                       yields_to=self.yields_to,
+                       yields_to=self.yields_to, sync_bypassed=self.conf is not None and self.conf.sync_bypassed,
                        kept_settings=self.kept_settings, kept_names=self.kept_names, last_promotion=self.last_promotion,
                        next_record_end=position(self.flushed + 1) if begun else None)  # fmt: skip
 

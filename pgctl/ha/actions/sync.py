@@ -38,8 +38,9 @@ def withdraw_standbys(view: ReadView) -> Plan:
 def restore_names(view: View) -> reconcile.Effects:
     """Writes the primary's configuration again if somebody has weakened its names. That needs no DCS."""
     conf = view.memory.conf
-    is_needed = next_step.are_names_too_weak(view)
-    return reconcile.write_conf(view, conf, again=True) if is_needed and conf is not None and not conf.standby else ()
+    if conf is None or conf.standby or not next_step.are_names_too_weak(view):
+        return ()
+    return reconcile.write_conf(view, replace(conf, sync_bypassed=True), again=True)
 
 
 def take_over_with_sync(view: ReadView, acquire: HoldLease, memory: Memory) -> Plan:

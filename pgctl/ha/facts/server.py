@@ -349,7 +349,7 @@ def needed_for_commits(view: View) -> bool:
 def sync_was_bypassed(view: View) -> bool:
     last_view = as_last_read(view)
     were_too_weak = view.recall(next_step.NamesInEffect).were_too_weak
-    return were_too_weak and last_view is not None and next_step.lists_own_standbys(last_view)
+    return were_too_weak and (last_view is None or next_step.lists_own_standbys(last_view))
 
 
 @fact("replay waits for a query", "replay waits for no query")

@@ -244,6 +244,7 @@ def _base_conf(view: View, *, standby: bool, sync_names: str | None, upstream: U
         standby=standby,
         upstream=upstream,
         sync_names=sync_names,
+        sync_bypassed=view.recall(next_step.NamesInEffect).were_too_weak,
         member_slots=wanted_slots.member_slot_names(last_read_view) if last_read_view else (),
         postgresql=view.settings.postgresql,
         settings=last_read_view.cluster.config if last_read_view else None,

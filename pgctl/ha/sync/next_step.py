@@ -18,8 +18,8 @@ Without the DCS a primary is started with the names that it last ran with. Each 
 effect, so they enforce whatever `/sync` says by now. The last reading of `/sync` may be from before such a write.
 
 Somebody else may change the names, as by ALTER SYSTEM. If they then no longer enforce `/sync`, its standbys may lack
-commits. The leader remembers that until it has taken them out of `/sync`, whatever becomes of the names or the server. They
-return only when they are proven again.
+commits. The leader remembers that until it has taken them out of `/sync`, whatever becomes of the names, the server or
+the agent (`ServerConfig.sync_bypassed`). They return only when they are proven again.
 """
 
 from typing import NamedTuple
@@ -84,6 +84,8 @@ def observe(view: View) -> NamesInEffect:
     last = view.recall(NamesInEffect)
     if are_names_too_weak(view):
         return last._replace(were_too_weak=True)  # no start may use these names
+    if view.server.sync_bypassed and view.memory.conf is None:  # an earlier agent has left that mark
+        last = last._replace(were_too_weak=True)
     if was_read(view) and not lists_own_standbys(view) and not _may_be_outdated(view):
         last = last._replace(were_too_weak=False)
     if view.server.phase is not Phase.PRIMARY:

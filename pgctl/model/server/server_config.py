@@ -81,6 +81,8 @@ class ServerConfig:
     """
     sync_names: str | None = None
     """The value of synchronous_standby_names. None leaves it to the operator's own parameter, and "" removes it."""
+    sync_bypassed: bool = False
+    """Commits may have bypassed the standbys in `/sync`. That is marked in the data directory, for the next agent."""
     hot_standby_feedback: bool = False
     sync_slots: bool = False
     """This turns on sync_replication_slots (PostgreSQL 17), unless the operator has set that parameter."""

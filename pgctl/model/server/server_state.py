@@ -258,6 +258,8 @@ class ServerState:
     slots: tuple[Slot, ...] = ()
     sync_names: str = ""
     """The value of synchronous_standby_names."""
+    sync_bypassed: bool = False
+    """The data directory has the mark of `ServerConfig.sync_bypassed`."""
     altered_sync_names: str | None = None
     """Its value in postgresql.auto.conf, which overrides the agent's from the next reload; None if that file has none."""
     synchronous_commit: str = "on"

@@ -31,6 +31,7 @@ log = logging.getLogger(__name__)
 
 _PASSWORD_CHECK_TIMEOUT_S = 0.5
 """Seconds for finding out whether the upstream accepts the replication role's new password, or still the previous one."""
+SYNC_BYPASSED = "pgctl.sync-bypassed"
 _LAST_ACCEPTED_HBA = "pg_hba.last.conf"
 _OVERRIDE_COMMENT = "  # by pgctl, until it can write postgresql.conf again\n"
 _UPSTREAM_PARAMETERS = ("primary_conninfo", "primary_slot_name")
@@ -46,6 +47,11 @@ def write(
 
     `own_text` is a text to write in place of the line that includes the operator's own file.
     """
+    # The mark comes first, because the names that follow remove every other trace of weaker ones.
+    if conf.sync_bypassed:
+        files.write_if_changed(instance.data_dir / SYNC_BYPASSED, "")
+    else:
+        files.remove_if_there(instance.data_dir / SYNC_BYPASSED)
     move_own_file_to_base(instance)
     _write_password_file(instance, conf)
     changed = [

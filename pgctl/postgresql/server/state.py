@@ -89,6 +89,7 @@ class StateReader:
             conf_write_due=configuration.is_write_due,
             overrides=configuration.overrides,
             standby_signal=has_data and (data_dir / "standby.signal").exists(),
+            sync_bypassed=has_data and (data_dir / config_files.SYNC_BYPASSED).exists(),
             altered_sync_names=config_files.altered_sync_names(instance),
             held_back=has_data and (data_dir / resets.HELD_BACK).exists(),
             yields_to=yield_mark.read(data_dir),

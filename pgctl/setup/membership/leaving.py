@@ -58,6 +58,7 @@ _AGENT_FILES = (
     "pgctl.yields.json",
     "pgctl.resetwal.json",
     "pgctl.held-back",
+    "pgctl.sync-bypassed",
     "pgctl.parameters.json",
 )
 """The files that the agent keeps in the data directory."""
