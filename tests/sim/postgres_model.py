@@ -33,7 +33,7 @@ from pgctl.model.server.server_state import (
     WalSender,
 )
 from pgctl.model.stored.leader_record import LeaderRecord
-from pgctl.model.wal.history import History
+from pgctl.model.wal.history import UPGRADED_REASON, History
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Switch, TimelineHistory
 from tests.sim import logical_model, sync_names_model
@@ -57,6 +57,20 @@ def position(count: int) -> Lsn:
 def server_name(upstream: Upstream) -> str:
     """Returns which simulated server that is. A member of another cluster is known by its host alone."""
     return upstream.host if upstream.remote and upstream.host != "remote" else upstream.name
+
+
+class _Upgraded(tuple):
+    """An item of `Server.switches` whose line in the history file names an upgrade as its reason."""
+
+
+def _as_switch(item: tuple[int, int]) -> Switch:
+    switch = Switch(item[0], position(item[1]))
+    return switch._replace(reason=UPGRADED_REASON) if isinstance(item, _Upgraded) else switch
+
+
+def _as_item(switch: Switch) -> tuple[int, int]:
+    item = (switch.timeline, records(switch.lsn))
+    return _Upgraded(item) if switch.reason == UPGRADED_REASON else item
 
 
 def records(at: int) -> int:
@@ -276,7 +290,7 @@ class Server:
         return self.phase in (Phase.PRIMARY, Phase.STANDBY, Phase.STOPPING) and not self.still
 
     def history(self) -> TimelineHistory:
-        return TimelineHistory(self.timeline, tuple(Switch(line, position(at)) for line, at in self.switches))
+        return TimelineHistory(self.timeline, tuple(map(_as_switch, self.switches)))
 
     def has_parted_unseen(self, other: "Server") -> bool:
         """Whether both have been on a timeline of one number, and have different records up to its end."""
@@ -435,7 +449,7 @@ class Server:
         """SIGINT: no transaction is committed any more; walsenders go on until `end_stop`."""
         if self.phase in (Phase.PRIMARY, Phase.STANDBY):
             self._close(how)
-            self.control = "shutting down" if self.writable else "in archive recovery"
+            self.control = "shutting down" if self.phase is Phase.PRIMARY else "in archive recovery"
             self.phase = Phase.STOPPING
         elif self.phase is Phase.STARTING:
             self.phase = Phase.DOWN
@@ -500,7 +514,7 @@ class Server:
     def promote(self, timeline: int = 0, how: str = "promoted") -> None:
         self.flushed, self.replay_stands_at, self.torn_at, self.cut_at = len(self.wal), None, None, None
         parent = self.target if self.target is not None and self.target.timeline > self.timeline else self.history()
-        self.switches = [*((line, records(at)) for line, at, _ in parent.switches), (parent.timeline, len(self.wal))]
+        self.switches = [*map(_as_item, parent.switches), (parent.timeline, len(self.wal))]
         self.promoted_from, self.timeline = self.timeline, max(parent.timeline + 1, timeline)
         self.phase, self.control, self.streams = Phase.PRIMARY, "in production", False
         self.opened(self, how)
@@ -514,7 +528,7 @@ class Server:
     def upgrade(self, timeline: int) -> None:
         """pg_upgrade, on a server that was shut down: the same records, as another cluster's and on another timeline."""
         self.identifier, self.prepared, self.version = self.prepared, "", self.version + 20000
-        self.switches = [*self.switches, (self.timeline, len(self.wal))]
+        self.switches = [*self.switches, _Upgraded((self.timeline, len(self.wal)))]
         self.timeline = self.control_timeline = max(self.timeline + 1, timeline)
         self.slots, self.logical = {}, {}
 
@@ -528,7 +542,7 @@ class Server:
 
     def begin_timeline(self, timeline: int) -> None:
         """A stopped server of the former version begins a timeline of its own, before it follows the new one."""
-        self.switches = [*self.switches, (self.timeline, len(self.wal))]
+        self.switches = [*self.switches, _Upgraded((self.timeline, len(self.wal)))]
         self.timeline = self.control_timeline = timeline
 
     def cancel(self, record: int) -> None:

@@ -62,7 +62,13 @@ def test_the_primary_starts_again_if_the_dcs_fills_up_after_its_stop(protocol, m
     [
         pytest.param("live-upgrade/major-async/started-by-hand/b", "MarkData", id="converted data accept no write"),
         pytest.param("live-upgrade/major/read-only-dcs", "WriteUpgrade upgraded", id="a promise ends before the stop"),
+        pytest.param("live-upgrade/major/read-only-dcs", "HoldLease", id="a subscriber's stop is no demotion"),
         pytest.param("live-upgrade/major/emptied-dcs", "HoldLease", id="a clone is used without the plan"),
+        pytest.param("live-upgrade/major/power-cut/c", "ReleaseLease", id="a subscriber's timeline is not listed"),
+        pytest.param("live-upgrade/major-async/lost-answer", "WriteHistory", id="a late event keeps its downtime"),
+        pytest.param(
+            "live-upgrade/major-async/unwritable-directory", "StartJob change over by upgrade.65", id="a mark stays"
+        ),
         pytest.param("live-upgrade/major/snapshot/c", "HoldLease", id="a fallback replaces lost data"),
         pytest.param("rollback/major/snapshot/a", "WriteUpgrade upgraded", id="a fallback replaces stale data"),
         pytest.param("upgrade-in-place/major/snapshot/a", "StartJob start by lame.90", id="the former version serves again"),

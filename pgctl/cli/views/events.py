@@ -14,7 +14,7 @@ from pgctl.cli.output.formats import CommandOutput, NarrowLayout, Table
 from pgctl.model.event_history import event_text, events, leader_change
 from pgctl.model.event_history.events import Event, EventHistory, EventKind
 from pgctl.model.event_history.leader_change import time_of
-from pgctl.model.wal.history import History
+from pgctl.model.wal.history import UPGRADED_REASON, History
 from pgctl.primitives.units import show_moment
 
 NO_CHANGE = "No change of leader is recorded."
@@ -76,9 +76,9 @@ def leader_changes(history: History, event_history: EventHistory) -> list[Event]
     for promotion, timeline in history.promotions:
         # A promotion without an event belongs before the first change to its own or a later timeline.
         position = next((index for index, event in enumerate(changes) if (event.timeline or 0) >= timeline), len(changes))
-        # A point-in-time recovery adds a timeline on which no member was the leader. The server that is kept for the
-        # rollback of an upgrade adds such a timeline at each start.
-        has_never_served = not promotion.leader and (timeline in recovery_timelines or timeline in between_upgrades)
+        # A point-in-time recovery adds a timeline on which no member was the leader. So may an upgrade.
+        is_of_upgrade = timeline in between_upgrades or promotion.reason.startswith(UPGRADED_REASON)
+        has_never_served = not promotion.leader and (timeline in recovery_timelines or is_of_upgrade)
         if timeline not in timelines_with_event and not has_never_served:
             changes.insert(
                 position, Event(promotion.timestamp, EventKind.PROMOTION, target=promotion.leader, timeline=timeline)
