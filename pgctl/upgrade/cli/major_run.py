@@ -82,7 +82,7 @@ def carry_out(context: CommandContext, move: Move, login: Login) -> None:
     scope = move.cluster.scope
     runner = Runner(context, move.cluster)
     change = Change(title(scope, move.plan), Outcome.UNDER_WAY, _advice(move))
-    phases = partial(_phases, move.plan)
+    phases = partial(_phases, context, move.plan)
     with context.outbox.carrying_out(change, is_requested=move.request is None):
         if move.request is not None:
             if isinstance(move.request.body, Upgrade) and (new_primary := move.request.body.new_primary):
@@ -187,11 +187,13 @@ def _progress(cluster: Cluster) -> str | None:
     return upgrade_status.progress(cluster) if is_advancing else None
 
 
-def _phases(expected: UpgradePlan, seen: Observation) -> Mapping[str, str]:
+def _phases(context: CommandContext, expected: UpgradePlan, seen: Observation) -> Mapping[str, str]:
     """Returns the move's phases, with a line of progress when a member begins a phase, and then from time to time."""
     cluster = seen.keys
     if not _is_same_move(cluster.upgrade, expected):
         return {}
+    if cluster.upgrade.step in (Step.UPGRADING, Step.UPGRADED):  # these last long only if the DCS refuses the next one
+        cluster = context.with_alarms(cluster)
     sentences = {sentence: sentence for sentence in major.describe(cluster.upgrade, cluster)}
     if (progress := _progress(cluster)) is not None:
         member_phases = [(member.name, member.upgrade.phase) for member in cluster.members if member.upgrade]
