@@ -52,8 +52,8 @@ The premises, which `docs/reference/data-safety.md` names for operators, and `te
 * Clocks agree in their rates, as for every lease. The fence's margin covers the difference.
 * No operator lets an unlisted member lead, by turning failsafe mode off or emptying the DCS, while a leader continues that
   this member cannot reach. One that it can reach is asked (`candidates.electorate`).
-* The members run this release. Patroni forgets its promises when it restarts. An earlier release ignores the TTL in
-  `/status`, and may take over unlisted on the answers of all listed members, which is safe unless it stalls before it asks.
+* The members run this release. Patroni promises for its own TTL, and forgets that in a restart. An earlier release ignores
+  the TTL in `/status`, and may take over unlisted on the answers of all listed members, which is unsafe if it stalls first.
 * No write of `/status`, which is unconditional, arrives so late that the TTL was raised since, and is then lowered again.
 """
 
