@@ -39,6 +39,7 @@ def _start(node: Node) -> bool:
         world.at(AGENT_FOLLOWS, node.start_agent)
     recovers_for = 0.1 if server.shut_down else CRASH_RECOVERY
     node.postmaster_began = node.clock.now()
+    server.apart = server.apart or (server.closed_to_clients and not server.recovers)
     server.start(standby=server.recovers)
     run = server.starts
     if not server.recovers:
