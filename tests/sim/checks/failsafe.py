@@ -16,7 +16,7 @@ from tests.sim.record import (
     Resumed,
     WritesBegan,
 )
-from tests.sim.record_agents import HostLost
+from tests.sim.record_agents import HostLost, OpenedByHand
 
 
 def members_agreed(record: Record) -> Seen:
@@ -83,9 +83,12 @@ def only_last_leader_resumes(record: Record) -> Seen:
 
     No listed member has a commit that it lacks. As of every leader, `members_agreed` demands the promises of all members in
     the true `/failsafe`, and `synchrony` that its names enforce the true `/sync`.
+
+    No agent can know of a server that a person has just promoted. data-safety.md names the commits that it makes.
     """
     holder = None
     last_leader = None
+    unnoticed_until: dict[str, float] = {}
     for event in record.events:
         match event:
             case KeySet(holder=holder):
@@ -94,10 +97,13 @@ def only_last_leader_resumes(record: Record) -> Seen:
                 last_leader = None
             case Resigned():
                 last_leader = None
+            case OpenedByHand(member=member, noticed_at=noticed_at):
+                unnoticed_until[member] = noticed_at
             case Resumed(at=at, member=member, ahead=ahead):
                 resumes = f"at {at:.3f} {member} resumes"
                 yield HELD if member == last_leader else f"{resumes}, although another member may have led since"
-                yield from (f"{resumes} without commits that {other} has" for other in ahead)
+                known_ahead = (other for other in ahead if at > unnoticed_until.get(other, 0.0))
+                yield from (f"{resumes} without commits that {other} has" for other in known_ahead)
             case _:
                 pass
 
