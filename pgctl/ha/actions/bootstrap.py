@@ -77,9 +77,12 @@ def await_record(view: ReadView) -> Plan:
     """Waits for a primary to record the cluster in the DCS.
 
     After two TTLs without a primary, a standby records its own system identifier. An election then decides on the leader.
+    A standby on a later timeline goes first, because this one may have missed a major upgrade, which changes the identifier.
     """
     identifier = view.server.system_identifier
     if not (identifier and server_facts.standby(view) and creation_facts.identifier_lost(view)):
+        return standby.follow_soon(view)
+    if creation_facts.is_other_standby_on_later_timeline(view):
         return standby.follow_soon(view)
     write_identifier = WriteInitialize(identifier, view.cluster.revision("initialize"))
     why = "there was no primary for two leases, so the identifier of the data here becomes the cluster's"

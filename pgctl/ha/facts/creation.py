@@ -205,5 +205,12 @@ def identifier_lost(view: ReadView) -> bool:
     return leaderless_for_long(view) and not initialized(view) and free_to_bootstrap(view)
 
 
+def is_other_standby_on_later_timeline(view: ReadView) -> bool:
+    """Returns whether such a standby runs, and may be promoted. A subscriber or a restored member has `nofailover`."""
+    running = (member for member in view.cluster.members if member.state == State.RUNNING and member.name != view.me)
+    standbys = (member for member in running if member.role == Role.REPLICA and not member.tags.nofailover)
+    return any((member.timeline or 0) > (view.server.timeline or 0) for member in standbys)
+
+
 def leaderless_for_long(view: View) -> bool:
     return vacancy.duration(view) > 2 * view.settings.ttl
