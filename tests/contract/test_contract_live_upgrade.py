@@ -147,7 +147,8 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
             number = clients.end()
             old.server.reload()
             handover.transfer_last_changes(soon())
-            handover.drop_subscriptions(soon())
+            for session in handover.following.values():
+                subscriber.unsubscribe(session, soon())
         assert same(serving, following) == []
 
         old.sql("CREATE ROLE somebody")

@@ -142,7 +142,8 @@ def test_views_passwords_and_transaction_ids_are_carried_over_there_and_back(pai
             assert first.sql(PASSWORD) == serving.sql(PASSWORD)
             assert first.sql(PAIRS) == serving.sql(PAIRS) == [("(1,x)", number * 10 + 1)]
             assert first.sql(NEXT) > serving.sql(NEXT), "no transaction has a lower id than one before"
-            handover.drop_subscriptions(soon())
+            for session in handover.following.values():
+                subscriber.unsubscribe(session, soon())
 
 
 def test_a_subscription_goes_on_with_the_new_password_of_its_role(pair: tuple[Member, Member]) -> None:

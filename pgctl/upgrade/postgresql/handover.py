@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
+from pgctl.model.server.server_state import ControlData
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.run import Cancelled, never
@@ -55,6 +56,8 @@ class Handover:
     """Whether this is the rollback to the former version."""
     cancelled: Cancelled = never
     report: Report = lambda _: None
+    read_control: Callable[[], ControlData | None] = lambda: None
+    """Reads the serving server's pg_control."""
     _conf_loaded_at: object = None
     """When the serving server last read its configuration. A later value shows that it has begun to refuse writes."""
     _schema_stamps: dict[str, tuple[object, ...]] = field(default_factory=dict)
@@ -66,6 +69,8 @@ class Handover:
     """The stamps that the materialized views had when the subscriber's copies were refreshed."""
     _tables_to_compare: dict[str, tuple[Table, ...]] = field(default_factory=dict)
     """The tables of each database that have differed in every comparison so far, as clients keep writing to them."""
+    _last_workers: frozenset[int] = frozenset()
+    """The pids of the apply workers that have received the last changes."""
 
     def compare(self, until: Instant) -> None:
         """Compares the schema and the rows of both servers while clients write, and prepares the subscriber.
@@ -109,9 +114,8 @@ class Handover:
     def require_ready(self, until: Instant) -> None:
         """Raises ServerError unless the subscriber has the same objects, and all its apply workers run. Changes nothing."""
         self._wait_for_same_objects(until)
-        (following_session, *_) = self.following.values()
         # Each published database has one apply worker.
-        if len(subscriber.apply_workers(following_session, until)) < len(self.following):
+        if len(self._read_apply_workers(until)) < len(self.following):
             hint = "Its server log says why; it tries again every few seconds."
             raise ServerError("the other version does not follow at the moment", hint=hint)
 
@@ -150,11 +154,32 @@ class Handover:
         unreplicated.copy_after_writes_stop(self.serving, self.following, until, self._view_stamps)
         if differing_by_database := self._differing_tables(until):
             raise ServerError("the rows of the two versions differ", detail=f"in {_show_tables(differing_by_database)}")
+        self._last_workers = self._read_apply_workers(until)
 
     def drop_subscriptions(self, until: Instant) -> None:
         """Drops the subscriptions on the other version, once the serving server is stopped. Raises ServerError."""
+        self._require_delivery(until)
         for session in self.following.values():
             subscriber.unsubscribe(session, until)
+
+    def _require_delivery(self, until: Instant) -> None:
+        """Raises ServerError unless the shutdown has passed on what sessions have written since `transfer_last_changes`.
+
+        The shutdown checkpoint waits until each apply worker has confirmed everything, or has lost its connection. A worker
+        ends when it has read that connection to the end, so one that remains has not applied all that was sent.
+        """
+        message = "the other version has not confirmed the last changes"
+        hint = "Read its server log, and check the network between the two servers."
+        control = self.read_control()
+        if control is None or not control.cleanly_stopped:
+            raise ServerError(message, detail="the primary did not shut down cleanly", hint=hint)
+        while self._last_workers & self._read_apply_workers(until):
+            if self.clock.now() > until:
+                raise ServerError(message, detail="an apply worker is still at work", hint=hint)
+            self.clock.sleep(_POLL_INTERVAL)
+
+    def _read_apply_workers(self, until: Instant) -> frozenset[int]:
+        return subscriber.apply_workers(next(iter(self.following.values())), until)
 
     def read_rollback_start(self, until: Instant) -> tuple[SubscriptionStart, str]:
         """Returns where the subscriptions for a rollback begin, and the new version's system identifier.

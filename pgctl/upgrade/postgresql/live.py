@@ -154,6 +154,7 @@ class LiveUpgrade:
                 is_rollback=is_rollback,
                 cancelled=self.instance.cancelled,
                 report=self.report,
+                read_control=partial(controldata.read, self.instance),
             )
 
     # --- on the other standbys ----------------------------------------------------------------------------------------

@@ -1,9 +1,14 @@
 """A handover waits for as long as the other version makes progress."""
 
+from contextlib import nullcontext
+from types import SimpleNamespace
+from unittest.mock import Mock
+
 import pytest
 
 from pgctl.model.wal import lsns
 from pgctl.primitives.errors import ServerError
+from pgctl.upgrade.postgresql import subscriber
 from pgctl.upgrade.postgresql.handover import Handover
 
 HOUR = 3600
@@ -57,3 +62,19 @@ def test_a_handover_that_keeps_clients_waiting_for_too_long_says_so(hours, said)
     server.row = fail_after_a_while
     with pytest.raises(ServerError, match=said):
         Handover(server, {"shop": server}, {}).transfer_last_changes(5)
+
+
+@pytest.mark.parametrize(
+    ("is_clean", "worker_ends_in_hour", "refusal"),
+    [(True, 0, ""), (True, 1, ""), (True, 100, "still at work"), (False, 0, "did not shut down cleanly")],
+)
+def test_a_subscription_stays_until_the_last_commits_are_delivered(monkeypatch, is_clean, worker_ends_in_hour, refusal):
+    monkeypatch.setattr(subscriber, "unsubscribe", Mock())
+    server = Publisher(reaches=100)
+    following = SimpleNamespace(rows=lambda *_: [(7 if server.hours < worker_ends_in_hour else 8,)])
+    control = SimpleNamespace(cleanly_stopped=is_clean)
+    handover = Handover(server, {}, {"shop": following}, read_control=lambda: control, _last_workers=frozenset({7}))
+    with pytest.raises(ServerError, match=refusal) if refusal else nullcontext():
+        handover.drop_subscriptions(2 * HOUR)
+    assert subscriber.unsubscribe.called == (not refusal)
+    assert server.hours == min(worker_ends_in_hour, 3)
