@@ -115,7 +115,8 @@ def recover_beside_primary(steps: Steps, job: RecoverBeside) -> str:
     with steps.poolers_paused():
         steps.shut_down(_SHUTDOWN_WITHIN, steps.slow_receiver_watcher())  # no server archives this WAL later
     old_data_path = _swap_data(server, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
-    steps.start_primary(job.conf, steps.after(PROMOTE_WITHIN))
+    conf = steps.later_conf() or job.conf  # a member may have become a synchronous standby during the restore
+    steps.start_primary(conf, steps.after(PROMOTE_WITHIN))
     return _result_with_source(used_source, f"the data from before the recovery is in {old_data_path}")
 
 

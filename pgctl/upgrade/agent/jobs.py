@@ -216,7 +216,8 @@ def _stop_primary_for_subscriber(steps: Steps, job: HandOverUpgrade, handover: H
     server = steps.server
     steps.set_ownership(Owns.SERVER)  # from now on the rules leave the server to this job
     log.info("clients are disconnected for the switchover to %s", job.new_primary.name)
-    server.write_conf(replace(job.conf, closed=True), reload=False)
+    conf = steps.later_conf() or job.conf  # a rule may have chosen other synchronous standbys during the comparison
+    server.write_conf(replace(conf, closed=True), reload=False)
     try:
         with steps.poolers_paused():
             steps.note_writes_refused()
@@ -228,7 +229,7 @@ def _stop_primary_for_subscriber(steps: Steps, job: HandOverUpgrade, handover: H
                 live_upgrade(server).record_rollback_start(handover, steps.after(_HANDOVER_TIMEOUT))
     except ServerError:
         if server.is_running():
-            server.write_conf(job.conf, reload=True)
+            server.write_conf(conf, reload=True)
         raise
 
 

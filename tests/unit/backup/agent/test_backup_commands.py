@@ -3,7 +3,7 @@
 from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
@@ -11,12 +11,13 @@ from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.backup.agent import commands, jobs
 from pgctl.backup.postgresql import recover
-from pgctl.backup.rules.jobs import Recover, RecoverRequest
+from pgctl.backup.rules.jobs import Recover, RecoverBeside, RecoverRequest
 from pgctl.ha.types.jobs import Clone
 from pgctl.ha.types.view import JobState
 from pgctl.model.documents import report_document
 from pgctl.model.members.member import State
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.settings.settings_table import Settings, StandbyCluster
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.postgresql.operations import host_files
@@ -113,3 +114,11 @@ def test_a_standby_keeps_its_data_if_no_leader_answers_at_a_point_of_no_return(m
     with pytest.raises(NotBegun, match="keeps its data") if leader_is_lost else nullcontext():
         jobs._restore_in_place(steps, Recover(to=datetime.now(UTC), other_members=("b", "c")), Mock())
     assert happened == expected
+
+
+def test_the_only_member_restarts_with_a_synchronous_standby_that_has_joined_during_the_restore(monkeypatch):
+    for step in ("_restore_from_any_archive", "_swap_data", "recover_beside", "planned_stop"):
+        monkeypatch.setattr(jobs, step, Mock())
+    steps = MagicMock(later_conf=lambda: ServerConfig(sync_names="b"))
+    jobs.recover_beside_primary(steps, RecoverBeside(to=datetime.now(UTC)))
+    assert steps.start_primary.call_args.args[0].sync_names == "b"

@@ -1,6 +1,7 @@
 """The jobs and long commands of upgrades, on a fake server; and that an idle agent does not load their steps."""
 
 import re
+from contextlib import nullcontext
 from types import SimpleNamespace
 from unittest.mock import MagicMock, Mock
 
@@ -8,7 +9,8 @@ import pytest
 
 from pgctl.model.failover import holdups
 from pgctl.model.members.member import RejectedParameter
-from pgctl.primitives.errors import Failure
+from pgctl.model.server.server_config import ServerConfig
+from pgctl.primitives.errors import Failure, ServerError
 from pgctl.upgrade import operations
 from pgctl.upgrade.agent import jobs, on_server
 from pgctl.upgrade.host_report import HostReport
@@ -76,6 +78,17 @@ def test_the_primary_stops_as_in_a_switchover(monkeypatch, is_live, waiting, gra
     patience = server.watch_shutdown.call_args.kwargs["slot_patience"]
     assert (patience(publisher.slot_name("shop")), patience("feed")) == ((float("inf"), 1) if is_live else (10, 10))
     assert [re.findall("[0-9A-F]{24}", error.message)[0] for error in server.failures.published()] == waiting
+
+
+def test_a_handover_keeps_the_synchronous_standbys_that_a_rule_has_chosen_meanwhile():
+    steps = MagicMock(later_conf=lambda: ServerConfig(sync_names="c"))
+    steps.poolers_paused = nullcontext
+    handover = Mock(transfer_last_changes=Mock(side_effect=ServerError("too slow")))
+    job = HandOverUpgrade(conf=ServerConfig(sync_names="b"))
+    with pytest.raises(ServerError, match="too slow"):
+        jobs._stop_primary_for_subscriber(steps, job, handover, archiver_works=True)
+    written = [call.args[0] for call in steps.server.write_conf.call_args_list]
+    assert [(conf.closed, conf.sync_names) for conf in written] == [(True, "c"), (False, "c")]
 
 
 def test_the_report_is_read_back_as_it_was(monkeypatch):
