@@ -68,8 +68,8 @@ def wait_for_dcs(cluster: Cluster) -> str | None:
     plan = cluster.upgrade
     if not plan.open or not cluster.alarms:
         return None
-    alarm = cluster.alarms[0]
-    return f"The change to PostgreSQL {plan.to} waits, because {alarm.problem}. It continues by itself once that is fixed"
+    why = cluster.alarms[0].problem
+    return f"The change to PostgreSQL {plan.to} waits, because {why}. Once that is fixed, it continues or is given up"
 
 
 def note(cluster: Cluster) -> str | None:

@@ -185,7 +185,7 @@ def test_list_and_doctor_name_the_way_out_if_the_new_primary_is_lost() -> None:
 def test_an_upgrade_says_that_it_waits_for_a_full_dcs_and_calls_no_primary_lost() -> None:
     plan = KEPT._replace(step=Step.UPGRADED, claimed=True)
     cluster = led_by("b", plan, "a", "c")._replace(leader=None, alarms=(Alarm("etcd is full", "compact it"),))
-    words = "The change to PostgreSQL 17 waits, because etcd is full. It continues by itself once that is fixed"
+    words = "The change to PostgreSQL 17 waits, because etcd is full. Once that is fixed, it continues or is given up"
     assert upgrade_status.note(cluster) == words and list(major.describe(plan, cluster)) == [f"{words}."]
     assert upgrade_status.lost_primary_advice(cluster) is None
 
