@@ -73,11 +73,12 @@ def leader_changes(history: History, event_history: EventHistory) -> list[Event]
     recovery_timelines = leader_change.recovery_timelines(event_history, changes, timelines)
     upgrades = [event.timeline or 0 for event in changes if event.what == EventKind.UPGRADE]
     between_upgrades = range(min(upgrades), max(upgrades)) if upgrades else range(0)
+    converted = {line.timeline for line in history.lines if line.reason.startswith(UPGRADED_REASON)}
     for promotion, timeline in history.promotions:
         # A promotion without an event belongs before the first change to its own or a later timeline.
         position = next((index for index, event in enumerate(changes) if (event.timeline or 0) >= timeline), len(changes))
         # A point-in-time recovery adds a timeline on which no member was the leader. So may an upgrade.
-        is_of_upgrade = timeline in between_upgrades or promotion.reason.startswith(UPGRADED_REASON)
+        is_of_upgrade = timeline in between_upgrades or timeline in converted or promotion.timeline in converted
         has_never_served = not promotion.leader and (timeline in recovery_timelines or is_of_upgrade)
         if timeline not in timelines_with_event and not has_never_served:
             changes.insert(

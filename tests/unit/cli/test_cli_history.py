@@ -124,6 +124,13 @@ def test_a_start_of_the_server_that_is_kept_for_a_rollback_is_no_change(prod):
     assert [row["timeline"] for row in prod.rows("history", "--summary")] == [2, 3, 5]
 
 
+def test_the_promotion_of_a_standby_for_its_conversion_is_no_change(prod):
+    prod.put("history", [[1, 100, "before LSN 0/64"], [2, 200, "upgraded to PostgreSQL 17"]])
+    told = FAILOVER._replace(what="upgrade", timeline=3)
+    prod.put("events", {"seen": {"leader": "b"}, "events": [events.to_mapping(told)]})
+    assert [row["timeline"] for row in prod.rows("history", "--summary")] == [3]
+
+
 def test_edit_config_names_its_user(failed_over):
     failed_over.run("edit-config", "--set", "ttl=77", "--force")
     (change,) = (row for row in failed_over.rows("history", "--events") if row["what"] == "settings")
