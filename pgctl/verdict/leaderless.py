@@ -150,7 +150,20 @@ def _for_pending_takeover(cluster: Cluster, reading: Reading) -> str | None:
     if (own_advice := waits.advice(reading, winner)) is not None:
         return own_advice
     wait = f"wait for {' or '.join(candidates)} to take over"
-    return f"{wait}. If that does not happen, `{reading.explain_command()}` says why"
+    return waits.sentences(
+        f"{wait}. If that does not happen, `{reading.explain_command()}` says why", _for_mixed_data(reading)
+    )
+
+
+def _for_mixed_data(reading: Reading) -> str | None:
+    """Returns a sentence for a DCS that was emptied in a major upgrade, after which the data of both versions may yield."""
+    identifiers = {answer.identifier for answer in reading.answers} - {""}
+    if reading.cluster is None or reading.cluster.known_identifier is not None or len(identifiers) < 2:
+        return None
+    return (
+        "If the DCS has lost its keys during a major upgrade, delete pgctl.yields.json in the data directory of each member "
+        "with the version that has accepted writes last"
+    )
 
 
 def _for_blocked_election(cluster: Cluster, reading: Reading) -> str:

@@ -117,6 +117,9 @@ def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
     if drawn.is_brief and liveness_phases.has_upgrade_lost_its_data(world, admin.read(budget=Seconds(1))):
         liveness_phases.give_up_version_as_advised(world)  # no member can know what the lost data had acknowledged
         settled = _settle(world, admin, 2 * ttl + 45, steady=steady)
+    if drawn.is_brief and liveness_phases.was_handover_forgotten(world):  # no member can know which version is to serve
+        liveness_phases.choose_version_as_advised(world)
+        settled = _settle(world, admin, 2 * ttl + 45, steady=steady)
     if drawn.is_brief and spread.has_sync_lost_timeline(world):  # no member can know which commits were acknowledged
         liveness_phases.fail_over_as_advised(world)
         settled = _settle(world, admin, 2 * ttl + 45, steady=steady)

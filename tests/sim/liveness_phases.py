@@ -10,7 +10,7 @@ from tests.sim.checks import liveness
 from tests.sim.command_line import Run
 from tests.sim.failure_modes import RECOVERS_WITHIN
 from tests.sim.generators import Plan
-from tests.sim.record import CommitsAwaited, LastingFault
+from tests.sim.record import CommitsAwaited, LastingFault, WritesBegan
 from tests.sim.world import World
 
 
@@ -55,6 +55,23 @@ def has_upgrade_lost_its_data(world: World, cluster: Cluster) -> bool:
     return (
         cluster.leader is None and cluster.known_identifier == plan.new and primary is not None and bool(primary.forgotten)
     )
+
+
+def was_handover_forgotten(world: World) -> bool:
+    """Returns whether an emptied DCS has left no leader, because the data on both sides of a handover yield."""
+    yielded_to = {server.yields_to for server in world.servers.values()} - {""}
+    return stored.holder(world.shared_store) is None and "upgrade" not in world.shared_store.rows and len(yielded_to) > 1
+
+
+def choose_version_as_advised(world: World) -> None:
+    """Lets the version that has accepted writes last serve again, in the way that `pgctl status` advises."""
+    if "delete pgctl.yields.json" not in " ".join(_run_to_its_end(world, "status").split()):
+        fail_over_as_advised(world)
+        return
+    last_served = [event.identifier for event in world.record.events if isinstance(event, WritesBegan)][-1]
+    for server in world.servers.values():
+        if server.identifier == last_served:
+            server.yields_to = ""
 
 
 def give_up_version_as_advised(world: World) -> None:

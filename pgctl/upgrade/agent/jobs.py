@@ -127,7 +127,6 @@ def unpublish(steps: Steps, _job: UnpublishUpgrade) -> None:
 
 def build(steps: Steps, job: BuildUpgrade) -> None:
     """Stops the standby, and converts its data to the new version."""
-    steps.server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
     steps.server.stop(StopMode.FAST, deadline=steps.after(_STEP_TIMEOUT), patient=True)
     live_upgrade(steps.server, partial(_report_progress, steps)).build(
         job.conf, job.source, job.to, steps.after(_LONG_STEP_TIMEOUT)

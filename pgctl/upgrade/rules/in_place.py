@@ -331,12 +331,14 @@ def clone_leader(view: ReadView) -> CyclePlan:
 
     The data of a former primary is kept, because it may have WAL that no other member has.
     """
+    if view.cluster.known_identifier is None:
+        return replace(waiting.wait_soon(view), reason="once the leader has recorded its system identifier")
     if view.server.system_identifier == view.cluster.known_identifier:
         return replace(waiting.wait_soon(view), reason="its data are the leader's, once pgctl.yields.json can be removed")
     leader = view.cluster.leader_member
     source = upstreams.member_as_upstream(view, leader, slot=False) if leader is not None else None
     why = "its data is of a major version that the cluster has left"
-    identifier = view.cluster.known_identifier or ""
+    identifier = view.cluster.known_identifier
     is_disposable = has_never_served(view) or _was_rollback_ended_here(view)
     must_keep_data = (divergence.may_have_diverged_wal(view) or _may_have_abandoned_wal(view)) and not is_disposable
     # With `own_wal` the job renames the old data instead of removing them. With `former` it keeps them only until the
