@@ -63,6 +63,18 @@ def stop_deposed(view: View) -> Plan:
     return server_jobs.start_job(view, stop, cluster.show_identifiers(view), keep_fence=True)
 
 
+def _predates_handover(view: ReadView) -> bool:
+    """Returns whether a rollback's new primary is back with data from before the upgrade, as from a snapshot.
+
+    Those have the right system identifier. But the data that were handed the cluster are on a later timeline.
+    """
+    upgrade = view.cluster.upgrade
+    control = view.server.control
+    is_new_primary = upgrade.open and upgrade.handed_over and not upgrade.fallback and upgrade.new_primary == view.me
+    is_down = view.server.phase is Phase.DOWN
+    return is_new_primary and is_down and control is not None and 0 < control.last_timeline < upgrade.timeline
+
+
 def _why_data_cannot_serve(view: ReadView) -> str | None:
     """Returns why the data here cannot serve the cluster, or None if it can."""
     # Data that pg_upgrade has just converted has a new system identifier, which the DCS is about to record as the cluster's.
@@ -72,6 +84,8 @@ def _why_data_cannot_serve(view: ReadView) -> str | None:
         return None
     if outdated_dcs.holds_outdated_lock(view):
         return outdated_dcs.describe(view)
+    if _predates_handover(view):
+        return "the data here are from before the switchover to this major version"
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
         return view.recall(Retries).last_failure or server.show_phase(view)
     lock_predates_restore = server.lease_unconfirmed(view) and server.server_down(view) and backup.to_be_recovered(view)
