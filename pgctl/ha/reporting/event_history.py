@@ -473,6 +473,8 @@ def _preceding_stop(event: Event, earlier: tuple[Event, ...]) -> Event | None:
     """Returns the former primary's last stop before `event`, or None if there is none, or if writes have resumed since."""
     former_primary = event.source or event.member
     for earlier_event in reversed(earlier):
+        if earlier_event.what == EventKind.RECORDED:  # the promotions before the beginning of the history have no events
+            return None
         is_stop = earlier_event.what in STOPS
         has_resumed = earlier_event.rule == events.RESUMPTION and not earlier_event.failed
         if earlier_event.refused is not None or has_resumed:  # this event has ended an earlier downtime

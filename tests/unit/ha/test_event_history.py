@@ -445,6 +445,16 @@ def test_a_downtime_counts_from_an_old_stop_if_the_primary_has_not_run_since(wha
     assert [event.refused for event in journal.events if event.what == what] == [WriteDowntime(least, None)]
 
 
+def test_a_downtime_does_not_count_from_a_stop_before_the_history_began():
+    stop = Event(events.stamp(1000), "demotion", "b")
+    beginning = Event(events.stamp(1010), "recorded", "b", target="b", timeline=2)
+    failover = Event(events.stamp(1050), "failover", "c", source="b", refused=WriteDowntime(1.4, None))
+    members = (Member(MemberName("b"), recent_events=(stop,)), Member(MemberName("c"), recent_events=(failover,)))
+    cluster = Cluster("prod", members=members, event_history=EventHistory((stop, beginning), known=True))
+    journal = event_history.with_missing_events(replace(view(), host=replace(view().host, name="a")), cluster, "")
+    assert [event.refused for event in journal.events if event.refused] == [WriteDowntime(1.4, None)]
+
+
 def test_a_requested_start_counts_from_the_requested_stop_however_old():
     stop = Event(events.stamp(1000), "demotion", "b", by="alice")
     start = Event(events.stamp(1240), "start", "b", by="alice", refused=WriteDowntime(1.4, None))
