@@ -225,6 +225,7 @@ class Observer:
         phase = Phase.DOWN if server.shut_down else phase
         world.note(KeyReleased(world.now, server.name, str(phase), self._agent.settings.pause, self.told))
         if self._hands_over:
+            self._hands_over = False  # an agent that exits releases the key without passing through the effects
             reported = records(stored.optime(world.shared_store))
             others = tuple(len(other.wal) for other in world.servers.values() if other is not server)
             request = stored.failover_request(world.shared_store)
