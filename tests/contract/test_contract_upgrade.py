@@ -87,6 +87,7 @@ def test_a_failed_last_check_undoes_a_finished_pg_upgrade(old: Member, to: int) 
     def refuse() -> None:
         raise ServerError("the DCS is full")
 
+    column_marks.remove_from_catalogs(open_on(old), soon(30))  # the later version may not know them
     on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
     with pytest.raises(ServerError, match="the DCS is full"):
