@@ -1,6 +1,7 @@
 """What a person's acts (`by_hand`) excuse: only what data-safety.md names, or what no agent could have known."""
 
-from tests.sim.record import NamesSet, Record, WritesBegan, WritesEnded
+from tests.sim import modes
+from tests.sim.record import ActBegan, NamesSet, Record, WritesBegan, WritesEnded
 from tests.sim.record_agents import AlteredByHand, DataReverted, OpenedByHand
 
 
@@ -36,9 +37,14 @@ def _acknowledged(record: Record, member: str, since: float, until: float) -> se
 
 
 def _is_lost_unnoticed(record: Record, altered: AlteredByHand) -> bool:
-    """Returns whether the member's host was lost before its agent could have told anybody."""
+    """Returns whether the member's host was lost, or isolated until it was replaced, before its agent could tell anybody."""
     ends = (each for each in record.events if isinstance(each, WritesEnded) and each.member == altered.member)
-    return any(each.how == "lost" and altered.at <= each.at <= altered.noticed_at for each in ends)
+    if any(each.how == "lost" and altered.at <= each.at <= altered.noticed_at for each in ends):
+        return True
+    successor = next((each for each in record.events if isinstance(each, WritesBegan) and each.at > altered.at), None)
+    acts = (each for each in record.events if isinstance(each, ActBegan) and each.member == altered.member)
+    isolations = (each for each in acts if each.kind == modes.ISOLATE and each.at <= altered.noticed_at)
+    return successor is not None and any(each.until >= successor.at for each in isolations)
 
 
 def _forgotten_unnoticed(record: Record, reverted: DataReverted) -> frozenset[int]:
