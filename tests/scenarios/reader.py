@@ -158,6 +158,7 @@ JOBS: dict[str, jobs.Job] = {
     "rewind": jobs.Rewind(),
     "rebuild": jobs.Rebuild(),
     "recover": backup_jobs.Recover(to=MOMENT),
+    "recover-anew": backup_jobs.Recover(to=MOMENT, line=TimelineHistory(1)),
     "recover-beside": backup_jobs.RecoverBeside(to=MOMENT),
     "restart": jobs.Restart(),
     "restart-primary": jobs.Restart(conf=ServerConfig(standby=False)),

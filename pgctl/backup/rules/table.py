@@ -16,7 +16,7 @@ from pgctl.ha.actions import reconcile, server_jobs, timeline_claim, waiting
 from pgctl.ha.facts import server
 from pgctl.ha.failover import candidates
 from pgctl.ha.replication import upstreams
-from pgctl.ha.rules import restored, waits
+from pgctl.ha.rules import guards, restored, waits
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.effects import RefuseRequest, StartJob
 from pgctl.ha.types.rule import Plan, fact, local_rule, rule
@@ -50,6 +50,18 @@ def recovery_unfinished(view: View) -> bool:
 @fact("a recovery is requested, or unfinished", "no recovery is requested, or unfinished")
 def recovery_pending(view: View) -> bool:
     return recovery_requested(view) or recovery_unfinished(view)
+
+
+@fact("a recovery still checks the archive for this standby", "no recovery checks the archive for this standby")
+def checks_archive(view: View) -> bool:
+    """The job sets the member's state before it stops the server, and only later runs one that is out of recovery."""
+    running = view.running
+    return running is not None and type(running.job) is Recover and running.job.line is not None and running.state is None
+
+
+def cancel_for_promotion(view: View) -> Plan:
+    """Cancels the recovery. Its checks may take hours, and until it ends no guard stops the server."""
+    return server_jobs.cancel_job(view, "the server was promoted meanwhile")
 
 
 def recover(view: ReadView) -> Plan:
@@ -116,6 +128,12 @@ def _claim_timeline_and_start(view: ReadView, job: Recover) -> Plan:
 
 
 RULES = (
+    local_rule(
+        "job.32",
+        "somebody has promoted the standby that is to be recovered: cancel the recovery",
+        [checks_archive, guards.accepts_writes],
+        cancel_for_promotion,
+    ),
     rule(
         "restored.25",
         "point-in-time recovery was requested while this member was the leader: refuse it",
