@@ -123,6 +123,9 @@ def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
     if drawn.is_brief and spread.has_sync_lost_timeline(world):  # no member can know which commits were acknowledged
         liveness_phases.fail_over_as_advised(world)
         settled = _settle(world, admin, 2 * ttl + 45, steady=steady)
+    if drawn.is_brief and liveness_phases.was_recovery_forgotten(world):  # the others cannot know that it has served nobody
+        liveness_phases.fail_over_as_advised(world)
+        settled = _settle(world, admin, 2 * ttl + 45, steady=steady)
     if drawn.questions:
         world.questioner.ask_at_the_end()
     world.record.end = _with_stranded(world, nodes, _end(world, admin, settled))

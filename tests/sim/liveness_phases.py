@@ -5,12 +5,12 @@ import re
 import shlex
 
 from pgctl.model.stored.cluster import Cluster
-from tests.sim import stored
+from tests.sim import recovery_model, stored
 from tests.sim.checks import liveness
 from tests.sim.command_line import Run
 from tests.sim.failure_modes import RECOVERS_WITHIN
 from tests.sim.generators import Plan
-from tests.sim.record import CommitsAwaited, LastingFault, WritesBegan
+from tests.sim.record import CommitsAwaited, KeySet, LastingFault, WritesBegan
 from tests.sim.world import World
 
 
@@ -46,6 +46,13 @@ def fail_over_as_advised(world: World) -> None:
     """Runs the failover that `pgctl status` advises, if it advises one."""
     if advised := re.search(r"`pgctl (failover [^`]*)`", _run_to_its_end(world, "status")):
         _run_to_its_end(world, *shlex.split(advised[1]), "--force")
+
+
+def was_recovery_forgotten(world: World) -> bool:
+    """Returns whether the DCS was emptied after a restored member had acquired the leader lock, and before its promotion."""
+    holders = [event.holder for event in world.record.events if isinstance(event, KeySet) and event.holder]
+    has_lost_keys = stored.holder(world.shared_store) is None and stored.sync(world.shared_store).leader is None
+    return has_lost_keys and bool(holders) and recovery_model.target_of(world.nodes[holders[-1]]) != ""
 
 
 def has_upgrade_lost_its_data(world: World, cluster: Cluster) -> bool:

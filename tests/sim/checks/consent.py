@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from tests.sim.checks import announcements, runs
 from tests.sim.checks.invariant import HELD, Invariant, Seen
-from tests.sim.record import JobStarted, KeySet, Record
+from tests.sim.record import JobStarted, KeySet, Record, WritesBegan
 from tests.sim.record_agents import AgentBegan
 from tests.sim.record_procedures import Ran, StoppedOnRequest
 
@@ -58,6 +58,7 @@ def _excess_stops(record: Record, ran: Ran, stops: list[StoppedOnRequest]) -> It
         return
     for scope, effect in ran.effects.items():
         of_primary = [each for each in stops if each.primary == each.member and each.member in effect.before.members]
+        of_primary = [each for each in of_primary if not _is_promoted_before_restore(record, ran, each)]
         if len(of_primary) > announcements.stops_primary(ran.announcement, scope):
             yield f"stops the primary {of_primary[-1].member} at {of_primary[-1].at:.3f}"
     counts = Counter(each.member for each in stops if not _has_taken_over_during_restore(record, ran, each))
@@ -72,6 +73,12 @@ def _has_taken_over_during_restore(record: Record, ran: Ran, stop: StoppedOnRequ
         return False
     first, last = ran.requests[0].sent_at, ran.requests[-1].sent_at
     return any(each.holder == stop.member and first < each.at < last for each in runs.events(record, KeySet))
+
+
+def _is_promoted_before_restore(record: Record, ran: Ran, stop: StoppedOnRequest) -> bool:
+    """The stop of the member that is to be restored was announced. A promotion by hand does not make that the primary."""
+    began = [each for each in runs.events(record, WritesBegan) if each.member == stop.member and each.at <= stop.at]
+    return ran.procedure == "recover" and bool(began) and began[-1].how == "promoted by hand" and began[-1].at > ran.began
 
 
 def _second_primary(ran: Ran) -> Iterator[str]:
