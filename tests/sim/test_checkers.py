@@ -218,6 +218,13 @@ def test_in_synchronous_mode_only_a_loss_that_was_announced_is_excused(events, e
     assert ("synchronous commits kept" not in broken(found)) is excused
 
 
+@pytest.mark.parametrize(("named", "restored", "excused"), [("b", {2}, True), (None, {2}, False), ("b", set(), False)])
+def test_a_promotion_by_hand_is_excused_only_where_a_recovery_has_asked_for_it(named, restored, excused) -> None:
+    events = (replace(B_OPENS, how="promoted by hand", promoted_from=2), replace(B_TAKES, at=B_OPENS.at + 0.1, named=named))
+    found = replace(record(*A_LEADS, *A_ENDS, *events, log=(1,)), mode=Mode.QUORUM, recovery_timelines=restored)
+    assert ("synchronous commits kept" not in broken(found)) is excused
+
+
 def test_a_failover_does_not_excuse_the_loss_of_what_its_candidate_had() -> None:
     found = replace(record(*A_LEADS, *A_ENDS, replace(B_TAKES, named="b"), B_OPENS, log=()), mode=Mode.QUORUM)
     assert "synchronous commits kept" in broken(found)

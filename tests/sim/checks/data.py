@@ -15,6 +15,7 @@ from tests.sim.record import (
     LastCopyRemoved,
     Record,
     WritesBegan,
+    WritesEnded,
 )
 from tests.sim.record_agents import DataGivenUp, ForeignData, JobEnded, LogDiscarded, Rewound, StatusWritten
 
@@ -176,17 +177,29 @@ def _accepted(record: Record) -> set[int]:
     reinitialization that of what is in the member's data alone. A pause and a switchover announce none.
     """
     found, named, earlier = set[int](), None, stints(record)
+    restored_and_promoted: WritesBegan | None = None
+
+    def missing_from(began: WritesBegan) -> set[int]:
+        before = [stint for stint in earlier if stint.since < began.at and stint.member != began.member]
+        theirs = {number for at, number, by in record.acknowledged if any(each.covers(at, by) for each in before)}
+        return theirs.difference(began.log)
+
     for event in record.events:
         match event:
             case LastCopyRemoved(records=records):
                 found |= records
             case KeySet(holder=holder):
                 named = holder if event.named == holder else None
+                # A promotion by hand has only come before the one that the recovery has announced.
+                if restored_and_promoted is not None and restored_and_promoted.member == named:
+                    found |= missing_from(restored_and_promoted)
             case WritesBegan(member=member) if member == named:
-                before = [stint for stint in earlier if stint.since < event.at and stint.member != member]
-                theirs = {number for at, number, by in record.acknowledged if any(each.covers(at, by) for each in before)}
-                found |= theirs.difference(event.log)
+                found |= missing_from(event)
                 named = None
+            case WritesBegan(how="promoted by hand") if event.promoted_from in record.recovery_timelines:
+                restored_and_promoted = event
+            case WritesEnded(member=member) if restored_and_promoted is not None and restored_and_promoted.member == member:
+                restored_and_promoted = None
             case _:
                 pass
     return found
