@@ -117,8 +117,10 @@ def is_stale(cluster: Cluster, member: PeerStatus, others: Iterable[PeerStatus] 
         return lost_wal_bytes(cluster, member) > 0
     if was_another_last_primary(cluster, member.name):
         return member.lacks(confirmed_lsn(cluster, member.name)) > 0
-    known_lsn = max([cluster.status.optime, *cluster.status.confirmed.values()])
-    return bool(member.lacks(known_lsn) or members_ahead(cluster, member, others))
+    # The primary has had whatever a standby has, replayed or not.
+    ends = (other.end_on_disk for other in others if has_wal_on(cluster, other, member.timeline))
+    standby_lsns = (end.lsn for end in ends if end.timeline == member.timeline)
+    return member.lacks(max([cluster.status.optime, *cluster.status.confirmed.values(), *standby_lsns])) > 0
 
 
 def was_another_last_primary(cluster: Cluster, name: str) -> bool:

@@ -184,7 +184,7 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     election = election._replace(sources=tuple(source for source in sources if source.name not in in_doubt))
 
     trusted = (other for other in others if other.name not in in_doubt)
-    voters = {other.name.lower() for other in trusted if _gives_vote(cluster, other, member)}
+    voters = {other.name.lower() for other in trusted if _gives_vote(cluster, other, member, others)}
     listed_voters = tuple(filter(sync.lists, sorted(voters)))
     votes_needed = _votes_needed(cluster, member, others, is_in_doubt=member.name in in_doubt)
     has_quorum = len(listed_voters) >= votes_needed
@@ -296,7 +296,7 @@ def _as_voter(election: Election, member: PeerStatus, members: Collection[PeerSt
     return replace(member, up_to_date=False, final=False) if may_still_confirm else member
 
 
-def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool:
+def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus, others: Collection[PeerStatus]) -> bool:
     """Returns whether the voter proves that it has no commit that the member lacks.
 
     A voter that has lost WAL which it had confirmed cannot vote, because its position no longer shows which commits were
@@ -304,7 +304,7 @@ def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool
     """
     has_current_position = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
     is_foreign = data_assessment.is_foreign(cluster, voter.identifier)
-    if not has_current_position or is_foreign or data_assessment.is_stale(cluster, voter, (member,)):
+    if not has_current_position or is_foreign or data_assessment.is_stale(cluster, voter, (member, *others)):
         return False
     if voter.timeline is None or member.timeline is None:
         return voter.position <= member.position
