@@ -178,14 +178,14 @@ def _why_member_objects(view: View, record: LeaderRecord, end: WalEnd, peer: Pee
 def end_of_wal(view: View) -> WalEnd | None:
     """Returns where the WAL of the standby or the stopped server here ends, or None if that is unknown.
 
-    A standby that has just started shows only what it has replayed. If it holds its replay back, that must do, because it
-    may not know more for hours.
+    A standby that has just started shows only what it has replayed. If it holds its replay back, its files must tell the
+    rest, because it may not know more for hours.
     """
     server = view.server
-    if server.phase is not Phase.STANDBY:
+    if server.phase is not Phase.STANDBY or server.wal_end == UNKNOWN_END:
         return None if server.wal_end == UNKNOWN_END else server.wal_end
     is_known = server.awaits_wal or server.receive_lsn is not None or server.apply_delay or server.replay_paused
-    return own_data.wal_end(view) if is_known else None
+    return max(filter(None, (own_data.wal_end(view), server.wal_end)), default=None) if is_known else None
 
 
 def free_election(view: View) -> FreeElection:

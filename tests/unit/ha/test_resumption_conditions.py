@@ -10,7 +10,7 @@ from pgctl.ha.failover import failsafe, leader_records, resumption
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.types.effects import ExtendLease, FailsafeAnswers, HoldLease
 from pgctl.ha.types.view import Lease
-from pgctl.model.server.server_state import Phase
+from pgctl.model.server.server_state import UNKNOWN_END, Phase, WalEnd
 from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.model.stored.sync import SyncState
@@ -92,6 +92,15 @@ def test_a_promoted_partner_outdates_the_record_even_without_the_dcs(monkeypatch
 def test_a_lease_is_inherited_only_with_the_recorded_primary_running(change):
     view = leader_with_record()
     assert resumption.may_inherit_lease(view.leader_record, replace(view.server, **change)) is (not change)
+
+
+@pytest.mark.parametrize(
+    ("on_disk", "end"), [(WalEnd(1, 0x800), WalEnd(1, 0x800)), (None, WalEnd(1, 0x100)), (UNKNOWN_END, None)], ids=str
+)
+def test_a_delayed_standby_reports_the_wal_that_it_has_yet_to_replay(on_disk, end):
+    view = leader()
+    started = {"phase": Phase.STANDBY, "timeline": 1, "lsn": 0x100, "receive_lsn": None, "apply_delay": 3600.0}
+    assert resumption.end_of_wal(replace(view, server=replace(view.server, **started, wal_end=on_disk))) == end
 
 
 @pytest.mark.parametrize("change", [{}, {"objectors": ("b",)}, {"without_record": ("b",)}, {"members": {"a": ""}}], ids=str)
