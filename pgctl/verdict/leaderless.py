@@ -7,7 +7,7 @@ agents report. A step that loses data is never advised without a condition or an
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pgctl.model.failover import election, failover_outcome, sync_eligibility, ways_out
+from pgctl.model.failover import data_assessment, election, failover_outcome, sync_eligibility, ways_out
 from pgctl.model.failover.election import Assume, Election, Reason
 from pgctl.model.members.member import Role, State, Tags
 from pgctl.model.overview import agent_advice, forecast, upgrade_status
@@ -182,6 +182,10 @@ def _lossless_recovery(cluster: Cluster, reading: Reading) -> str | None:
     # A last leader reports `may_resume` only while it lacks the DCS.
     if partitioned := [answer.name for answer in answers if answer.report.may_resume or reading.cannot_read_dcs(answer)]:
         return f"restore the connection from {' or '.join(partitioned)} to the DCS, which loses nothing"
+    replaying = [answer.name for answer in reading.answers if _replays_all_that_it_confirmed(cluster, answer)]
+    # With quorum commit one standby may lack commits, so a member that is absent is the better advice.
+    if replaying and not (cluster.sync.quorum and any(_is_absent(reading, name) for name in names)):
+        return f"wait until {' or '.join(replaying)} has replayed its WAL, which loses nothing"
     refusing = [name for name in names if reading.agent_start_failure(name) is not None]
     if absent := [name for name in names if _is_absent(reading, name) and name not in refusing]:
         return f"{agent_advice.how_to_start(cluster, ' or '.join(absent), reading.answers)}, which loses nothing"
@@ -190,6 +194,14 @@ def _lossless_recovery(cluster: Cluster, reading: Reading) -> str | None:
     if not down:
         return None
     return f"fix what keeps {' or '.join(down)} from becoming the leader, which loses nothing if its data is intact"
+
+
+def _replays_all_that_it_confirmed(cluster: Cluster, member: PeerStatus) -> bool:
+    """Returns whether that synchronous standby has yet to replay WAL after its start, and shows no sign of a loss."""
+    end = member.end_on_disk.lsn
+    is_replaying = member.reachable and member.position < end
+    is_intact = end >= data_assessment.confirmed_lsn(cluster, member.name)
+    return cluster.synchronous and cluster.sync.is_standby(member.name) and is_replaying and is_intact
 
 
 def _manual_election(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Election:

@@ -9,6 +9,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.cli.doctor import checks as doctor_checks
+from pgctl.ha.failover import awaited
 from pgctl.ha.types import effects
 from pgctl.rest import schema
 from pgctl.verdict import waits
@@ -73,3 +74,12 @@ def test_the_time_that_is_left_counts_from_the_answer():
     view, decision = next(pair for pair in play.every() if pair[1].rule == "race.75" and not pair[0].settings.synchronous)
     now, later = (waits.of_member(reading_of(view, decision, seconds), view.me).ends_in_s for seconds in (0, 2))
     assert now - later == 2
+
+
+def test_a_stale_leader_advises_starting_only_a_member_that_is_down():
+    advised = set()
+    for view, decision in play.every():
+        if decision.rule == "race.75" and "no timeout applies" in decision.reason:
+            way_out = RULES.by_id[decision.rule].wait(view).way_out
+            advised.add((all(peer.reachable for peer in awaited.members(view)), way_out.split()[0]))
+    assert advised == {(True, "wait"), (False, "start")}

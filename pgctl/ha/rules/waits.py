@@ -244,7 +244,9 @@ def for_recovering_members(view: ReadView) -> RuleWait:
     names = show_list([peer.name for peer in awaited.members(view)])
     if math.isinf(awaited.longest_wait(view)):
         reason = f"has stale data, and waits for {names}, which may have the missing commits"
-        return RuleWait(reason, way_out=f"start {names}, which loses nothing. Or, {_promote_without(view, names)}")
+        down = show_list([peer.name for peer in awaited.members(view) if not peer.reachable])
+        lossless = f"start {down}" if down else f"wait for {names}"
+        return RuleWait(reason, way_out=f"{lossless}, which loses nothing. Or, {_promote_without(view, names)}")
     return timed(f"waits for {names}, which may have more WAL", awaited.longest_wait(view), _promote_without(view, names))
 
 

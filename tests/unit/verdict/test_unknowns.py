@@ -7,6 +7,7 @@ import pytest
 from pgctl.model.overview import pictures
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.server.observations import ProbeTrouble
+from pgctl.model.server.server_state import WalEnd
 from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.sync import SyncState
@@ -154,6 +155,14 @@ def test_no_member_is_to_be_started_or_promoted_beside_a_primary_without_the_loc
 def test_an_agent_that_answers_is_not_to_be_started():
     reading = reporting(read(site.cluster("a", leader=None, sync=SyncState("a"))), "a", state="starting", wal=None)
     assert judge.judge(reading).problems[0].remedy.startswith("fix what keeps a from becoming the leader")
+
+
+@pytest.mark.parametrize(("on_disk", "advice"), [(END, "wait until b has replayed its WAL"), (END - 8, "start pgctl-agent")])
+def test_a_synchronous_standby_that_replays_what_it_confirmed_is_to_be_waited_for(on_disk, advice):
+    status = Status(END, slots={"a": END, "b": END}, retain_slots=("a",))
+    cluster = WITHOUT_A._replace(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",)), status=status)
+    reading = reporting(read(at(cluster, "b", END - 4096)), "b", wal_end=WalEnd(cluster.member("b").timeline, on_disk))
+    assert judge.judge(reading).problems[0].remedy.startswith(advice)
 
 
 def test_a_closed_port_is_recognized_without_the_dcs():
