@@ -141,6 +141,7 @@ class Injector:
             modes.ONLY_READS: lambda: self._span(self._world, "dcs_only_reads", lasts, True, False),
             modes.HANG_FILES: lambda: self._span(node.server, "files_hang", lasts, True, False),
             modes.UNWRITABLE: lambda: self._span(node.server, "is_unwritable", lasts, True, False),
+            modes.DELAY_REPLAY: lambda: self._span(node.server, "apply_delay", lasts, lasts, 0.0),
             modes.DELAY_REQUESTS: lambda: self._span(node, "delays_requests", lasts, act.number, 0.0),
             modes.EMPTY_AT_ONCE: self._empty_store_at_once,
             modes.ABORT_START: lambda: self._abort_starts(node, lasts),

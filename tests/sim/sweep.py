@@ -160,6 +160,8 @@ def _histories_of(protocol: str, shape: str) -> Iterator[History]:
             Whom.ANY: ("a",),
         }
         for name, disturbance in DISTURBANCES.items():
+            if name in PROTOCOLS[protocol].without:
+                continue
             fit = (member for member in members[disturbance.whom] if disturbance.phase in (None, step.phases[member]))
             yield from (History(protocol, shape, number, name, member) for member in fit)
 

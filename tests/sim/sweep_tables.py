@@ -27,6 +27,7 @@ SHAPES: Mapping[str, Plan] = {
     "on": _ON,
     "strict": replace(_ON, beside=(Mode.STRICT, Mode.FAILSAFE)),
     "quorum": replace(_ON, mode=Mode.QUORUM),
+    "one-candidate": replace(_ON, tags=(("c", "nosync", True),)),
     "alone": replace(_ON, members=NAMES[:1]),
     "pair": _PAIR,
     "strict-pair": replace(_PAIR, beside=(Mode.STRICT, Mode.FAILSAFE)),
@@ -42,6 +43,8 @@ class Protocol(NamedTuple):
     shapes: tuple[str, ...]
     lasts: float
     acts: tuple[Act, ...]
+    without: tuple[str, ...] = ()
+    """These disturbances are not played, because docs/reference/data-safety.md names the loss that they cause here."""
 
 
 def _lose(member: str, at: float = 0, lasts: float = FOR_GOOD) -> Act:
@@ -64,6 +67,21 @@ PROTOCOLS: Mapping[str, Protocol] = {
     "failsafe": Protocol(("on", "strict-pair"), 28, (_NO_DCS_FOR_LEADER, _lose("b", 14, 10))),
     "failsafe-partition": Protocol(
         ("async-pair",), 55, (_NO_DCS_FOR_LEADER, Act(35, modes.ISOLATE, "a", FOR_GOOD), _lose("b", 36, 1))
+    ),
+    # After its start b shows less WAL than c, although only b has the last commits.
+    "cold-start": Protocol(
+        ("one-candidate",), 10, (Act(-1, modes.DELAY_REPLAY, "b", 20), _lose("c", 0, 4), _lose("b", 1, 2), _lose("a", 1, 5))
+    ),
+    "weakened-names": Protocol(
+        ("strict-pair",),
+        30,
+        (
+            Act(-8, "cut store from all", "a", 20),
+            Act(-1, modes.REFUSE_STREAM, "b", 50),
+            Act(-0.01, modes.ALTER_SYSTEM, "a"),
+            _lose("a", 18),
+        ),
+        without=("frozen-agent", "hung-directory"),  # the leader is then lost before it can write to the DCS
     ),
 }
 
