@@ -120,8 +120,9 @@ def is_unverified(view: View) -> bool:
     Until then the host may have been restored from a snapshot, or its disk may have lost the last writes. The position in
     the DCS does not show that for certain, as it is up to a loop_wait old. Only the other members know more.
 
-    A standby's volume can also be exchanged under a running agent, so it must stream again after each start. A primary need
-    not, because its agent remembers what its standbys have confirmed (`confirmed_wal`).
+    A standby's volume can also be exchanged under a running agent, so it must stream again after each start. A primary is
+    not doubted so, which would delay each restart after a crash. Its agent remembers what the standbys had confirmed by its
+    last cycle (`confirmed_wal`), and docs/reference/data-safety.md names the loss of later commits.
     """
     progress = view.recall(Progress)
     return not progress.seen_primary and (progress.streamed_at is None or progress.restarted)
