@@ -52,6 +52,8 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
         context.outbox.announcement = Announcement("pause" if paused else "resume", if_unfinished=undo, cluster=cluster)
         # None deletes the setting.
         detail = settings_operations.change(context, cluster, {"pause": True if paused else None}, title)
+    if not paused and not is_already_so:
+        context.warn(*acting_leader.resume_warnings(cluster))
     late_members = _await_agents(context, cluster, paused) if wait else ()
     context.outbox.conclude(Outcome.UNKNOWN if late_members else Outcome.DONE)
     sentence = _describe(cluster.scope, paused=paused, is_already_so=is_already_so, remark=detail)
