@@ -6,10 +6,11 @@ does not matter, because the election keeps such a primary from committing. Othe
 * The former leader's last key showed a primary in a pause, which disarms the fence. Without its agent, or without the DCS,
   it does not learn that the pause is over. The wait lasts until that member shows that its primary has stopped.
 * No agent listens on the former leader's host, and its server still streams to this standby. The fence would have ended
-  that stream, so it has died too.
+  that stream, so it has died too. Behind a firewall that rejects packets, this wait lasts until the stream times out.
 
-A requested failover does not wait, because a lost host never answers. The premises: this agent has run since before the
-leader lock vanished, and a fence does not die with its agent while that host is partitioned. Only the watchdog covers that.
+A switchover waits too, but a requested failover does not, because a lost host never answers. The premises: this agent has
+run since before the leader lock vanished, and a fence dies with its agent only while every candidate streams directly from
+that server. Only the watchdog covers the other cases.
 """
 
 from pgctl.ha import early_loss
@@ -24,10 +25,12 @@ def may_commit(view: ReadView) -> bool:
     former_leader = vacancy.former_leader
     if former_leader in (None, view.me) or view.cluster.synchronous or remote_primary.standby_cluster(view) is not None:
         return False
+    is_unserved = any(peer.name == former_leader and peer.unserved for peer in view.peers or ())
     if vacancy.was_paused_primary:
-        return not early_loss.answers_or_has_stopped(view, former_leader)
+        # A refused connection shows nothing about the server. A firewall refuses too, and the stream then times out.
+        return is_unserved or not early_loss.answers_or_has_stopped(view, former_leader)
     upstream = upstreams.observe(view).upstream
     streams_from_it = (
         upstream is not None and upstream.name == former_leader and view.server.replication_state == "streaming"
     )
-    return streams_from_it and any(peer.name == former_leader and peer.unserved for peer in view.peers or ())
+    return streams_from_it and is_unserved

@@ -443,6 +443,25 @@ def test_a_primary_without_a_fence_is_replaced_only_on_request(start, fault):
     assert op.primaries(after=60) == ["b"]
 
 
+def test_a_switchover_does_not_replace_a_primary_without_a_fence(start):
+    op = start()
+    assert op.run("pause", "--wait").code == 0
+    op.a.kill_agent()
+    assert op.run("switchover", "--candidate", "b", "--force").code != 0
+    assert op.primaries(after=2 * TTL) == ["a"]
+    assert "the last leader a is missing" in op.run("resume").output.getvalue()
+    assert op.primaries(after=2 * TTL) == ["a"]
+    op.lose(op.a)
+    assert op.run("failover", "--candidate", "b", "--force").code == 0 and op.primaries() == ["b"]
+
+
+def test_a_primary_that_was_stopped_in_a_pause_is_replaced(start):
+    op = start()
+    assert op.run("stop", "--force").code == 0
+    op.lose(op.a)
+    assert op.run("resume").code == 0 and op.primaries(after=3 * TTL) == ["b"]
+
+
 def test_a_primary_that_has_seen_the_end_of_a_pause_is_replaced(start):
     op = start()
     assert op.run("pause", "--wait").code == 0 and op.run("resume", "--wait").code == 0

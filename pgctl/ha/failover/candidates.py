@@ -13,7 +13,7 @@ before it acquires the lock. No such limit overrules a sign that a member has lo
 
 from dataclasses import replace
 
-from pgctl.ha import early_loss, emptied_dcs, vacancy
+from pgctl.ha import early_loss, emptied_dcs, unfenced_leader, vacancy
 from pgctl.ha.derived import derived
 from pgctl.ha.failover import crash_recovery, failover_requests, failsafe, serving
 from pgctl.ha.replication import foreign_timeline, own_data, remote_primary
@@ -81,9 +81,7 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
     if not view.cluster.synchronous:
         # Any possible candidate is asked. A member tagged nofailover matters only for its WAL, or for its vote after the DCS
         # has lost `/sync`.
-        if not member.tags.nofailover:
-            return True
-        return _may_donate_wal(view, member) or bool(emptied_dcs.remembered_voters(view))
+        return not member.tags.nofailover or _may_donate_wal(view, member) or bool(emptied_dcs.remembered_voters(view))
     may_be_candidate = not member.tags.nofailover and (view.cluster.leader is not None or is_requested)
     own_data_in_doubt = bool(view.server.to_recover) or own_data.has_lost_own_wal(view) or own_data.is_unverified(view)
     may_know_more = own_data_in_doubt and not view.cluster.upgrade.is_upgrade_subscriber(member.name)
@@ -209,6 +207,8 @@ def own_blocker_on_request(view: ReadView) -> Blocker | None:
     if view.cluster.synchronous or request.restored_to or remote_primary.standby_cluster(view) is not None:
         # Further WAL on other members was never acknowledged, is given up on purpose, or is also on the remote primary.
         return None
+    if unfenced_leader.may_commit(view):
+        return Blocker(Reason.LAG, "may lack commits of a primary that still runs without a fence")
     with_more_wal = (peer for peer in view.peers or () if peer.position > (view.server.lsn or 0))
     members_ahead = ", ".join(peer.name for peer in with_more_wal if election.worth_waiting_for(election_for(view), peer))
     return Blocker(Reason.LAG, f"is behind {members_ahead}, and no WAL may be lost") if members_ahead else None
