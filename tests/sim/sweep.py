@@ -184,6 +184,9 @@ def play(history: History) -> tuple[Outcome, list[Finding]]:
     plan, disturbance = plan_of(history), DISTURBANCES[history.disturbance]
     outcome = run(SEED, plan)
     violations = [each for each in outcome.violations if each.invariant not in disturbance.suspends]
+    for invariant in PROTOCOLS[history.protocol].also:
+        if wrong := tuple(filter(None, invariant.seen(outcome.record))):
+            violations.append(Finding(invariant.name, Result.NO, wrong))
     if (worse := disturbance.no_worse_than) and not has_served(outcome):
         # A step that the lesser fault lets pass cannot be called back, so the worse one is also tried right after the step.
         *others, act = plan.acts

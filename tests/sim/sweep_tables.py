@@ -13,6 +13,8 @@ from typing import NamedTuple
 
 from pgctl.model.server.server_state import Phase
 from tests.sim import modes
+from tests.sim.checks import lease
+from tests.sim.checks.invariant import Invariant
 from tests.sim.generators import NAMES, WITNESS, Act, Plan
 from tests.sim.modes import Mode
 
@@ -45,6 +47,8 @@ class Protocol(NamedTuple):
     acts: tuple[Act, ...]
     without: tuple[str, ...] = ()
     """These disturbances are not played, because docs/reference/data-safety.md names the loss that they cause here."""
+    also: tuple[Invariant, ...] = ()
+    """These invariants hold here, although not in every history of the shape."""
 
 
 def _lose(member: str, at: float = 0, lasts: float = FOR_GOOD) -> Act:
@@ -82,6 +86,14 @@ PROTOCOLS: Mapping[str, Protocol] = {
             _lose("a", 18),
         ),
         without=("frozen-agent", "hung-directory"),  # the leader is then lost before it can write to the DCS
+    ),
+    # The pause has disarmed the fence, and ends while the primary runs without its agent.
+    "unfenced": Protocol(
+        ("async-pair",),
+        42,
+        (Act(-3, "pause", "a", 37), Act(0, "kill agent", "a", FOR_GOOD)),
+        without=("restart", "aborted-start", "snapshot", "promoted-by-hand"),  # a standby's new agent knows of no pause
+        also=(Invariant("no commit after the successor's start", lease.none_confirms_after_successor),),
     ),
 }
 
