@@ -82,7 +82,7 @@ def await_record(view: ReadView) -> Plan:
     identifier = view.server.system_identifier
     if not (identifier and server_facts.standby(view) and creation_facts.identifier_lost(view)):
         return standby.follow_soon(view)
-    if creation_facts.is_other_standby_on_later_timeline(view):
+    if creation_facts.is_other_standby_on_later_timeline(view) or creation_facts.awaits_starting_member(view):
         return standby.follow_soon(view)
     write_identifier = WriteInitialize(identifier, view.cluster.revision("initialize"))
     why = "there was no primary for two leases, so the identifier of the data here becomes the cluster's"

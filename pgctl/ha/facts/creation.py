@@ -212,5 +212,12 @@ def is_other_standby_on_later_timeline(view: ReadView) -> bool:
     return any((member.timeline or 0) > (view.server.timeline or 0) for member in standbys)
 
 
+def awaits_starting_member(view: ReadView) -> bool:
+    """Returns whether another member's server still starts, and has time left. Its timeline is unknown until it runs."""
+    has_time_left = vacancy.duration(view) < 2 * view.settings.ttl + view.settings.primary_start_timeout
+    others = (member for member in view.cluster.members if member.name != view.me and not member.tags.nofailover)
+    return has_time_left and any(member.state == State.STARTING for member in others)
+
+
 def leaderless_for_long(view: View) -> bool:
     return vacancy.duration(view) > 2 * view.settings.ttl
