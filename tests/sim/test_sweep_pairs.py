@@ -2,6 +2,7 @@
 
 import pytest
 
+from pgctl.model.server.server_state import Phase
 from pgctl.pair.agent import last_check
 from tests.sim import sweep, sweep_pairs, two_sites
 from tests.sim.two_sites import Act, Plan
@@ -80,4 +81,21 @@ def test_a_server_that_is_on_its_way_up_does_not_open_after_the_partners_promoti
         history.expect("the pair does not settle", lambda: history.west.writes and history.is_settled(), steady=3)
 
     outcome = two_sites.run(sweep.SEED, Plan(), script)
+    assert outcome.violations == {}, "\n".join(outcome.story)
+
+
+def test_a_slow_failover_does_not_open_a_server_after_the_partners_promotion():
+    def script(history):
+        history.begin()
+        history.checks.must_stop_first = True
+        (successor,) = (host for host in history.east.hosts if not host.server.writable)
+        successor.server.promotion_hangs = True
+        history.play(Act(0, "lose host", lasts=200))
+        history.expect("no failover begins", lambda: successor.server.promoted_in == successor.server.starts)
+        history.play(Act(1, "promote", "west"))
+        history.expect("west is not promoted", lambda: history.west.writes)
+        successor.server.promotion_hangs = False
+        history.expect("the former successor does not follow", lambda: successor.server.phase is Phase.STANDBY, steady=5)
+
+    outcome = two_sites.run(sweep.SEED, Plan(sizes=(2, 1)), script)
     assert outcome.violations == {}, "\n".join(outcome.story)

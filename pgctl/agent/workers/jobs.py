@@ -20,7 +20,7 @@ from functools import partial
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE, JobFunctions
 from pgctl.config.sections import BootstrapSection
-from pgctl.ha.types.jobs import Clone, Job, Owns, Rebuild
+from pgctl.ha.types.jobs import SLOW_PROMOTION_S, Clone, Job, Owns, Rebuild
 from pgctl.ha.types.view import JobState
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.server.error_messages import Subject
@@ -31,8 +31,6 @@ from pgctl.primitives.units import Instant, Seconds, show_duration
 
 log = logging.getLogger(__name__)
 
-SLOW_PROMOTION_S = 5.0
-"""A promotion is slow if its job began more than this many seconds ago."""
 _STOP_TIMEOUT_S = 2.0
 """Seconds until the server is killed. A server that waits for restore_command may ignore signals."""
 

@@ -18,6 +18,9 @@ from pgctl.model.server.server_state import WalEnd
 from pgctl.model.settings.pair_setting import Pair
 from pgctl.model.wal.lsns import Lsn
 
+SLOW_PROMOTION_S = 5.0
+"""A promotion is slow if its job began more than this many seconds ago."""
+
 
 class Owns(IntEnum):
     """Says what a job has to itself, so that the rules leave that alone. Owning the data includes owning the server."""

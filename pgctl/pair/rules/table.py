@@ -17,7 +17,7 @@ from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import waits
 from pgctl.ha.rules.tables import Extension
 from pgctl.ha.types.effects import StartJob, WriteConfig
-from pgctl.ha.types.jobs import ReplayRepositories, Stop
+from pgctl.ha.types.jobs import SLOW_PROMOTION_S, ReplayRepositories, Stop
 from pgctl.ha.types.rule import Plan, fact, local_rule, rule
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.server.server_config import StopMode
@@ -82,9 +82,14 @@ def store_pair(view: ReadView) -> Plan:
 
 @fact("a job would open the server for writes beside the partner", "no job would open the server beside the partner")
 def opens_beside_partner(view: View) -> bool:
-    """Such a job has begun before this member heard of the partner's term. A crash recovery may take any time."""
+    """Such a job has begun before this member heard of the partner's term. A crash recovery may take any time.
+
+    So may the replay before a promotion. An irrevocable one counts once it is slow, as only then does cancelling it stop it.
+    """
     job = view.running
-    return job is not None and job.job.makes_writable and not job.irrevocable and superseded.is_superseded(view)
+    if job is None or not job.job.makes_writable or not superseded.is_superseded(view):
+        return False
+    return not job.irrevocable or view.since(job.started) > SLOW_PROMOTION_S
 
 
 def cancel_opening(view: View) -> Plan:
