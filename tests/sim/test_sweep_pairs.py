@@ -52,7 +52,7 @@ def test_the_primary_starts_again_if_the_partners_dcs_fills_during_its_shutdown(
         history.play(Act(0, "switch"), Act(1, "fill DCS", "west", lasts=30))
         assert not history.east.writes
         history.expect("the primary stays down", lambda: history.east.writes, within=25)
-        assert history.east.pair.failure == "the DCS of west accepts no writes"
+        assert history.east.pair.failure == "the DCS of west accepts no writes, or is too slow"
 
     assert two_sites.run(sweep.SEED, Plan(), script).violations == {}
 

@@ -64,7 +64,7 @@ class Report(NamedTuple):
     obstacle: str = ""
     """Why the member's cluster could not take part in a planned switch now."""
     dcs_refuses_writes: bool = False
-    """The member's DCS answers, and accepts no writes from it. So its cluster cannot store a change of roles."""
+    """The member's last trial write was refused or timed out. So its cluster may be unable to store a change of roles."""
     asks_for_check: bool = False
     """The member stops its primary for a switch. The receiver is to check its DCS now, and to answer with any `obstacle`."""
     requests: int = 0

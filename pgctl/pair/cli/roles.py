@@ -356,10 +356,9 @@ def _promotion_risks(cluster: Cluster, pair: Pair, link: Link, *, will_stop: boo
             f"Until then both clusters may accept writes. What {pair.leader} commits meanwhile will be set aside.",
         ]
     if _partner_answers(link):
-        return [
-            f"{pair.partner} answers, and will be stopped first. Commits that have not reached {scope} by then are lost.",
-            f"`pgctl switchover --to-cluster {scope}` loses nothing.",
-        ]
+        risk = f"{pair.partner} answers, and will be stopped first. Commits that have not reached {scope} by then are lost."
+        has_primary = link.partner is not None and link.partner.accepts_writes  # a switchover is refused without one
+        return [risk, f"`pgctl switchover --to-cluster {scope}` loses nothing."] if has_primary else [risk]
     silence = f"No member of {pair.partner} has answered for {show_duration(link.silent_for)}."
     # This was the primary cluster before an outage, and waits to learn whether the partner was promoted meanwhile.
     if pair.is_primary and pair.step is not Step.TAKING_OVER:

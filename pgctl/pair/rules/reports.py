@@ -110,7 +110,8 @@ def _dcs_refuses_writes(view: View) -> bool:
 
 
 def describe_refused_writes(scope: str) -> str:
-    return f"the DCS of {scope} accepts no writes"
+    """A trial write also fails if its time runs out, which does not show that the DCS refuses it."""
+    return f"the DCS of {scope} accepts no writes, or is too slow"
 
 
 def _switch_obstacle(view: View, pair: Pair) -> str | None:

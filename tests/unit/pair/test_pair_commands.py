@@ -133,6 +133,16 @@ def test_a_promotion_beside_a_primary_whose_agent_does_not_answer(prod, words, r
     assert ("stopped first" in output) == (remote == "stopped")
 
 
+@pytest.mark.parametrize("has_primary", [True, False])
+def test_a_promotion_suggests_a_switchover_only_if_the_partner_has_a_primary(prod, has_primary):
+    paired(Term(2))(prod)
+    status = prod.agent("a").answers["GET", "/patroni"][1]["pgctl"]
+    link = partner.read_link(status["pair"])
+    status["pair"] = partner.write_link(link._replace(partner=link.partner._replace(accepts_writes=has_primary)))
+    run = run_command(prod, "promote-cluster --dry-run")
+    assert run.code == 0 and ("switchover --to-cluster" in run.stdout + run.stderr) == has_primary, run
+
+
 def test_a_switch_that_is_declined_has_failed(prod):
     paired(Term(1))(prod)
     decline = Term(3, declined="dr had no leader")
