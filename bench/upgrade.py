@@ -20,6 +20,7 @@ from pgctl.model.features.upgrade import UpgradePlan
 from pgctl.postgresql.process import os_processes
 from tests import report
 from tests.e2e.cluster import Cluster
+from tests.e2e.upgrading import remove_column_marks
 from tests.e2e.writer import Writer
 from tests.signals import send_all
 from tests.versions import later_version
@@ -48,6 +49,8 @@ def _later_version(cluster: Cluster) -> str:
 
 
 def _upgrade(cluster: Cluster, *words: str) -> None:
+    if "--in-place" in words:
+        remove_column_marks(cluster)
     done = cluster.pgctl("upgrade", "--force", *words, timeout=_COMMAND_WITHIN)
     if done.returncode:
         sys.exit(f"the upgrade failed:\n{done.stdout}{done.stderr}")

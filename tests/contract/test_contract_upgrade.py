@@ -24,11 +24,17 @@ from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, Member, member, soon, s
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
 
 
+def create(one: Member, statement: str) -> None:
+    """Creates a table without the option `pg_attver` on its columns, which the later version may not know."""
+    one.sql(statement)
+    column_marks.remove_from_catalogs(open_on(one), soon(30))
+
+
 @pytest.fixture
 def old(tmp_path: Path, bin_dir: Path) -> Iterator[Member]:
     with member(tmp_path, "alpha", bin_dir) as one:
         one.bootstrap()
-        one.sql("CREATE TABLE public.kept AS SELECT generate_series(1, 1000) AS id")
+        create(one, "CREATE TABLE public.kept AS SELECT generate_series(1, 1000) AS id")
         yield one
 
 
@@ -87,7 +93,6 @@ def test_a_failed_last_check_undoes_a_finished_pg_upgrade(old: Member, to: int) 
     def refuse() -> None:
         raise ServerError("the DCS is full")
 
-    column_marks.remove_from_catalogs(open_on(old), soon(30))  # the later version may not know them
     on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
     with pytest.raises(ServerError, match="the DCS is full"):
@@ -96,7 +101,7 @@ def test_a_failed_last_check_undoes_a_finished_pg_upgrade(old: Member, to: int) 
 
 
 def test_what_pg_upgrade_objects_to_is_told_while_the_server_serves(old: Member, to: int) -> None:
-    old.sql("CREATE TABLE public.names_a_function (called regproc)")
+    create(old, "CREATE TABLE public.names_a_function (called regproc)")
     with pytest.raises(NotBegun, match="names_a_function"):
         on_server.data_upgrade(old.server).prepare(to, soon(120))
     assert beside(old) == [] and old.look().phase is Phase.PRIMARY
@@ -163,7 +168,6 @@ def test_consumers_of_logical_slots_get_every_change_once(old: Member, to: int, 
         old.sql(f"INSERT INTO public.kept SELECT generate_series({first}, {first + 9})")
 
     upgrade = on_server.data_upgrade(old.server)
-    column_marks.remove_from_catalogs(open_on(old), soon(30))  # as of minor versions that make none
     write(1001)
     upgrade.prepare(to, soon(120))
     stop_fast(old)
@@ -262,7 +266,7 @@ def test_a_full_disk_leaves_the_old_version_whole(bin_dir: Path, to: int, monkey
         with member(disk, "alpha", bin_dir) as one:
             small = BOOTSTRAP._replace(initdb=(*BOOTSTRAP.initdb, {"wal-segsize": "1"}))
             one.bootstrap(small)
-            one.sql("CREATE TABLE public.kept AS SELECT generate_series(1, 1000) AS id")
+            create(one, "CREATE TABLE public.kept AS SELECT generate_series(1, 1000) AS id")
             on_server.data_upgrade(one.server).prepare(to, soon(120))
             stop_fast(one)
             filler, mark = disk / "filler", directories.write_mark

@@ -12,7 +12,7 @@ from pgctl.model.features.upgrade import Step
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.live_upgrade import begin, first, version
-from tests.e2e.upgrading import all_hosts, left_over, prepare_live
+from tests.e2e.upgrading import all_hosts, left_over, prepare_live, remove_column_marks
 from tests.e2e.writer import Writer
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
@@ -84,6 +84,7 @@ def test_it_is_cancelled_while_pg_upgrade_works(ready: Cluster, to: int) -> None
     """Live, the standby has been promoted by then. In place, the leader prepares a data directory."""
     leader, base = ready.wait_leader(), Path(ready.plan.directory)
     with Writer(ready) as writer:
+        remove_column_marks(ready)
         for way in ((), ("--in-place",)):
             with ready.begin("upgrade", "--to", str(to), "--force", *way) as command:
                 ready.wait("a data directory is prepared", lambda: any(base.glob("*/data.upgrade")), 300)

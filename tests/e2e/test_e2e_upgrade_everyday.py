@@ -9,7 +9,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster
 from tests.e2e.live_upgrade import ready  # noqa: F401
-from tests.e2e.upgrading import dump, fix_obstacles, run
+from tests.e2e.upgrading import dump, fix_obstacles, remove_column_marks, run
 from tests.e2e.writer import Writer, note
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(1200)]
@@ -86,6 +86,8 @@ def upgrade(cluster: Cluster, *words: str) -> None:
     """No acknowledged row is lost, and the bank's books are balanced."""
     with Writer(cluster) as writer, Bank(cluster):
         writer.wait_more(20)
+        if "--in-place" in words:
+            remove_column_marks(cluster)
         done = cluster.pgctl("upgrade", "--force", *words, timeout=600)
         assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words(60)
         writer.wait_more(20)

@@ -12,7 +12,7 @@ from pgctl.model.features.upgrade import Step
 from pgctl.postgresql.programs import candidate_directories
 from tests.e2e.cluster import PGCTL, Cluster
 from tests.e2e.conftest import Build
-from tests.e2e.upgrading import let_pg_upgrade_in
+from tests.e2e.upgrading import let_pg_upgrade_in, remove_column_marks
 from tests.e2e.writer import Writer, note
 
 pytestmark = pytest.mark.e2e
@@ -62,6 +62,7 @@ def test_a_cluster_is_upgraded_in_place_and_nothing_is_lost(each_store: str, rea
         ready.wait("a standby is synchronous", lambda: bool((state := ready.read()) and state.sync.standbys))
     leader = ready.wait_leader()
     with Writer(ready) as writer:
+        remove_column_marks(ready)
         done = ready.pgctl("upgrade", "--to", str(to), "--in-place", "--force", timeout=300)
         assert done.returncode == 0, done.stdout + done.stderr + ready.last_words(40)
         writer.wait_more(5)
@@ -95,8 +96,7 @@ def test_a_consumer_of_a_logical_slot_gets_every_row_once(
         consumer = stack.enter_context(subprocess.Popen([*command, "--start", "--slot=feed", "-f", received]))
         stack.callback(consumer.terminate)
         writer = stack.enter_context(Writer(cluster))
-        # As minor versions before 17.12 leave them: 18.6 does not take the marks of columns.
-        cluster.query(leader, "UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '{pg_attver=%'")
+        remove_column_marks(cluster)
         cluster.wait("the standby has the slot", lambda: cluster.query(standby, synchronized) == [(True,)])
         done = cluster.pgctl("upgrade", "--to", str(to), "--in-place", "--force", timeout=300)
         assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words(40)
@@ -130,6 +130,7 @@ def test_what_is_cut_short_leaves_the_old_version_and_every_write(ready: Cluster
     killed = tmp_path / "killed"
     killed.touch()
     with Writer(ready) as writer:
+        remove_column_marks(ready)
         with halfway(ready, to) as leader:
             pass  # pg_upgrade is killed
         assert ready.wait_leader() == leader and version(ready, leader) != to

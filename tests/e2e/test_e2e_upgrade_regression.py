@@ -14,7 +14,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster
 from tests.e2e.live_upgrade import ready  # noqa: F401
-from tests.e2e.upgrading import dump, fix_obstacles, run
+from tests.e2e.upgrading import dump, fix_obstacles, remove_column_marks, run
 from tests.e2e.writer import Writer, note
 
 SOURCE = os.environ.get("PGCTL_REGRESS", "")
@@ -89,6 +89,8 @@ def loaded(ready: Cluster, to: int) -> Cluster:  # noqa: F811
 
 def upgrade(cluster: Cluster, *words: str) -> None:
     with Writer(cluster) as writer, Clients(cluster) as clients:
+        if "--in-place" in words:
+            remove_column_marks(cluster)
         done = cluster.pgctl("upgrade", "--force", *words, timeout=1200)
         assert done.returncode == 0, done.stdout + done.stderr + cluster.last_words(60)
         writer.wait_more(5)

@@ -10,6 +10,7 @@ import psycopg2
 import pytest
 
 from pgctl.cli.demo import plan as plans
+from pgctl.upgrade.postgresql import column_marks
 from tests.e2e.cluster import Cluster
 from tests.e2e.editing import edit, section
 
@@ -41,6 +42,16 @@ def prepare_live(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Cluster:
             lambda file: section(file, "bootstrap", "dcs", "postgresql", "parameters").update(wal_level="logical"),
         )
     return cluster
+
+
+def remove_column_marks(cluster: Cluster) -> None:
+    """Leaves the columns as a minor version before 15.20 makes them. A later one that lacks `pg_attver` refuses others.
+
+    Call it right before an upgrade in place, because each new column gets that option.
+    """
+    leader = cluster.wait_leader()
+    for (database,) in cluster.query(leader, "SELECT datname FROM pg_database WHERE datallowconn"):
+        cluster.query(leader, column_marks._REMOVE_MARKS, str(database))
 
 
 def all_hosts(cluster: Cluster, names: Iterable[str], **more: str) -> "psycopg2.extensions.connection":
