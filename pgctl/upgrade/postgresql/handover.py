@@ -167,6 +167,7 @@ class Handover:
 
         The shutdown checkpoint waits until each apply worker has confirmed everything, or has lost its connection. A worker
         ends when it has read that connection to the end, so one that remains has not applied all that was sent.
+        A worker that fails meanwhile goes unnoticed, and what it has not applied is lost (`docs/reference/upgrades.md`).
         """
         message = "the other version has not confirmed the last changes"
         hint = "Read its server log, and check the network between the two servers."
