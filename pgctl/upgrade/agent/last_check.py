@@ -66,4 +66,4 @@ def _obstacle_in_plan(cluster: Cluster) -> str | None:
 
 
 def _own_refusal(services: SharedServices) -> str | None:
-    return None if stop_premises.try_write(services) else f"the DCS accepts no writes from {services.name}"
+    return None if stop_premises.try_write(services) else f"the DCS accepts no writes from {services.name}, or is too slow"
