@@ -60,7 +60,7 @@ def removed_with_reason(record: Record) -> Seen:
     for event in record.events:
         if isinstance(event, DataRemoved):
             in_vain = f"at {event.at:.3f} {event.member} removes data by {event.rule} that is the source's"
-            yield HELD if event.ordered or event.diverged else in_vain
+            yield HELD if event.ordered or event.diverged or unknowable.was_reverted_under_job(record, event) else in_vain
 
 
 def unique_kept(record: Record) -> Seen:

@@ -1,7 +1,8 @@
 """What a person's acts (`by_hand`) excuse: only what data-safety.md names, or what no agent could have known."""
 
 from tests.sim import modes
-from tests.sim.record import ActBegan, NamesSet, Record, WritesBegan, WritesEnded
+from tests.sim.checks.invariant import ON_ITS_WAY
+from tests.sim.record import ActBegan, DataRemoved, JobStarted, NamesSet, Record, WritesBegan, WritesEnded
 from tests.sim.record_agents import AlteredByHand, DataReverted, OpenedByHand
 
 
@@ -30,6 +31,14 @@ def is_altered_briefly(record: Record, change: NamesSet) -> bool:
         isinstance(each, NamesSet | WritesEnded) and each.member == cause.member and cause.at < each.at <= cause.noticed_at
         for each in record.events
     )
+
+
+def was_reverted_under_job(record: Record, removal: DataRemoved) -> bool:
+    """Returns whether the member's volume was reverted only after its agent had decided on the job that removes the data."""
+    starts = (each for each in record.events if isinstance(each, JobStarted) and each.member == removal.member)
+    decided_at = max((each.at for each in starts if each.at <= removal.at), default=removal.at) - ON_ITS_WAY
+    reversions = (each for each in record.events if isinstance(each, DataReverted) and each.member == removal.member)
+    return any(decided_at <= each.at <= removal.at for each in reversions)
 
 
 def _acknowledged(record: Record, member: str, since: float, until: float) -> set[int]:
