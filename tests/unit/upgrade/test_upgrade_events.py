@@ -12,7 +12,7 @@ from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history.events import WriteDowntime
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName
-from pgctl.model.server.server_state import Phase
+from pgctl.model.server.server_state import ABSENT_STANDBY, Phase
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules.jobs import HandOverUpgrade, UpgradeData
 from tests.unit.ha.journals import after, begun, did, news, view, written
@@ -23,7 +23,9 @@ def test_a_live_upgrade_is_told_with_its_version_and_its_pause() -> None:
     waiting = view(memory=Memory().put(Vacancy(former_leader="a", since=Instant(99.5))))
     waiting = replace(waiting, cluster=waiting.cluster._replace(upgrade=plan))
     memory = begun(waiting, "race.20", (HoldLease(),), "because")
-    first = written(view(memory=memory, now=101.0))  # in this cycle the server is opened to clients
+    opening = view(memory=memory, now=101.0)  # in this cycle the server is opened to clients
+    memory = update_memory.update(replace(opening, server=replace(opening.server, sync_names=ABSENT_STANDBY)))
+    first = written(replace(opening, memory=memory))
     told = first.events[-1]
     assert (told.what, told.source, told.target, told.by, told.why) == ("upgrade", "a", "b", "alice", "to PostgreSQL 17")
     assert told.refused == WriteDowntime(1.5, None)
