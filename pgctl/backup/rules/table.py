@@ -127,13 +127,16 @@ def _claim_timeline_and_start(view: ReadView, job: Recover) -> Plan:
     return replace(plan, effects=(*timeline_claim.claim(view, job.timeline), *plan.effects))
 
 
-RULES = (
+GUARDS = (
     local_rule(
         "job.32",
         "somebody has promoted the standby that is to be recovered: cancel the recovery",
         [checks_archive, guards.accepts_writes],
         cancel_for_promotion,
     ),
+)
+
+RULES = (
     rule(
         "restored.25",
         "point-in-time recovery was requested while this member was the leader: refuse it",
@@ -176,4 +179,4 @@ RULES = (
     ),
 )
 
-EXTENSION = Extension(RULES, cases=gate.CASES)
+EXTENSION = Extension(RULES, guards=GUARDS, cases=gate.CASES)
