@@ -32,8 +32,7 @@ from pgctl.verdict.sites import SiteLoss
 COMMITS = "Commits"
 """This label marks the line that says that commits have only one copy."""
 _AWAITS_OTHER_PRIMARY = "race.60"
-"""By this rule a standby stays out of the election, because another member answers it as a primary."""
-_AWAITS_UNFENCED_PRIMARY = "race.62"
+"""By this rule a standby stays out of the election, because another primary answers it, or has no fence."""
 
 
 class Level(StrEnum):
@@ -246,11 +245,9 @@ def _sign_of_primary_without_lock(reading: Reading, last_leader: MemberPicture |
     answers = [answer for answer in reading.answers if answer.answered]
     if any(answer.failsafe is True for answer in answers):
         return "it has lately asked the standbys to continue in failsafe mode"
-    recent_answers = [answer for answer in answers if not pictures.is_overdue(reading.picture.cluster, answer)]
+    recent_answers = (answer for answer in answers if not pictures.is_overdue(reading.picture.cluster, answer))
     if witnesses := [answer.name for answer in recent_answers if answer.report.rule == _AWAITS_OTHER_PRIMARY]:
-        return f"one has just answered {show_list(witnesses)}"
-    if any(answer.report.rule == _AWAITS_UNFENCED_PRIMARY for answer in recent_answers):
-        return "no fence has stopped it"
+        return f"it has just answered {show_list(witnesses)}, or has no fence to stop it"
     if cluster is not None and settings.pause and not answers:
         return "it needs no leader lock in maintenance mode, and no agent answers"
     if _may_run_unseen_in_failsafe_mode(reading, answers):

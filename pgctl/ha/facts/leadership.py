@@ -244,17 +244,13 @@ def former_leader_may_accept_writes(view: ReadView) -> bool:
     return vacancy.former_leader_may_write(view) or (is_in_election and early_loss.time_to_wait(view) > 0)
 
 
-@fact("another primary still answers", "no other member answers as a primary", _show_positions)
-def another_primary_answers(view: View) -> bool:
-    return any(peer.reachable and peer.primary for peer in view.peers or ())
-
-
 @fact(
-    "the former leader's primary has no fence, and may still commit",
-    "no former leader is known to have a primary that commits without a fence",
+    "another primary still answers, or may commit without a fence",
+    "no other member answers as a primary, or is known to lack its fence",
+    _show_positions,
 )
-def unfenced_primary_may_run(view: ReadView) -> bool:
-    return unfenced_leader.may_commit(view)
+def another_primary_may_run(view: ReadView) -> bool:
+    return any(peer.reachable and peer.primary for peer in view.peers or ()) or unfenced_leader.may_commit(view)
 
 
 @fact(

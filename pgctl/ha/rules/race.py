@@ -58,17 +58,10 @@ RACE = (
     ),
     rule(
         "race.60",
-        "another primary still answers: wait for it to stop",
-        [server.standby, leadership.another_primary_answers],
+        "another primary still answers, or may run without a fence: wait for it to stop",
+        [server.standby, leadership.another_primary_may_run],
         standby.follow_soon,
         waits.for_other_primary,
-    ),
-    rule(
-        "race.62",
-        "the former primary may still run without a fence: wait",
-        [leadership.unfenced_primary_may_run],
-        standby.follow_soon,
-        waits.for_unfenced_primary,
     ),
     # Such a member may still receive WAL, so the position that it has reported does not show who is ahead.
     rule(

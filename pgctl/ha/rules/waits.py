@@ -217,8 +217,10 @@ def for_former_lease(view: View) -> RuleWait:
     return timed("waits for the lease of the former leader to end", seconds)
 
 
-def for_other_primary(view: View) -> RuleWait:
+def for_other_primary(view: ReadView) -> RuleWait:
     names = show_list([peer.name for peer in view.peers or () if peer.reachable and peer.primary])
+    if not names:
+        return _for_unfenced_primary(view)
     way_out = (
         f"restore the connection from {names} to the DCS. Or stop the agent there, and the server with `pg_ctl stop`, "
         f"which loses the commits that {view.me} lacks"
@@ -226,7 +228,7 @@ def for_other_primary(view: View) -> RuleWait:
     return RuleWait(f"waits for {names} to stop as a primary", way_out=way_out)
 
 
-def for_unfenced_primary(view: ReadView) -> RuleWait:
+def _for_unfenced_primary(view: ReadView) -> RuleWait:
     name = view.recall(Vacancy).former_leader
     failover = _command(view, "failover", "--candidate", view.me)
     way_out = (

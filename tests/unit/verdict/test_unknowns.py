@@ -48,7 +48,6 @@ def at(cluster, name, position):
         (read(WITHOUT_A), "down"),
         (reporting(read(WITHOUT_A), "bc", failsafe_mode_is_active=True), "unknown"),
         (reporting(read(WITHOUT_A), "b", rule="race.60"), "unknown"),
-        (reporting(read(WITHOUT_A), "b", rule="race.62"), "unknown"),
         (read(WITHOUT_A._replace(settings=Settings(pause=True))), "unknown"),
         (read(WITHOUT_A._replace(settings=Settings(pause=True), members=())), "unknown"),
         (read(FAILSAFE_WITH_B, lost="b"), "unknown"),
