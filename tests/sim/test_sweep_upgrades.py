@@ -74,6 +74,7 @@ def test_the_primary_starts_again_if_the_dcs_fills_up_after_its_stop(protocol, m
             "live-upgrade/major/promoted-by-hand/c", "StartJob build upgrade by follow.85", id="a stop comes first"
         ),
         pytest.param("rollback/major/snapshot/a", "MoveFence armed", id="stale data keep no leader lock"),
+        pytest.param("rollback/major/snapshot/c", "WriteInitialize", id="nor do those of the former leader"),
         pytest.param("live-upgrade/major/snapshot/c", "HoldLease", id="a fallback replaces lost data"),
         pytest.param("rollback/major/snapshot/a", "WriteUpgrade upgraded", id="a fallback replaces stale data"),
         pytest.param("upgrade-in-place/major/snapshot/a", "StartJob start by lame.90", id="the former version serves again"),

@@ -64,15 +64,17 @@ def stop_deposed(view: View) -> Plan:
 
 
 def _predates_handover(view: ReadView) -> bool:
-    """Returns whether a rollback's new primary is back with data from before the upgrade, as from a snapshot.
+    """Returns whether this member is back in a rollback with data from before the upgrade, as from a snapshot.
 
     Those have the right system identifier. But the data that were handed the cluster are on a later timeline.
     """
     upgrade = view.cluster.upgrade
     control = view.server.control
-    is_new_primary = upgrade.open and upgrade.handed_over and not upgrade.fallback and upgrade.new_primary == view.me
+    is_handed_over = upgrade.open and upgrade.handed_over and not upgrade.fallback
+    passes_for_new_data = upgrade.new_primary == view.me or view.server.system_identifier == upgrade.new
     is_down = view.server.phase is Phase.DOWN
-    return is_new_primary and is_down and control is not None and 0 < control.last_timeline < upgrade.timeline
+    is_on_earlier_timeline = control is not None and 0 < control.last_timeline < upgrade.timeline
+    return is_handed_over and passes_for_new_data and is_down and is_on_earlier_timeline
 
 
 def _why_data_cannot_serve(view: ReadView) -> str | None:
