@@ -24,6 +24,9 @@ PAGE = "docs/internals/test-results.md"
 LOGS = "build/release-check"
 _RUN_PART = "scripts/package/release-part.sh"
 _NARROWING_VARIABLES = ("PYTEST_ARGS", "IP", "PLAY")
+_NOT_SOURCE = ("docs", "*.md", "tests", "bench", "scripts/hosts", "scripts/package/release*")
+"""A correction of the manual or of a test changes nothing that users run, so the results so far still hold."""
+_SOURCE = ("--", ".", *(f":!{path}" for path in _NOT_SOURCE))
 
 # How many processors a part is given. Parts run side by side as long as the machine has enough.
 EVERY_PROCESSOR = float("inf")
@@ -38,8 +41,8 @@ _HEAD = """\
 # Test results
 
 {sources}
-A row is the latest run of a part of [the release check](testing.md#the-release-check). A `+` after a commit means that the
-checkout had uncommitted changes. The latest part ran on {machine}.
+A row is the latest run of a part of [the release check](testing.md#the-release-check). Its commit is the last that changed
+more than tests and manual, and a `+` means uncommitted changes. The latest part ran on {machine}.
 
 | part | what it covers | result | time | commit |
 |---|---|---|---|---|
@@ -218,17 +221,16 @@ class Check:
         return (self._root / PAGE).read_text() if (self._root / PAGE).exists() else ""
 
     def _name_commit(self) -> str:
-        """Returns the last commit that has changed more than the page of results."""
-        commit = self._git("log", "-1", "--format=%h", "--abbrev=8", "--", ".", f":!{PAGE}").stdout.strip()
+        """Returns the last commit that has changed the source."""
+        commit = self._git("log", "-1", "--format=%h", "--abbrev=8", *_SOURCE).stdout.strip()
         if not commit:
             return "unknown"
         return commit if self._has_source_of(commit) else f"{commit}+"
 
     def _has_source_of(self, commit: str) -> bool:
-        """Returns whether the checkout is that commit, apart from the page of results."""
-        paths = ("--", ".", f":!{PAGE}")
-        is_same = self._git("diff", "--quiet", commit or "unknown", *paths).returncode == 0
-        return is_same and not self._git("ls-files", "--others", "--exclude-standard", *paths).stdout
+        """Returns whether the checkout has the source of that commit."""
+        is_same = self._git("diff", "--quiet", commit or "unknown", *_SOURCE).returncode == 0
+        return is_same and not self._git("ls-files", "--others", "--exclude-standard", *_SOURCE).stdout
 
     def _git(self, *words: str) -> subprocess.CompletedProcess[str]:
         # Under sudo the checkout belongs to somebody else.

@@ -62,10 +62,15 @@ def checkout(tmp_path, monkeypatch):
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    script = "chmod +x scripts/package/*; mkdir build; mkfifo build/meeting; git init -q; git add .; "
-    script += "git -c user.name=test -c user.email=test@example.org commit -qm first"
+    script = "chmod +x scripts/package/*; mkdir build; mkfifo build/meeting; git init -q"
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True, capture_output=True)
+    commit_all(tmp_path)
     return tmp_path
+
+
+def commit_all(checkout):
+    script = "git add .; git -c user.name=test -c user.email=test@example.org commit -qm all"
+    subprocess.run(["sh", "-ec", script], cwd=checkout, check=True, capture_output=True)
 
 
 def rows_in(checkout):
@@ -92,6 +97,18 @@ def test_a_run_continues_with_what_has_not_passed_until_the_source_changes(check
     assert rows_in(checkout)["deb"].commit == rows["e2e"].commit + "+"
     assert "**not all of one source**" in (checkout / release_check.PAGE).read_text()
     assert len(check.find_open_parts()) == len(check.parts) - 1
+
+
+@pytest.mark.needs("git", "mkfifo", "timeout")
+def test_a_corrected_test_or_page_is_no_new_source(checkout):
+    check = release_check.Check(checkout, 2)
+    check.run(release_check.choose(check.parts, ["e2e"]))
+    (checkout / "docs/internals/testing.md").write_text("Corrected.")
+    (checkout / "tests/test_new.py").touch()
+    commit_all(checkout)
+    check.run(release_check.choose(check.parts, ["deb"]))
+    assert "All results are of one source" in (checkout / release_check.PAGE).read_text()
+    assert "e2e" not in [part.name for part in check.find_open_parts()]
 
 
 @pytest.mark.needs("git", "mkfifo", "timeout")
