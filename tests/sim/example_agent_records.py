@@ -60,7 +60,7 @@ def case(mode: Mode, *events: Event) -> Record:
 
 
 def rewound(at: float, **changes: bool) -> Rewound:
-    return replace(Rewound(at, "a", "b", True, True, True), **changes)
+    return replace(Rewound(at, "a", "b", True, True), **changes)
 
 
 # invariant, mode, events that put it to the test, the event or events that break it
@@ -143,7 +143,6 @@ CASES: list[tuple[str, Mode, tuple[Event, ...], tuple[Event, ...]]] = [
         (ForeignData(7, "c", True), JobEnded(8, "c", "Rebuild", True), WritesBegan(9, "c", "promoted", ())),
         (ForeignData(9.5, "c", True), JobEnded(9.6, "c", "Rebuild", False), WritesBegan(9.7, "c", "promoted", ())),
     ),
-    ("pg_rewind only when it is safe", ANY, (rewound(7),), (rewound(8, stopped=False),)),
     ("pg_rewind only when it is safe", ANY, (rewound(7),), (rewound(8, writable=False),)),
     ("pg_rewind only when it is safe", ANY, (rewound(7),), (rewound(8, checkpointed=False),)),
     (

@@ -595,8 +595,8 @@ class LocalServer:
             raise ServerError("the source does not answer")
         origin.checkpoint()  # as `postgresql.operations.rewind` has it do
         world = self.world
-        world.note(Rewound(world.now, server.name, origin.name, not server.running, origin.writable, origin.checkpointed))
-        self.require(Operation.REWIND)
+        self.require(Operation.REWIND)  # pg_rewind refuses a server that somebody has started meanwhile
+        world.note(Rewound(world.now, server.name, origin.name, origin.writable, origin.checkpointed))
         if server.redo is not None and origin.recycled > server.redo:
             world.note(RewindLackedWal(world.now, server.name))
             raise ServerError("could not find previous WAL record")

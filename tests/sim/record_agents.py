@@ -116,12 +116,11 @@ class SyncWriteRefused:
 
 @dataclass(frozen=True, slots=True)
 class Rewound:
-    """pg_rewind began: was the own server stopped, did the source accept writes, did its pg_control carry its timeline?"""
+    """pg_rewind began: did the source accept writes, and did its pg_control carry its timeline?"""
 
     at: float
     member: str
     source: str
-    stopped: bool
     writable: bool
     checkpointed: bool
 

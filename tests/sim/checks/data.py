@@ -37,10 +37,10 @@ def same_branch(record: Record) -> Seen:
 
 
 def rewound_in_order(record: Record) -> Seen:
-    """pg_rewind runs on a stopped server, with one that accepts writes and whose pg_control carries its timeline."""
+    """pg_rewind runs with a source that accepts writes and whose pg_control carries its timeline."""
     for event in record.events:
         if isinstance(event, Rewound):
-            sound = event.stopped and event.writable and event.checkpointed
+            sound = event.writable and event.checkpointed
             yield HELD if sound else f"at {event.at:.3f} {event.member} is rewound with {event.source}: {event}"
 
 
