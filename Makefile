@@ -99,10 +99,10 @@ docs-site:
 simulate: venv
 	@.venv/bin/python -m tests.sim.simulate $(START) $(SEEDS) $(MODE) --jobs $(JOBS)
 
-# The protocols of two sites have a sweep of their own, and names that begin with "site-".
+# The protocols of two sites have a sweep of their own, and names that begin with "site-". Both are played, whatever the first finds.
 sweep: venv
-	@$(if $(ONLY),$(if $(filter-out site-%,$(ONLY)),,:)) .venv/bin/python -m tests.sim.sweep $(filter-out site-%,$(ONLY)) --jobs $(JOBS)
-	@$(if $(ONLY),$(if $(filter site-%,$(ONLY)),,:)) .venv/bin/python -m tests.sim.sweep_pairs $(filter site-%,$(ONLY)) --jobs $(JOBS)
+	@$(if $(ONLY),$(if $(filter site-%,$(ONLY)),,:)) .venv/bin/python -m tests.sim.sweep_pairs $(filter site-%,$(ONLY)) --jobs $(JOBS); pairs=$$?; \
+	$(if $(ONLY),$(if $(filter-out site-%,$(ONLY)),,:)) .venv/bin/python -m tests.sim.sweep $(filter-out site-%,$(ONLY)) --jobs $(JOBS) && exit $$pairs
 
 # The slow disk of a busy cluster is a small C library.
 NEED_CC = (. scripts/lib.sh; command -v cc >/dev/null || install_packages gcc libc6-dev)

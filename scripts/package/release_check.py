@@ -24,8 +24,8 @@ PAGE = "docs/internals/test-results.md"
 LOGS = "build/release-check"
 _RUN_PART = "scripts/package/release-part.sh"
 _NARROWING_VARIABLES = ("PYTEST_ARGS", "IP", "PLAY")
-_NOT_SOURCE = ("docs", "*.md", "tests", "bench", "scripts/hosts", "scripts/package/release*")
-"""A correction of the manual or of a test changes nothing that users run, so the results so far still hold."""
+_NOT_SOURCE = ("docs", "*.md", "tests", "bench", "Makefile", "scripts/develop", "scripts/hosts", "scripts/package/release*")
+"""A correction of the manual, a test or its tools changes nothing that users run, so the results so far still hold."""
 _SOURCE = ("--", ".", *(f":!{path}" for path in _NOT_SOURCE))
 
 # How many processors a part is given. Parts run side by side as long as the machine has enough.
@@ -68,7 +68,7 @@ def list_parts(root: Path) -> list[Part]:
     return [
         Part("lowest", "the command line and the DCS clients, with the oldest libraries that are allowed"),
         Part("slow", "300 simulated histories, and the other slow tests that start no cluster"),
-        Part("sweep", "each step of failovers, switchovers and failsafe mode with each disturbance, in the simulator"),
+        Part("sweep", "each step of failovers, failsafe mode, upgrades and pairs with each disturbance, in the simulator"),
         Part("e2e", "the slow tests of real clusters, on every DCS and every kind of backup repository"),
         Part("upgrades", "major upgrades, also of the database of PostgreSQL's regression tests"),
         Part("patroni", "clusters of pgctl together with real Patroni"),
