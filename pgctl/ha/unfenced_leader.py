@@ -1,8 +1,9 @@
 """This module delays a failover while the former leader's primary may still run without a fence. It does no I/O.
 
 The end of a lease proves that a primary has stopped only if its fence was armed and alive. With synchronous replication that
-does not matter, because the election keeps such a primary from committing. Otherwise a standby waits in two cases:
+does not matter, because the election keeps such a primary from committing. Otherwise a standby waits in three cases:
 
+* Another member answers that its primary runs.
 * The former leader's last key showed a primary in a pause, which disarms the fence. Without its agent, or without the DCS,
   it does not learn that the pause is over. The wait lasts until that member shows that its primary has stopped.
 * No agent listens on the former leader's host, and its server still streams to this standby. The fence would have ended
@@ -21,9 +22,14 @@ from pgctl.ha.vacancy import Vacancy
 
 def may_commit(view: ReadView) -> bool:
     """Returns whether the former leader may still acknowledge commits although its lease has ended."""
+    if view.cluster.synchronous or remote_primary.standby_cluster(view) is not None:
+        return False
+    # A leader that has shut down to hand over reports the role of a primary until it notices that its lock is gone.
+    if any(peer.reachable and peer.primary and not peer.report.shutdown_lsn for peer in view.peers or ()):
+        return True
     vacancy = view.recall(Vacancy)
     former_leader = vacancy.former_leader
-    if former_leader in (None, view.me) or view.cluster.synchronous or remote_primary.standby_cluster(view) is not None:
+    if former_leader in (None, view.me):
         return False
     is_unserved = any(peer.name == former_leader and peer.unserved for peer in view.peers or ())
     if vacancy.was_paused_primary:

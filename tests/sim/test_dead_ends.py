@@ -455,6 +455,20 @@ def test_a_switchover_does_not_replace_a_primary_without_a_fence(start):
     assert op.run("failover", "--candidate", "b", "--force").code == 0 and op.primaries() == ["b"]
 
 
+@pytest.mark.parametrize("resumes", [False, True])
+def test_a_scheduled_switchover_does_not_replace_a_primary_that_answers(start, resumes):
+    op = start()
+    assert op.run("switchover", "--candidate", "b", "--scheduled", "in 60s", "--force").code == 0
+    assert op.run("pause", "--wait").code == 0
+    op.a.cut_from_store = True
+    op.wait(2 * TTL)
+    if resumes:
+        op.run("resume")
+    assert op.primaries(after=80) == ["a"]
+    op.a.cut_from_store = False
+    assert len(op.primaries(after=3 * TTL)) == 1 and op.commits()
+
+
 def test_a_primary_that_was_stopped_in_a_pause_is_replaced(start):
     op = start()
     assert op.run("stop", "--force").code == 0
