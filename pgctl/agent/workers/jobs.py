@@ -54,6 +54,7 @@ class Jobs:
         self._clock = steps.clock
         self._state: JobState | None = None
         self._cancelled = threading.Event()
+        self._is_ended_by_stop = False
         self._latest_conf: ServerConfig | None = None
         self._lock = threading.Lock()
         """It guards changes of the state, so that `withdraw` and `_end_preparation` cannot both succeed."""
@@ -69,6 +70,7 @@ class Jobs:
         if running is not None:
             return f"{running.job.name} {ApiAnswer.BUSY}"
         self._cancelled = threading.Event()
+        self._is_ended_by_stop = False
         self._latest_conf = None
         self._is_withdrawable = job.is_withdrawable
         self._state = JobState(job, self._clock.now())
@@ -110,14 +112,17 @@ class Jobs:
     def cancel(self, why: str) -> None:
         """Asks the job to end at its next safe point.
 
-        An irrevocable promotion has no safe point left. If it is already slow, the server is stopped to end it.
+        An irrevocable promotion has no safe point left. The first call that finds it slow stops the server to end it.
         """
         running = self.running
-        if running is None or self._cancelled.is_set():
+        if running is None:
             return
-        log.info("%s is cancelled: %s", running.job.name, why)
-        self._cancelled.set()
-        if running.irrevocable and self._clock.now() - running.started > SLOW_PROMOTION_S:
+        if not self._cancelled.is_set():
+            log.info("%s is cancelled: %s", running.job.name, why)
+            self._cancelled.set()
+        is_slow_promotion = running.irrevocable and self._clock.now() - running.started > SLOW_PROMOTION_S
+        if is_slow_promotion and not self._is_ended_by_stop:
+            self._is_ended_by_stop = True
             Call(self._stop_server, "end of promotion")
 
     def withdraw(self) -> bool:
