@@ -24,13 +24,13 @@ from pgctl.ha.types.effects import ReadLeaderLease
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import fast_failover
-from pgctl.model.members.member import State
+from pgctl.model.members.member import DOWN_STATES, State
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.units import Instant
 
 _SPARE_TIME = 1.0
 """The lease must be known to last this many seconds beyond the next cycle. Otherwise the DCS is asked again."""
-_NOT_WRITABLE = (State.STOPPING, State.STOPPED, State.CRASHED, State.START_FAILED)
+_NOT_WRITABLE = (State.STOPPING, *DOWN_STATES)
 
 
 class LeaderLease(NamedTuple):

@@ -12,7 +12,7 @@ The end of a lease normally proves that the former leader's primary is stopped. 
 from typing import NamedTuple
 
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.members.member import Member, Role, State
+from pgctl.model.members.member import DOWN_STATES, Member, Role, State
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
@@ -39,7 +39,7 @@ class Vacancy(NamedTuple):
     paused_at: Instant | None = None
     """The cluster was last known to be paused at this time."""
     was_paused_primary: bool = False
-    """When the key of the last leader was last seen, it showed a running primary in a pause."""
+    """When the key of the last leader was last seen, it showed a primary in a pause, which ran or was starting."""
 
 
 class LeaderTtl(NamedTuple):
@@ -75,7 +75,8 @@ def observe(view: View) -> Vacancy:
     if cluster.leader is not None:
         vacancy = Vacancy(former_leader=cluster.leader.name, known_members=cluster.members, paused_at=vacancy.paused_at)
     if (key := cluster.member(vacancy.former_leader or "")) is not None:
-        vacancy = vacancy._replace(was_paused_primary=key.pause and key.role == Role.PRIMARY and key.state == State.RUNNING)
+        may_run = key.state not in (State.STOPPING, *DOWN_STATES)
+        vacancy = vacancy._replace(was_paused_primary=key.pause and key.role == Role.PRIMARY and may_run)
     if cluster.leader is not None:
         return vacancy
     if last_cluster is not None and last_cluster.leader is not None:

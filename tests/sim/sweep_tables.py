@@ -57,6 +57,9 @@ def _lose(member: str, at: float = 0, lasts: float = FOR_GOOD) -> Act:
 
 _NO_DCS = Act(0, "cut store from all", "a", FOR_GOOD)
 _NO_DCS_FOR_LEADER = Act(0, "cut store", "a", FOR_GOOD)
+_PAUSE_NOT_HEEDED = ("restart", "aborted-start", "snapshot", "promoted-by-hand")
+"""A standby's new agent knows of no pause, and a person does not ask."""
+_NO_LATE_COMMIT = Invariant("no commit after the successor's start", lease.none_confirms_after_successor)
 PROTOCOLS: Mapping[str, Protocol] = {
     "failover": Protocol(("on", "strict", "pair"), 14, (_lose("a"),)),
     "partition": Protocol(("quorum", "async-pair"), 27, (Act(0, modes.ISOLATE, "a", FOR_GOOD),)),
@@ -92,8 +95,16 @@ PROTOCOLS: Mapping[str, Protocol] = {
         ("async-pair",),
         42,
         (Act(-3, "pause", "a", 37), Act(0, "kill agent", "a", FOR_GOOD)),
-        without=("restart", "aborted-start", "snapshot", "promoted-by-hand"),  # a standby's new agent knows of no pause
-        also=(Invariant("no commit after the successor's start", lease.none_confirms_after_successor),),
+        without=_PAUSE_NOT_HEEDED,
+        also=(_NO_LATE_COMMIT,),
+    ),
+    # Here it has its agent and lacks the DCS. It answers the standby, also while it starts over after a crash.
+    "unfenced-crash": Protocol(
+        ("async-pair",),
+        50,
+        (Act(-3, "pause", "a", 37), _NO_DCS_FOR_LEADER, Act(40, "kill backend", "a")),
+        without=_PAUSE_NOT_HEEDED,
+        also=(_NO_LATE_COMMIT,),
     ),
 }
 

@@ -469,6 +469,45 @@ def test_a_scheduled_switchover_does_not_replace_a_primary_that_answers(start, r
     assert len(op.primaries(after=3 * TTL)) == 1 and op.commits()
 
 
+@pytest.mark.parametrize("fault", ["crash of a backend", "hang", "crash before the DCS is lost"])
+def test_a_primary_without_a_fence_is_not_replaced_while_it_may_come_back(start, fault):
+    op = start()
+    assert op.run("pause", "--wait").code == 0
+    op.a.server.dirty = 4 * TTL
+    if fault == "crash before the DCS is lost":
+        op.a.kill_backend()
+        op.wait(5)
+    op.a.cut_from_store = True
+    op.wait(2 * TTL)
+    op.run("resume")
+    if fault == "crash of a backend":
+        op.a.kill_backend()
+    op.a.server.hung = fault == "hang"
+    op.wait(3 * TTL)
+    op.a.server.hung = False
+    assert op.primaries(after=3 * TTL) == ["a"]
+    op.a.cut_from_store = False
+    assert len(op.primaries(after=3 * TTL)) == 1 and op.commits()
+
+
+def test_a_primary_of_another_cluster_holds_up_no_switchover(start):
+    op = start(members=("a", "b", "c"))
+    assert op.run("pause", "--wait").code == 0
+    stranger = op.world.nodes["c"]
+    stranger.stop_server()
+    op.wait(3)
+    stranger.server.empty()
+    stranger.server.initdb("999")
+    stranger.server.start(standby=False)
+    stranger.server.come_up()
+    op.wait(10)
+    switchover = Run(op.world, ("switchover", "--candidate", "b", "--force"))
+    while switchover.alive and "released the leader lock" not in switchover.output.getvalue():
+        op.wait(0.01)
+    op.a.kill_agent()  # or else its answer may end the round of questions before that of c arrives
+    assert "b" in op.primaries(after=TTL)
+
+
 def test_a_primary_that_was_stopped_in_a_pause_is_replaced(start):
     op = start()
     assert op.run("stop", "--force").code == 0

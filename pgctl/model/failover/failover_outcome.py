@@ -58,7 +58,7 @@ from typing import NamedTuple
 from pgctl.model.failover import ambiguous_names, data_assessment
 from pgctl.model.failover import election as elections
 from pgctl.model.failover.election import Assume, Blocker, Election, Reason
-from pgctl.model.members.member import Role, State, slot_name
+from pgctl.model.members.member import DOWN_STATES, Role, slot_name
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import UNKNOWN_END, WalEnd
 from pgctl.model.stored import membership
@@ -254,9 +254,8 @@ def _blocker_of_loser(standing: Standing) -> Blocker:
 
 def is_primary_retired(cluster: Cluster, members: Collection[PeerStatus]) -> bool:
     """Returns whether the leader that `/sync` names says that its server is no primary, and is not about to be one."""
-    down_states = (State.STOPPED, State.CRASHED, State.START_FAILED)
     former_leaders = (member for member in members if cluster.sync.leads(member.name) and not member.primary)
-    return any(member.reachable or (member.has_probed and member.state in down_states) for member in former_leaders)
+    return any(member.reachable or (member.has_probed and member.state in DOWN_STATES) for member in former_leaders)
 
 
 def _status_at_election(election: Election, member: PeerStatus) -> PeerStatus:

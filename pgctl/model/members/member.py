@@ -60,6 +60,9 @@ class State(StrEnum):
     RESTORED = "restored"  # its data is at a recovery target
 
 
+DOWN_STATES = (State.STOPPED, State.CRASHED, State.START_FAILED)
+"""No postmaster runs in these states, so only the agent or a person can make the server accept writes again."""
+
 _STATE_PHRASES: dict[str, str] = {
     State.INITIALIZING: "is initializing a new cluster",
     State.INITDB_FAILED: "failed to run initdb",
