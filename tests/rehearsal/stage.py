@@ -137,7 +137,8 @@ class Stage:
         def healthy(site):
             status = json.loads(hosts.run(site[0], "pgctl status -f json 2>/dev/null"))
             states = sorted(each["state"] for each in status["members"])
-            if status["level"] != "healthy" or states != ["running", "streaming", "streaming"]:
+            state_of_leader = "streaming" if status["summary"].startswith("Standby leader") else "running"
+            if status["level"] != "healthy" or states != [state_of_leader, "streaming", "streaming"]:
                 raise Failed(f"{status['summary']} {states}")
             return True
 
