@@ -32,13 +32,18 @@ def programs(tmp_path: Path, bin_dir: Path, to: int) -> str:
         own.mkdir(parents=True)
         for program in real.iterdir():
             (own / program.name).symlink_to(program)
-    wrapped = own / "pg_upgrade"
-    real = wrapped.resolve()
-    wrapped.unlink()
-    words = f'case "$*" in *--link*) [ ! -e {tmp_path}/killed ] || exec timeout -s KILL 2 {real} "$@";; esac'
-    wrapped.write_text(f'#!/bin/sh\n{words}\nexec {real} "$@"\n', encoding="utf-8")
-    wrapped.chmod(0o755)
+    run_before(own / "pg_upgrade", "export PG_UPGRADE_PID=$$")
+    kill = f'[ ! -e {tmp_path}/killed ] || {{ kill -KILL "$PG_UPGRADE_PID"; exit 1; }}'
+    run_before(own / "pg_restore", f'case "$*" in *pg_upgrade_dump*) {kill};; esac')
     return str(tmp_path / f"pg{running}" / "bin")
+
+
+def run_before(link: Path, commands: str) -> None:
+    """Replaces the link to a program with a script that runs these commands first."""
+    real = link.resolve()
+    link.unlink()
+    link.write_text(f'#!/bin/sh\n{commands}\nexec {real} "$@"\n', encoding="utf-8")
+    link.chmod(0o755)
 
 
 @pytest.fixture
