@@ -13,7 +13,7 @@ from tests.signals import send_all
 
 pytestmark = pytest.mark.e2e
 
-FLUSHED = "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint"
+POSITIONS = "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint, (pg_current_wal_insert_lsn() - '0/0')::bigint"
 
 
 def failover(cluster):
@@ -58,10 +58,11 @@ def test_a_standby_whose_wal_ends_inside_a_record_is_promoted_after_a_power_cut(
 
         def half_a_record_is_published():
             """A message of several pages ends in one that is not full, and only full ones are flushed."""
-            [(flushed,)] = cluster.query(former, FLUSHED)
+            [(flushed, inserted)] = cluster.query(former, POSITIONS)
             if flushed % 8192:
                 open_transaction.execute("SELECT pg_logical_emit_message(true, 'test', repeat('x', 50000))")
-            return flushed % 8192 == 0 and cluster.read().status.slots.get(standby) == flushed
+            last_full_page_end = inserted - inserted % 8192
+            return flushed == last_full_page_end and cluster.read().status.slots.get(standby) == flushed
 
         cluster.wait("half a record is published", half_a_record_is_published)
         confirmed = cluster.read().status.slots[standby]
