@@ -76,7 +76,7 @@ class Outage:
 
 
 class Pulse:
-    """Commits on whichever member is a primary. It waits for no synchronous standby: no event reports that."""
+    """Commits on whichever member is a primary. It waits for no synchronous standby: an event reports that time apart."""
 
     COMMIT = (
         "SET synchronous_commit = local;"

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence, Set
 from dataclasses import dataclass
 from math import inf
 
-from pgctl.model.event_history.events import Event
+from pgctl.model.event_history.events import Event, WriteDowntime
 from tests.chaos.clients import Outage
 from tests.chaos.timing import Timer
 from tests.e2e.split_brain import Span, SplitBrainDetector, overlaps
@@ -145,15 +145,15 @@ def true_downtime(
     It answers for its own part only: not for an outage that another event shares, or that ended at another time because of a
     fault on its member, such as a frozen agent or a hanging disk.
 
-    The `outages` are of commits that wait for no standby. A promoted synchronous standby may also count the time before, in
-    which it confirmed nothing. That began with the last of the acknowledged `rows`.
+    The `outages` are of commits that wait for no standby. So the time for which commits waited after the event is compared
+    with the acknowledged `rows` instead. A promoted synchronous standby may also count the time before, in which it
+    confirmed nothing. That began with the last of those rows.
     """
-    reports = [
-        (at + (event.waited.min_s if event.waited else 0), event, event.refused)
-        for at, event in events
-        if event.refused is not None
-    ]
+    reports = [(at, event, _without_standby_wait(event)) for at, event in events if event.refused is not None]
     for at, event, (least, most) in reports:
+        if event.waited and any(at < row.sent and row.at < at + event.waited.min_s - CLOSE for row in rows):
+            what = f"the {event.what} at {event.at} reports that commits waited {event.waited.min_s} s, and one did not"
+            yield Violation(what, (event.member,))
         near = (each for each in outages if each.begin < at and at - max(least, CLOSE) < each.end)
         if (outage := max(near, key=lambda each: each.end - each.begin, default=None)) is None:
             continue
@@ -172,3 +172,10 @@ def true_downtime(
             said = f"{least} s" if least == most else f"{least} to {most} s"
             what = f"the {event.what} at {event.at} reports {said} of write downtime, and a client measured {longest:.1f} s"
             yield Violation(what, (event.member,), void)
+
+
+def _without_standby_wait(event: Event) -> WriteDowntime:
+    """Returns the part of the event's downtime in which no server was writable."""
+    (least, most), waited = event.refused, event.waited or WriteDowntime(0.0, 0.0)
+    is_bounded = most is not None and waited.max_s is not None
+    return WriteDowntime(round(least - waited.min_s, 3), round(most - waited.max_s, 3) if is_bounded else None)

@@ -153,6 +153,15 @@ def test_a_synchronous_standby_may_count_the_time_in_which_commits_waited_for_it
     assert len(list(invariants.true_downtime([(100, event)], [Outage(96, 99.9, 100)], (), (), rows))) == broken
 
 
+@pytest.mark.parametrize(
+    ("reported", "first_row", "broken"), [(4.8, 102.2, False), (7.0, 102.2, True), (2.7, 102.2, True), (4.8, 100.5, True)]
+)
+def test_the_wait_for_a_standby_after_a_promotion_is_compared_with_the_rows(reported, first_row, broken):
+    event = Event("", "promotion", "b", refused=WriteDowntime(reported, reported), waited=WriteDowntime(2.1, 2.3))
+    rows = [Acknowledged(1, 90, 90, "b"), Acknowledged(2, 100.1, first_row, "b")]
+    assert len(list(invariants.true_downtime([(100, event)], [Outage(97.3, 99.9, 100)], (), (), rows))) == broken
+
+
 def test_an_event_that_is_recorded_late_is_compared_with_the_outage_that_it_reports():
     assert untrue((5.2, 21.6), 20.4, at=101.2) == []
     assert untrue((5.2, 18.0), 20.4, at=101.2) == [False]
