@@ -2,13 +2,14 @@
 
 import shutil
 import signal
+from pathlib import Path
 
 import pytest
 
 from tests.contract.proxy import proxy
 from tests.e2e.cluster import START, Cluster
 from tests.e2e.conftest import Build
-from tests.e2e.editing import edit, tag
+from tests.e2e.editing import edit, section, tag
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3"), pytest.mark.expiry]
 
@@ -100,11 +101,18 @@ def test_a_leader_that_is_back_alone_waits_for_its_synchronous_standby(build: Bu
 @pytest.mark.slow
 def test_it_also_waits_for_one_that_may_not_be_promoted_and_cannot_send_its_wal_yet(build: Build) -> None:
     cluster, leader, standby = waiting_alone(build)
-    edit(cluster.plan, standby, lambda file: file.update(tags={"nofailover": True, "nostream": True}))
-    cluster.start_agent(standby)
-    cluster.wait("it runs", lambda: "race.50" in cluster.log(standby) or cluster.writable(leader))
-    assert not cluster.writable(leader)
+    rejection = "host replication all all reject"
     edit(cluster.plan, standby, lambda file: file.update(tags={"nofailover": True}))
+    edit(cluster.plan, standby, lambda file: section(file, "postgresql")["pg_hba"].insert(0, rejection))
+    cluster.start_agent(standby)
+    logs = Path(cluster.plan.data_dir(cluster.plan.node(leader)), "log")
+
+    def was_rejected_twice():
+        return sum(log.read_text().count("rejects replication connection") for log in logs.iterdir()) > 1
+
+    cluster.wait("the leader tries to fetch the WAL", lambda: was_rejected_twice() or cluster.writable(leader))
+    assert not cluster.writable(leader)
+    edit(cluster.plan, standby, lambda file: section(file, "postgresql")["pg_hba"].remove(rejection))
     cluster.signal_agent(standby, signal.SIGHUP)
     assert cluster.query(cluster.wait_leader(), ROWS) == [(100,)]
 
