@@ -129,6 +129,7 @@ def zookeeper(directory: Path, number: int) -> list[str]:
         "initLimit=20",
         "syncLimit=4",
         "minSessionTimeout=500",
+        "maxSessionTimeout=600000",
         "admin.enableServer=false",
         "4lw.commands.whitelist=*",
         *(f"server.{each}={peer(each)}:2888:3888" for each in MEMBERS),
@@ -346,6 +347,7 @@ def _cut_off(cut: int, ours: Store, theirs: Store, holder: Holder) -> None:
     assert holder.believed <= free
     taken = theirs.hold("b", ttl=Seconds(60), budget=SOON)
     assert isinstance(taken, Applied), taken
+    assert taken.deadline > free + 50, "the lease is shorter than was asked for, and nobody renews it"
 
 
 def _joined(cut: int, ours: Store, holder: Holder) -> None:
