@@ -1,9 +1,11 @@
-# The manual as a site: make docs-site. Its menu is docs/index.md.
+# The users' manual as a site: make docs-site. Its menu is docs/index.md.
 site_name: pgctl
 site_description: High availability for PostgreSQL
 site_dir: build/site
 strict: true
-exclude_docs: pgctl.1
+exclude_docs: |
+  pgctl.1
+  internals/
 validation: {omitted_files: warn, absolute_links: warn, unrecognized_links: warn, anchors: warn}
 hooks: [scripts/develop/site_hooks.py]
 extra_css: [images/site.css]

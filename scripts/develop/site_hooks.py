@@ -10,6 +10,11 @@ def on_config(config):
     config.nav = [{"Contents": "index.md"}, *({part.partition("\n")[0]: _entries(part)} for part in parts)]
 
 
+def on_page_markdown(markdown, **_):
+    """Turns a link to the internals into its text. They are for contributors, who read them in the repository."""
+    return re.sub(r"\[([^][]+)\]\((?:\.\./)?internals/[^)]*\)", r"\1", markdown)
+
+
 def on_page_content(html, **_):
     """Makes each command bold, so that it stands out from its output. Pygments takes a line with `db1#` for output."""
     html = re.sub(r'(<span class="gp">\$ </span>)(.*)', r"\1<b>\2</b>", html)

@@ -1,4 +1,7 @@
-"""`docs/reference/messages.md`: every kind of event and finding with an example, as the real code words it."""
+"""Every kind of event and finding with examples, as the real code words them.
+
+`docs/reference/messages.md` has one line for each. `messages.txt` has the whole texts, for the review of a change.
+"""
 
 from collections.abc import Iterator
 
@@ -117,49 +120,53 @@ EVENTS = (
 _INTRODUCTION = """\
 # Events and findings
 
-This page has an example of every kind of event and finding, in the words that pgctl prints. The words may change between
-releases. Programs should use the kind of an event (the field `what`) and the id of a check (the field `check`),
-which do not change.
+The words on this page may change between releases. Programs should use the kind of an event (the field `what`) and the name
+of a check (the field `check`), which do not change.
 
 ## Events
 
-An event says what has happened. `pgctl history --events` and the status page show the events, and the alert of a failover
-quotes one. With `-f json` each event also has [its stored fields](../internals/dcs-documents.md), among them the id of the
-[rule](../internals/rules.md) that the agent followed.
+An event says what has happened. `pgctl history --events` and the status page show the events.
 
 | kind | example |
 |---|---|"""
 _FINDINGS = """
 ## Findings
 
-A finding is an `error` or a `warning`. `pgctl doctor` prints it as below: what is wrong, what PostgreSQL `said` about it,
-the evidence that was `seen`, the `risk`, and what to `do`. `pgctl status` and the alerts leave out the evidence and the
-risk. Each heading is the name of a check, as [`accepted_findings`](monitoring.md#accepted-findings) takes it. Below it
-stands [what the finding does to the verdict](monitoring.md#findings).
-"""
-_EFFECTS = {
-    checks.Impact.PROBLEM: "fails `list --check`",
-    checks.Impact.RISK: "degraded",
-    checks.Impact.ADVICE: "still healthy",
-}
+`pgctl doctor` prints each finding with its evidence, its risk, and what to do. The name of its check is what
+[`accepted_findings`](monitoring.md#accepted-findings) takes. The impact says [what it does to the
+verdict](monitoring.md#findings): a `problem` or a `risk` makes the cluster degraded or down, and `advice` does not.
+Only `doctor` makes the checks that have no impact.
+
+| check | impact | examples |
+|---|---|---|"""
 
 
 def page() -> str:
-    """Returns the text of the page."""
+    """Returns the page, with the first example of each kind of event, and the first line of each finding."""
+    first_of_kind = {each.what: each for each in reversed(EVENTS)}
+    kinds = dict.fromkeys(each.what for each in EVENTS)
     lines = [GENERATED, "", _INTRODUCTION]
-    lines += [f"| `{each.what}` | {event_text.describe(EventHistory(), each)} |" for each in EVENTS]
+    lines += [f"| `{kind}` | {event_text.describe(EventHistory(), first_of_kind[kind])} |" for kind in kinds]
     lines.append(_FINDINGS)
     for check in check_ids():
-        blocks = ("\n".join(wrap_line(line, _WIDTH) for line in doctor.describe_finding(each)) for each in findings(check))
-        lines += [f"### {check}", "", _impact(check), "", "```text", "\n".join(blocks).rstrip(), "```", ""]
-    return "\n".join(lines)
+        examples = "<br>".join(dict.fromkeys(doctor.describe_finding(each)[0] for each in findings(check)))
+        lines.append(f'| <a id="{check}"></a>`{check}` | {_impact(check)} | {examples} |')
+    return "\n".join([*lines, ""])
+
+
+def whole_texts() -> str:
+    """Returns every example in full, as `history --events` and `doctor` print it."""
+    lines = [GENERATED, "", *(f"{each.what}: {event_text.describe(EventHistory(), each)}" for each in EVENTS)]
+    for check in check_ids():
+        printed = (line for each in findings(check) for line in doctor.describe_finding(each) if line)
+        lines += ["", f"[{check}]", *(wrap_line(line, _WIDTH) for line in printed)]
+    return "\n".join([*lines, ""])
 
 
 def _impact(check_id: str) -> str:
     of_verdict = checks.with_added_checks(check for each in judge.extensions() for check in each.checks)
     impacts = {check.impact for check in of_verdict if check.id == check_id}
-    effects = ", or ".join(words for impact, words in _EFFECTS.items() if impact in impacts)
-    return f"{effects.capitalize()}." if effects else "Only `doctor` makes this check."
+    return " or ".join(impact for impact in checks.Impact if impact in impacts)
 
 
 def check_ids() -> list[str]:

@@ -1,4 +1,4 @@
-"""`docs/reference/options.md`: what `--help` says of every command and option."""
+"""`docs/reference/options.md`: the summary and the options of every command, as `--help` has them."""
 
 import inspect
 import re
@@ -12,8 +12,8 @@ from tests.docs.rule_pages import GENERATED
 
 _HEAD = """# Commands and their options
 
-This page has what `pgctl COMMAND --help` and `man pgctl` say. [The command line](commands.md) adds examples, exit codes and
-output formats. These options stand before the command:
+`pgctl COMMAND --help` and `man pgctl` say more about each command, such as when it ends. [The command line](commands.md) has
+examples, exit codes and output formats. These options stand before the command:
 """
 _SHARED_FROM = 3
 """An option that so many commands describe in the same words is described only once."""
@@ -50,7 +50,8 @@ def _shared(commands: list[click.Context]) -> list[Record]:
 def _section(context: click.Context, shared: list[Record]) -> Iterator[str]:
     usage = " ".join([context.command_path, *context.command.collect_usage_pieces(context)])
     yield from (f"## `{context.command_path.removeprefix('pgctl ')}`", "", f"    {usage}", "")
-    yield from (_text(inspect.cleandoc(context.command.help or "")), "")
+    summary = inspect.cleandoc(context.command.help or "").partition("\n\n")[0]
+    yield from (_text(summary), "")
     records = _records(context)
     yield from _rows([record for record in records if record not in shared])
     if names := [f"`{_name(record)}`" for record in records if record in shared]:

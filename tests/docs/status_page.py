@@ -1,4 +1,4 @@
-"""`docs/reference/status-fields.md`: the fields of `GET /patroni`, from the types and docstrings of `MemberReport`."""
+"""`status-fields.md` of the reference and of the internals: the fields of `GET /patroni`, from `MemberReport`."""
 
 import ast
 import inspect
@@ -12,27 +12,40 @@ from tests.docs.rule_pages import GENERATED
 _HEAD = """# Fields of the status document
 
 [`GET /patroni`](rest.md#the-status-document) has these fields. A field is absent if its value is unknown, and many are also
-absent if they are false or empty. For a list or a mapping of objects, the last column has the fields of each entry."""
-_SECTIONS = {
-    "state": "As in Patroni",
-    "pgctl_version": "The agent and its server",
+absent if they are false or empty. The document has further fields, which are meant for pgctl's own agents and commands."""
+_HEAD_FOR_CONTRIBUTORS = """# Fields of the status document that agents and commands read
+
+`GET /patroni` has these fields, besides [those for users](../reference/status-fields.md)."""
+_FOR_USERS = {"state": "As in Patroni", "pgctl_version": "The agent and its server"}
+_FOR_CONTRIBUTORS = {
     "wal_end": "For elections and switchovers",
     "async_subscriptions": "Hazards, trials and updates",
     "lag": "Only with `?detail=true`",
 }
-"""The first field of each section, and its title."""
+"""Like `_FOR_USERS`, it has the first field of each section, and its title."""
 
 
 def page() -> str:
-    lines = [GENERATED, "", _HEAD]
+    return _page(_HEAD, _FOR_USERS)
+
+
+def page_for_contributors() -> str:
+    return _page(_HEAD_FOR_CONTRIBUTORS, _FOR_CONTRIBUTORS)
+
+
+def _page(head: str, sections: dict[str, str]) -> str:
+    lines, is_shown = [GENERATED, "", head], False
     meanings = _docstrings()
     for field in report_document._fields():
-        if field.name in _SECTIONS:
-            lines += ["", f"## {_SECTIONS[field.name]}", "", "| field | meaning | its fields |", "|---|---|---|"]
+        if field.name in _FOR_USERS | _FOR_CONTRIBUTORS:
+            is_shown = field.name in sections
+        if field.name in sections:
+            lines += ["", f"## {sections[field.name]}", "", "| field | meaning |", "|---|---|"]
         assert field.name in meanings, f"give MemberReport.{field.name} a docstring"
         place = ".".join(filter(None, (field.section, field.key)))
         inner = ", ".join(f"`{name}`" for name in _inner_fields(MemberReport.__annotations__[field.name]))
-        lines.append(f"| `{place}` | {meanings[field.name]} | {inner} |")
+        if is_shown:
+            lines.append(f"| `{place}` | {meanings[field.name]}{f' Fields: {inner}.' if inner else ''} |")
     return "\n".join([*lines, ""])
 
 

@@ -18,6 +18,8 @@ PAGES = {
     "reference/status-fields.md": status_page.page,
     "pgctl.1": man_page.page,
     "internals/rules.md": rule_pages.page,
+    "internals/status-fields.md": status_page.page_for_contributors,
+    "../tests/docs/messages.txt": messages_page.whole_texts,
 }
 
 

@@ -21,9 +21,15 @@ def test_links_lead_to_a_page_and_a_heading(page: Path) -> None:
     assert [link for link in pages.links(page) if not pages.leads_somewhere(link, page)] == []
 
 
-def test_the_index_lists_every_page() -> None:
+def test_the_index_lists_every_page_for_users() -> None:
     listed = {DOCS / link for link in pages.links(DOCS / "index.md")}
-    assert listed == {page for part in pages.PARTS for page in (DOCS / part).glob("*.md")}
+    assert listed == {page for part in pages.PARTS if part != "internals" for page in (DOCS / part).glob("*.md")}
+
+
+def test_the_internals_have_an_index_of_their_own() -> None:
+    index = DOCS / "internals/README.md"
+    listed = {index.parent / link for link in pages.links(index) if "/" not in link}
+    assert listed == set(index.parent.glob("*.md")) - {index}
 
 
 def test_no_link_leaves_the_manual() -> None:
