@@ -82,8 +82,12 @@ def _raise_again_in(seconds: float) -> None:
 
 
 def _repeat_lost_interrupt(unraisable: "sys.UnraisableHookArgs") -> None:
-    """Python cannot raise an exception from a finalizer, and would print its traceback."""
+    """Python cannot raise an exception from a finalizer, and would print its traceback.
+
+    An interrupted `Thread.start` can also break the lock by which the new thread reports. Nobody waits for that thread.
+    """
+    may_follow_from_signal = state.raised_at > -math.inf and issubclass(unraisable.exc_type, RuntimeError)
     if issubclass(unraisable.exc_type, KeyboardInterrupt):
         _raise_again_in(0.01)
-    else:
+    elif not may_follow_from_signal:
         sys.__unraisablehook__(unraisable)

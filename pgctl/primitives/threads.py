@@ -21,12 +21,41 @@ T = TypeVar("T")
 R_co = TypeVar("R_co", covariant=True)
 
 
+class Latch:
+    """Works like a `threading.Event` that is set once, and may be waited for by a thread that a signal interrupts.
+
+    An interrupted `Event.wait` can release the lock that `set` holds, or keep it forever. Here each waiter has its own.
+    """
+
+    def __init__(self) -> None:
+        self._is_set = False
+        self._waiters: list[threading.Lock] = []
+
+    def is_set(self) -> bool:
+        return self._is_set
+
+    def set(self) -> None:
+        self._is_set = True  # first, so that a waiter that is not listed yet sees it
+        for waiter in tuple(self._waiters):
+            waiter.release()
+
+    def wait(self, timeout: float | None = None) -> bool:
+        """Returns whether the latch was set within `timeout` seconds."""
+        waiter = threading.Lock()
+        waiter.acquire()
+        self._waiters.append(waiter)
+        if not self._is_set:
+            waiter.acquire(timeout=-1 if timeout is None else max(0.0, timeout))
+        self._waiters.remove(waiter)
+        return self._is_set
+
+
 class Call(Generic[R_co]):
     """A function call that runs in another thread. It begins at once, in a thread of `pool`, or of the caller's own pool."""
 
     def __init__(self, work: Callable[[], R_co], name: str, pool: "Pool | None" = None) -> None:
         """Raises RuntimeError if no thread is idle and none can be started."""
-        self.ended = threading.Event()
+        self.ended = Latch()
         self.name = name
         self._work = work
         self._result: R_co

@@ -53,6 +53,7 @@ THREADING = SimpleNamespace(
 
 def _of_threads() -> Iterator[tuple[Any, str, object]]:
     yield threads, "threading", THREADING
+    yield threads, "Latch", scheduler.Event
     yield threads, "queue", SimpleNamespace(SimpleQueue=scheduler.SimpleQueue)
     yield threads.Pool, "take", scheduler.take
     yield threads.Pool, "fill", local_server.nothing

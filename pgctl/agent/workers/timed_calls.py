@@ -6,13 +6,12 @@ Invariant: `call` returns in time, even if a disk hangs, a name does not resolve
 running, and nothing else starts in its lane until it ends. A caller that then asks for the same work gets its result.
 """
 
-import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeVar
 
 from pgctl.primitives.clock import Clock
-from pgctl.primitives.threads import Call
+from pgctl.primitives.threads import Call, Latch
 from pgctl.primitives.units import Instant, Seconds
 
 R = TypeVar("R")
@@ -42,7 +41,7 @@ class TimedCalls:
     """
 
     def __init__(
-        self, clock: Clock, wait: Callable[[threading.Event, float], bool] = lambda event, seconds: event.wait(seconds)
+        self, clock: Clock, wait: Callable[[Latch, float], bool] = lambda event, seconds: event.wait(seconds)
     ) -> None:
         self._clock = clock
         self._wait = wait

@@ -1,9 +1,11 @@
 """The threads of a pool are kept for its callers, and taken by no other."""
 
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial, wraps
+from itertools import count
 
 import pytest
 
@@ -61,3 +63,29 @@ def test_calls_that_hang_delay_no_other_and_few_of_their_helpers_are_kept():
     released.set()
     assert all(each.ended.wait(PATIENCE) for each in calls) and result(lambda: 5) == 5
     assert eventually(lambda: other.is_alive() + sum(each.result().is_alive() for each in calls) == 8)
+
+
+@with_new_helpers
+def test_a_wait_that_is_interrupted_at_any_line_does_not_keep_the_call_from_ending():
+    for number in count():
+        released = threading.Event()
+        call = Call(released.wait, "test")
+        steps = count()
+
+        def interrupt(_frame, _event, _argument, steps=steps, number=number):
+            if next(steps) == number:
+                raise KeyboardInterrupt
+            return interrupt
+
+        former = sys.gettrace()
+        try:
+            sys.settrace(interrupt)
+            call.ended.wait(0.001)
+            break
+        except KeyboardInterrupt:
+            pass
+        finally:
+            sys.settrace(former)
+            released.set()
+        assert eventually(call.ended.is_set) and call.ended.wait(), f"after an interrupt at step {number}"
+    assert number > 3
