@@ -19,8 +19,9 @@ HEAD = """# The agent's configuration file
 [refuses Raft, Exhibitor and Citus](compatibility.md#what-is-not-supported).
 
 **For a whole annotated file**, run `pgctl-agent --generate-sample-config`, or read `pgctl/config/sample.yaml` in the
-repository. [Install by hand](../how-to/own-dcs.md#install-by-hand) starts from it. `--validate-config` checks a file. After
-you have changed the file, run `pgctl reload`, which names each value that has no effect. Values that all members share
+repository. `--validate-config` checks a file, and with `--print` also shows it, with
+[its secrets hidden](security.md#secrets-among-the-settings). The agent does not start if everybody may write the file.
+After you have changed it, run `pgctl reload`, which names each value that has no effect. Values that all members share
 belong in the [cluster-wide settings](settings.md) instead.
 
 An environment variable overrides its key in the file. Each variable also works with the prefix `PATRONI_` instead of

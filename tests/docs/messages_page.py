@@ -125,7 +125,10 @@ of a check (the field `check`), which do not change.
 
 ## Events
 
-An event says what has happened. `pgctl history --events` and the status page show the events.
+An event says what has happened. `pgctl history --events` and the status page show about the last 200. In JSON,
+an event has the time `at`, its kind `what`, and the `member` that reports it. Where they apply and are known, it also
+has `from`, `to`, `timeline`, `by` (who requested it), `why`, `failed`, `lost_bytes`, `lost_transactions`, and the write
+downtime `refused_s`, which may be a range.
 
 | kind | example |
 |---|---|"""
