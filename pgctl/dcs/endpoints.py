@@ -32,6 +32,10 @@ _TRY_LOCAL_EVERY = 10.0
 _LOCAL_WITHIN = Seconds(0.5)
 _MAX_TIMEOUT_FROM_SLOW_ANSWER = 2.0
 """One slow answer raises the timeouts to at most so many seconds: it may have been a watch that waited for a change."""
+_NEEDS_MAJORITY = (
+    "The DCS answers only while a majority of its servers run. Start those that are down. "
+    "If they run, check the network of this host."
+)
 _MAX_SHARES = 3
 """A repeatable request divides its time among the servers that it may ask, but into at most so many equal shares.
 
@@ -134,9 +138,19 @@ class Endpoints:
         OutcomeUnknown if not `repeatable`. Other errors of `call` pass through.
         """
         failure: NotSent | NoReply | None = None
+        failures_by_url: dict[str, str] = {}
+
+        def call_and_note(url: str, timeout: Seconds) -> T:
+            try:
+                return call(url, timeout)
+            except (NotSent, NoReply) as error:
+                if timeout >= retry.MIN_ATTEMPT_S or url not in failures_by_url:
+                    failures_by_url[url] = str(error)
+                raise
+
         for remaining_s in retry.attempts(Seconds(end - self._clock.now()), self._clock):
             try:
-                return self.ask(call, budget=remaining_s, repeatable=repeatable)
+                return self.ask(call_and_note, budget=remaining_s, repeatable=repeatable)
             except NotSent as error:
                 failure = error
             except NoReply as error:
@@ -144,7 +158,13 @@ class Endpoints:
                     raise OutcomeUnknown(f"{self._dcs_name} gave no answer to a write", detail=str(error)) from error
                 failure = error
         assert failure is not None, "there is at least one attempt"
-        raise StoreUnreachable(f"could not reach {self._dcs_name}", detail=str(failure), hint=failure.hint) from failure
+        message = f"could not reach {self._dcs_name}"
+        may_lack_majority = len(failures_by_url) > 1 or isinstance(failure, NoReply)
+        if failure.hint or not may_lack_majority:  # a failure with a hint knows its cause, such as a certificate
+            raise StoreUnreachable(message, detail=str(failure), hint=failure.hint) from failure
+        # The last server to fail may be the only sound one, which waits for the others. So each is named.
+        detail = "; ".join(sorted(set(failures_by_url.values())))
+        raise StoreUnreachable(message, detail=detail, hint=_NEEDS_MAJORITY) from failure
 
     def ask(self, call: Callable[[str, Seconds], T], *, budget: Seconds, repeatable: bool) -> T:
         """Returns `call(url, timeout)` for the first server that answers, in one round.

@@ -12,7 +12,7 @@ from pgctl.primitives.units import Backoff, Seconds
 
 _BACKOFF = Backoff(0.1, 1.0)
 _JITTER = 0.8
-_MIN_ATTEMPT_S = 0.1
+MIN_ATTEMPT_S = 0.1
 """The least time for another attempt. With less it would time out, and hide why the last one failed."""
 
 
@@ -27,6 +27,6 @@ def attempts(budget: Seconds, clock: Clock, chance: Callable[[], float] = random
         pause_s = _BACKOFF.after(failures) * (1 + _JITTER * chance())
         clock.sleep(Seconds(min(pause_s, deadline - clock.now())))
         remaining_s = deadline - clock.now()
-        if remaining_s < _MIN_ATTEMPT_S:
+        if remaining_s < MIN_ATTEMPT_S:
             return
         yield Seconds(remaining_s)

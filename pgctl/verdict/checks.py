@@ -104,14 +104,18 @@ def _unreachable_dcs(reading: Reading) -> Iterator[Finding]:
     if reading.is_denied:
         yield Finding(f"{error.message} of this login", error.detail, error.hint, risk=_WRONG_LOGIN)
         return
-    if not _is_etcd_run_by_setup(reading):
-        remedy = error.hint or "check the servers of the DCS"
-    elif certificates.NOT_YET_VALID in (error.detail or ""):
+    is_own_etcd = _is_etcd_run_by_setup(reading)
+    if is_own_etcd and certificates.NOT_YET_VALID in (error.detail or ""):
         remedy = f"set the clock of this host if it is behind. {certificates.SET_UP_AGAIN_HINT}"
+    elif reading.beyond_partition or (is_own_etcd and not reading.were_all_asked):
+        # A new DCS beside one that still serves the other hosts would give two primaries.
+        remedy = _LOOK_FROM_ELSEWHERE + (_IF_HOSTS_ARE_LOST if is_own_etcd else "")
+    elif not is_own_etcd:
+        remedy = error.hint or "check the servers of the DCS"
     elif readers := reading.members_that_read_dcs:
         remedy = f"check the network between this host and etcd, which {show_list(readers)} could read just now"
     else:
-        remedy = _START_ETCD
+        remedy = _START_ETCD + _IF_HOSTS_ARE_LOST
     yield Finding(error.message, error.detail or "no answer in time", remedy)
 
 
@@ -125,10 +129,12 @@ def _is_etcd_run_by_setup(reading: Reading) -> bool:
 
 
 _WRONG_LOGIN = "The cluster cannot be checked from here. An agent with the same login cannot be the leader."
-_START_ETCD = (
-    "run `systemctl restart pgctl-etcd` on the hosts, because more than half of etcd's members must run. "
-    "If too many hosts are permanently lost, run `pgctl reset-votes --dry-run` on one that is left"
+_LOOK_FROM_ELSEWHERE = (
+    "check the network of this host, and run `pgctl status` on another one. "
+    "Start the hosts that are down, because the DCS needs a majority of its servers"
 )
+_START_ETCD = "run `systemctl restart pgctl-etcd` on the hosts, because more than half of etcd's members must run"
+_IF_HOSTS_ARE_LOST = ". If too many are permanently lost, see docs/reference/setup.md#permanent-loss-of-quorum"
 _NO_QUORUM = "Without a quorum the DCS stops, and no member can be promoted."
 _NO_SERVER = "Applications that connect this way get no server, now or after a failover."
 _NOT_SENT_AGAIN = "The publisher does not send them again, and nothing reports the gap."

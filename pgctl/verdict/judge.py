@@ -166,6 +166,8 @@ def document(verdict: Verdict) -> dict[str, object]:
 def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
     """Returns why the reading does not show whether writes work, or None if it does."""
     seems_down = _is_cluster_down(reading, writes)
+    if seems_down and (unreached := reading.beyond_partition):
+        return f"This host may be cut off: it reaches neither the DCS nor {show_list(unreached)}, where a primary may run."
     knows_members = reading.known_cluster is not None
     if knows_members and writes.primary is None and seems_down and (sign := _sign_of_unseen_primary(reading)):
         return f"No primary answers, but one may run: {sign}."
@@ -184,6 +186,11 @@ def _why_leader_unconfirmed(reading: Reading) -> str | None:
     if leader is not None and leader.refused:
         return f"The agent of {leader.name} refuses this command: {leader.problem}."
     if any(answer.answered for answer in reading.answers):
+        # An open port does not show that the server is still a primary. Its standbys' streams have to.
+        picture = reading.picture
+        has_lost_its_standbys = picture.lacking_stream and not any(standby.streams for standby in picture.standbys)
+        if reading.last_leader in reading.listening and has_lost_its_standbys:
+            return f"The agent of the leader {reading.last_leader} does not answer, and no standby streams."
         return None
     # No agent answers. An access problem that is no refusal by the agent is a certificate that this host does not trust.
     unverified = next((answer for answer in reading.answers if answer.access_problem and not answer.refused), None)
@@ -204,7 +211,8 @@ def _why_unknown_without_dcs(reading: Reading, *, leader_runs: bool) -> str | No
     if leader_runs or reading.were_all_asked:
         return None
     if reading.earlier_cluster is None:
-        return f"The DCS {reading.dcs_trouble}, and the agent here does not know the other members. Ask on their hosts."
+        summary = f"The DCS {reading.dcs_trouble}, and the agent here does not know the other members. Ask on their hosts."
+        return summary if reading.is_denied else f"This host may be cut off. {summary}"
     return f"The DCS {reading.dcs_trouble}, and the other members were not asked."
 
 

@@ -58,6 +58,8 @@ class LoginProblem(NamedTuple):
     """The server in words, such as "the server of db2"."""
     refusal: str
     previous_password_works: bool = False
+    is_refused: bool = True
+    """If false, the login has failed before the server could judge it, and `refusal` is the error of the connection."""
 
 
 class LocalUnit(NamedTuple):
@@ -261,16 +263,28 @@ class Reading:
         return sorted(names)
 
     @property
+    def beyond_partition(self) -> list[str]:
+        """The members that give no sign of life, if this host may be the one that is cut off, and otherwise none.
+
+        That is so if it reaches no majority of the members, and neither it nor they can read the DCS. The others may then
+        have the DCS, and a primary.
+        """
+        if self.cluster is not None or self.is_denied or self.members_that_read_dcs:
+            return []
+        unreached = sorted(each.name for each in self.answers if not (each.is_host_up or each.name in self.listening))
+        return unreached if 2 * len(unreached) >= len(self.answers) else []
+
+    @property
     def is_dcs_outage(self) -> bool:
         """Whether the DCS fails the members too, and not only this process.
 
         That is so if no agent that answers knows of a leader or has just read the DCS, and no agent is left unasked although
-        its server runs.
+        its server runs. A host that may be cut off cannot tell.
         """
         knows_no_leader = [answer.report.cluster_unlocked for answer in self.answers if answer.answered]
         if self.cluster is not None or not knows_no_leader or not all(knows_no_leader):
             return False
-        if self.members_that_read_dcs or self.listening:
+        if self.members_that_read_dcs or self.listening or self.beyond_partition:
             return False
         # Without a primary, an agent that reads the DCS knows of no leader either. Only the age of its last read tells.
         ages = map(self._age_of_last_dcs_read, self.answers)

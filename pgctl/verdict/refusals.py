@@ -15,6 +15,10 @@ from pgctl.verdict.reading import Reading
 TOO_MANY_CONNECTIONS = "53300"
 """This is the SQLSTATE of that refusal."""
 _POSSIBLE_ADDRESS = re.compile(r"[\w.:]+")
+_NOT_ABOUT_PASSWORD = (
+    r"could not |does not exist|permission denied|out of memory|not currently accepting|not allowed"
+    r"|(Peer|Ident|certificate|GSSAPI) authentication|client certificate"
+)
 _WHO_IS_CONNECTED = (
     "SELECT usename, application_name, state, count(*) FROM pg_stat_activity GROUP BY 1, 2, 3 ORDER BY 4 DESC LIMIT 10"
 )
@@ -40,6 +44,8 @@ def fix(login: Refusal, member: str, reading: Reading, password_advice: str = ""
             return suggest_fix(login, reading)
     if error_messages.shows_damage(login.message):
         return "repair or replace the damaged data of the server that refuses it"
+    if re.search(_NOT_ABOUT_PASSWORD, login.message):
+        return "remove the cause that the message names. The log of the server that refuses the login has the details"
     if login.expired:
         sql = f"ALTER ROLE {pg_syntax.quoted(login.role)} VALID UNTIL $$infinity$$"
         return reading.command("query", "-r", "leader", "-c", sql)
@@ -124,5 +130,5 @@ _FIX_BY_MESSAGE: tuple[tuple[str, Callable[[Refusal, Reading], str]], ...] = (
 )
 """Each row has a pattern of the server's message, and the function that words the fix.
 
-Any other refusal counts as a wrong password.
+Any other refusal may be a translated one for a wrong password, unless it matches `_NOT_ABOUT_PASSWORD`.
 """

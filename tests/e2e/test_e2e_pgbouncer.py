@@ -80,6 +80,9 @@ def test_the_doctor_tries_the_login_at_the_pooler(cluster: Cluster, pooler: Pool
     row = finding(password="wrong")
     assert row["problem"] == f"the pooler 127.0.0.1:{pooler.port}/app refuses the login of postgres"
     assert "authentication failed" in row["evidence"] and "postgresql.authentication.pooler" in row["evidence"]
+    document["postgresql"]["poolers"] = ["127.0.0.1:1"]
+    row = finding(password=pooler.password)
+    assert row["problem"] == "could not connect to the pooler 127.0.0.1:1" and "password" not in str(row)
 
 
 def test_a_pooler_with_the_previous_password_is_paused_too(cluster: Cluster, pooler: Pooler) -> None:

@@ -70,9 +70,14 @@ def logins(host: LocalAgent, reading: Reading) -> Iterator[Finding]:
 
 
 def pooler_logins(host: LocalAgent, reading: Reading) -> Iterator[Finding]:
-    """Reports the logins that a connection pooler refuses, or accepts only with the previous password."""
+    """Reports the poolers that cannot be reached, and logins that one refuses or accepts only with the previous password."""
     for login in host.pooler_logins:
-        yield _login_finding(login, host, reading, "put the new password into the pooler's auth_file, and reload the pooler")
+        if login.is_refused:
+            advice = "put the new password into the pooler's auth_file, and reload the pooler"
+            yield _login_finding(login, host, reading, advice)
+        else:
+            remedy = "check that the pooler and its host run, and the network to it"
+            yield Finding(f"could not connect to {login.server}", login.refusal, remedy, host.name)
 
 
 def _login_finding(login: LoginProblem, host: LocalAgent, reading: Reading, password_advice: str) -> Finding:

@@ -45,8 +45,8 @@ _PARAMETERS_QUERY = (
 _KEY_MISMATCH_REASONS = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
 """OpenSSL gives these reasons for a key that does not fit its certificate, the last for a key of another algorithm."""
 _TIMEOUT_S = 3.0
-_SERVER_REFUSAL_MARK = "FATAL"
-"""Marks a refusal by the server itself. Other failures come from the network, and other checks report them."""
+_REFUSAL_MARKS = ("FATAL", "ERROR")
+"""These mark a refusal by the server itself. Other failures come from the network."""
 
 
 def _with_connection_tests(host: LocalAgent, cluster: Cluster) -> LocalAgent:
@@ -141,11 +141,16 @@ def _try_login(
     if not role.username or not role.password:
         return
     refusal = _login_error(role, role.password, address, keywords)
-    if refusal is not None and (counts_any_failure or _SERVER_REFUSAL_MARK in refusal):
+    if refusal is None:
+        return
+    problem = LoginProblem(f"postgresql.authentication.{role_key}", role.username, server, refusal)
+    if any(mark in refusal for mark in _REFUSAL_MARKS):
         previous_works = (
             bool(role.previous_password) and _login_error(role, role.previous_password, address, keywords) is None
         )
-        yield LoginProblem(f"postgresql.authentication.{role_key}", role.username, server, refusal, previous_works)
+        yield problem._replace(previous_password_works=previous_works)
+    elif counts_any_failure:
+        yield problem._replace(is_refused=False)
 
 
 def _login_error(role: Credentials, password: str, address: tuple[str, int], keywords: Mapping[str, str]) -> str | None:

@@ -137,12 +137,20 @@ def ask(context: CommandContext, member: Member, operation: Operation[Q, A], req
     """
     result = call(context, member, operation, request)
     if result.outcome is Outcome.UNKNOWN:
-        raise OutcomeUnknown(f"{member.name} has not confirmed the request", detail=result.text)
+        raise unconfirmed(result)
     answer = result.read(operation)
     if answer is None:
         failure = Failure("its agent is too old for this") if result.is_unsupported else result.failure
         raise PgctlError(otherwise, detail=str(failure), hint=failure.hint)
     return answer
+
+
+def unconfirmed(result: MemberResult, hint: str = "") -> OutcomeUnknown:
+    """Returns the error for a request whose outcome is open. A member that has answered says whose answer is missing."""
+    if result.status is None or result.error is None:
+        return OutcomeUnknown(f"{result.member} has not confirmed the request", detail=result.text, hint=hint)
+    message = f"{result.member} does not know the outcome of the request"
+    return OutcomeUnknown(message, detail=str(result.error), hint=hint or result.error.hint)
 
 
 def call(

@@ -122,6 +122,11 @@ class PeerStatus:
         return self.report != NO_REPORT
 
     @property
+    def is_host_up(self) -> bool:
+        """Whether anything has come back from the member's address, be it a refusal."""
+        return self.answered or self.refused or self.unserved or self.other_agent or self.access_problem is not None
+
+    @property
     def has_probed(self) -> bool:
         """Whether `state` is an observation. Before its first cycle an agent reports a stopped server, whatever runs."""
         # Only pgctl's agent reports `looked_age_s`, and it reports a `rule` from its first cycle on.

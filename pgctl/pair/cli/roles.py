@@ -389,7 +389,7 @@ def request(context: CommandContext, member: Member, operation: Operation[Q, A],
     if (answer := result.read(operation)) is not None:
         return answer
     if result.outcome is Outcome.UNKNOWN:
-        raise OutcomeUnknown(f"{member.name} has not answered", detail=result.text)
+        raise member_operations.unconfirmed(result)
     raise PeerError(f"{member.name}: {result.failure}", hint=result.failure.hint)
 
 

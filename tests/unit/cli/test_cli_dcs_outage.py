@@ -7,7 +7,10 @@ from pgctl.agent.shared import leader_record
 
 @pytest.mark.parametrize(
     ("name", "headline"),
-    [("a", "prod: degraded. Primary a accepts writes"), ("b", "prod: unknown. The DCS does not answer, and the agent here")],
+    [
+        ("a", "prod: degraded. Primary a accepts writes"),
+        ("b", "prod: unknown. This host may be cut off. The DCS does not answer, and the agent here"),
+    ],
 )
 def test_an_agent_that_knows_no_members_speaks_for_itself(prod, name, headline):
     prod.agent(name).answers["GET", "/cluster"] = (503, "the DCS has not been read yet")

@@ -14,9 +14,10 @@ from pgctl.cli.changes import ending
 from pgctl.cli.changes.record import Change, Entry, Outcome, Record, Request
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import schedules
+from pgctl.cli.procedures import member_operations
 from pgctl.cli.procedures.procedure import TimeUp
 from pgctl.model.reports import api_answers
-from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown
+from pgctl.primitives.errors import Failure, NoReply, NotSent, OutcomeUnknown
 from tests.checks.source import ROOT
 from tests.unit.cli import patience
 from tests.unit.cli.agent_replies import DONE, hand_over, record_order
@@ -49,6 +50,14 @@ def test_a_time_that_is_up_is_neither_true_nor_false():
 )
 def test_an_error_without_a_reason_leaves_the_outcome_open(status, body, is_open):
     assert api_answers.leaves_outcome_open(status, body) is is_open
+
+
+def test_a_member_that_has_answered_is_not_blamed_for_the_silence_of_the_dcs():
+    silent = member_operations.MemberResult("b", Outcome.UNKNOWN, "timed out")
+    assert str(member_operations.unconfirmed(silent)) == "b has not confirmed the request: timed out"
+    answered = silent._replace(status=503, error=Failure("etcd gave no answer to a write"))
+    error = member_operations.unconfirmed(answered)
+    assert str(error) == "b does not know the outcome of the request: etcd gave no answer to a write"
 
 
 def fails_over(prod, **fields):

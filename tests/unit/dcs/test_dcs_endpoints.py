@@ -4,7 +4,7 @@ import pytest
 
 from pgctl.dcs import etcd_options
 from pgctl.dcs.endpoints import Endpoints
-from pgctl.primitives.errors import NoReply, NotSent
+from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import FakeClock, eventually
 from tests.unit.dcs.manual_clock import ManualClock
@@ -79,3 +79,14 @@ def test_a_server_that_hangs_and_takes_the_whole_budget_is_not_asked_first_again
         with pytest.raises(NoReply):
             endpoints.ask(hang, budget=Seconds(3), repeatable=True)
     assert set(asked[-3:]) == {FAR, LOCAL, OTHER}
+
+
+def test_the_error_names_each_server_and_the_majority_and_not_only_the_last_one_to_fail():
+    def call(url, timeout):
+        raise NoReply(f"{url} hangs") if url == LOCAL else NotSent(f"{url} is off")
+
+    clock = FakeClock()
+    with pytest.raises(StoreUnreachable) as raised:
+        Endpoints("etcd", (FAR, OTHER, LOCAL), clock).until_answered(call, clock.now() + 3, repeatable=True)
+    assert raised.value.detail == f"{LOCAL} hangs; {FAR} is off; {OTHER} is off"
+    assert "majority" in raised.value.hint

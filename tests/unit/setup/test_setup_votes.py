@@ -51,7 +51,7 @@ def test_doctor_knows_the_way_on_when_most_votes_are_lost():
         LocalAgent("", "prod", "db1", (), (Certificate("etcd3.cacert", path, now + timedelta(900)),)) for path in ("/x", CA)
     ]
     remedies = [checks.findings(replace(reading, host=host))[0].remedy for host in hosts]
-    assert ["pgctl reset-votes --dry-run" in remedy for remedy in remedies] == [False, True]
+    assert ["setup.md#permanent-loss-of-quorum" in remedy for remedy in remedies] == [False, True]
     early = StoreUnreachable("etcd does not answer", detail="certificate not accepted (certificate is not yet valid)")
     (finding, *_) = checks.findings(replace(reading, host=hosts[1], store_error=early))
     assert "set the clock of this host" in finding.remedy

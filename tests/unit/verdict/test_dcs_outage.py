@@ -110,3 +110,19 @@ def test_an_agent_whose_cycles_wait_for_a_hanging_dcs_is_believed(age, is_curren
 
 def test_the_upstream_of_a_cascading_standby_is_known_from_its_answer():
     assert outage(LAST, c={"tags": {"replicatefrom": "b"}}).picture.members["c"].upstream == "b"
+
+
+@pytest.mark.parametrize("lost", ["ab", "bc"])
+def test_a_host_that_reaches_nobody_says_so_first_and_advises_no_new_dcs(lost):
+    verdict = judge.judge(outage(READ_ONLY, lost=lost, own_etcd=True))
+    assert verdict.headline.startswith("prod: unknown. This host may be cut off: ")
+    assert verdict.failover.text.startswith("unknown")
+    assert verdict.needs_person[0].remedy.startswith("check the network of this host")
+    assert "majority" in verdict.needs_person[0].remedy
+    assert not [each for each in verdict.needs_person if "reset-votes" in each.remedy or "new DCS" in each.remedy]
+
+
+def test_a_host_is_not_cut_off_from_members_that_refuse_its_connections():
+    reading = outage(READ_ONLY, lost="ab")
+    reading = replace(reading, answers=tuple(replace(each, unserved=not each.answered) for each in reading.answers))
+    assert judge.judge(reading).level == "down"

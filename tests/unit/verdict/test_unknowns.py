@@ -53,7 +53,8 @@ def at(cluster, name, position):
         (read(FAILSAFE_WITH_B, lost="b"), "unknown"),
         (read(FAILSAFE_WITH_B, lost="c"), "down"),
         (without_dcs(FAILSAFE_WITH_B, lost="ab"), "unknown"),
-        (without_dcs(FAILSAFE_WITH_B, lost="ac"), "down"),
+        (without_dcs(FAILSAFE_WITH_B, lost="a"), "down"),
+        (without_dcs(FAILSAFE_WITH_B, lost="ac"), "unknown"),
         (read(LOCK_WITHOUT_KEY), "unknown"),
         (read(LOCK_WITHOUT_KEY._replace(members=())), "unknown"),
         (reporting(read(LOCK_WITHOUT_KEY), "bc", replication_state=""), "down"),
@@ -241,3 +242,9 @@ def test_an_agent_that_has_never_read_the_dcs_is_no_candidate():
 
 def test_a_new_agent_without_the_dcs_has_not_read_it_lately():
     assert reporting(without_dcs(WITHOUT_A), "bc", cluster_unlocked=True, dcs_awaited_s=2.0, unseen_for=2).is_dcs_outage
+
+
+@pytest.mark.parametrize(("without_stream", "level"), [("", "degraded"), ("b", "degraded"), ("bc", "unknown")])
+def test_a_leader_that_shows_only_an_open_port_needs_a_standby_that_streams(without_stream, level):
+    reading = read(healthy(), lost="a", listening=frozenset("a"))
+    assert judge.judge(reporting(reading, without_stream, replication_state="")).level == level

@@ -17,7 +17,7 @@ from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import StoreUnreachable
-from pgctl.verdict import judge
+from pgctl.verdict import judge, refusals
 from pgctl.verdict.judge import Level
 from tests.unit.agent import site
 from tests.unit.agent.site import END
@@ -125,7 +125,9 @@ def test_without_the_dcs_the_members_say_whether_writes_work():
 
     assert headline(healthy()) == "prod: degraded. Primary a accepts writes, but could not reach etcd."
     assert headline(site.cluster("a", "b", "c", leader=None)) == "prod: down. No writes: the server of a is read-only."
-    assert headline(healthy(), "abc") == "prod: unknown. Neither the DCS nor any agent answers."
+    assert headline(healthy(), "abc").startswith(
+        "prod: unknown. This host may be cut off: it reaches neither the DCS nor a, "
+    )
 
 
 def test_agents_that_were_not_asked_are_not_said_to_be_down():
@@ -170,7 +172,7 @@ def test_a_lost_primary_is_the_only_fault_of_the_standbys_that_miss_it():
     cluster = site.changed(site.changed(healthy(), "b", replication_state=None), "c", replication_state=None)
     assert checks(judge.judge(read(cluster, lost="a")).needs_person) == ["agent a"]
     still_serving = judge.judge(read(cluster, lost="a", listening=frozenset("a")))
-    assert checks(still_serving.needs_person) == ["standby b", "standby c", "agent a"]
+    assert checks(still_serving.needs_person) == ["agent a", "standby b", "standby c"]
 
 
 def test_lag_is_counted_from_the_leaders_answer():
@@ -301,3 +303,18 @@ def test_an_expired_certificate_is_to_be_renewed():
     expired = {"refused": True, "access_problem": AccessProblem.EXPIRED_CERTIFICATE}
     answers = tuple(replace(each, **expired) if each.name == "b" else each for each in reading.answers)
     assert judge.judge(replace(reading, answers=answers)).risks[0].remedy.startswith("renew")
+
+
+@pytest.mark.parametrize(
+    ("message", "blames_password"),
+    [
+        ('password authentication failed for user "u"', True),
+        ("Passwort-Authentifizierung für Benutzer »u« fehlgeschlagen", True),
+        ('database "postgres" does not exist', False),
+        ('permission denied for database "postgres"', False),
+        ("connection requires a valid client certificate", False),
+        ("out of memory", False),
+    ],
+)
+def test_a_refusal_that_names_another_cause_is_not_blamed_on_the_password(message, blames_password):
+    assert ("password" in refusals.fix(refusals.Refusal("u", message), "a", read(healthy()))) is blames_password

@@ -10,7 +10,7 @@ from pgctl.cli.procedures.procedure import Again, Observation, Wait
 from pgctl.dcs.store import Rejected
 from pgctl.model.overview import acting_leader, agent_advice
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import OutcomeUnknown, RequestRefused
+from pgctl.primitives.errors import RequestRefused
 from pgctl.rest import operations
 from pgctl.rest.operation import Operation, Q
 from pgctl.rest.operations import DRAINS_CHANGED, NamedMember
@@ -59,8 +59,8 @@ def again_if_contended(seen: Observation, result: MemberResult, problem: str) ->
 
 
 def require_done(result: MemberResult, problem: str) -> None:
-    """Raises OutcomeUnknown if there was no answer, and RequestRefused with `problem` if the request was not carried out."""
+    """Raises OutcomeUnknown if the outcome is open, and RequestRefused with `problem` if the request was not carried out."""
     if result.outcome is Outcome.UNKNOWN:
-        raise OutcomeUnknown(f"{result.member} did not answer", detail=result.text, hint="`pgctl list` shows the drains.")
+        raise member_operations.unconfirmed(result, hint="`pgctl list` shows the drains.")
     if result.outcome is not Outcome.DONE:
         raise RequestRefused(problem, detail=result.text)

@@ -255,7 +255,7 @@ class SendClientsAway(DrainStep):
     def end(self, seen: Observation, request: SentRequest) -> Reached:
         clients = request.answers[0].read(operations.END_SESSIONS)
         if request.answers[0].outcome is Outcome.UNKNOWN:
-            raise OutcomeUnknown(f"{self.name} did not answer", detail=request.answers[0].text)
+            raise member_operations.unconfirmed(request.answers[0])
         if clients is None:
             raise PgctlError(f"could not end the sessions on {self.name}", detail=str(request.answers[0].failure))
         began_at = self.departure.began_at or request.at
