@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from pgctl.config import access_file, table
 from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import (
+    CLIENT_TIMEOUT_S,
     AgentSection,
     BootstrapSection,
     Configuration,
@@ -228,7 +229,18 @@ def _build_rest(reader: Reader) -> RestSection:
         http_extra_headers=_extra_headers(reader, "restapi.http_extra_headers"),
         https_extra_headers=_extra_headers(reader, "restapi.https_extra_headers"),
         server_tokens=_SERVER_TOKENS.get(server_tokens.lower(), "Original"),
+        handshake_timeout=_client_timeout(reader, "restapi.handshake_timeout"),
+        request_timeout=_client_timeout(reader, "restapi.request_timeout"),
     )
+
+
+def _client_timeout(reader: Reader, key_path: str) -> int:
+    """Reads a timeout of the REST API in seconds. A value out of range is only a warning, because Patroni accepts it."""
+    requested = reader.number(key_path, default=CLIENT_TIMEOUT_S, parse=parse_duration)
+    seconds = min(max(requested, 1), 3600)
+    if seconds != requested:
+        reader.report(key_path, f"must be from 1 to 3600 seconds: {seconds} is used", error=False)
+    return seconds
 
 
 def _extra_headers(reader: Reader, key_path: str) -> dict[str, str]:

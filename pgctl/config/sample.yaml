@@ -36,6 +36,8 @@ restapi:
   # http_extra_headers:  # headers that are added to each answer
   # https_extra_headers:  # headers that are added to each answer over TLS
   # request_queue_size:  # how many connections may wait to be accepted; a value below 128 acts as 128
+  # handshake_timeout:  # how many seconds a client has for the TLS handshake, from 1 to 3600
+  # request_timeout:  # how many seconds a client has to send a request, and to take its reply, from 1 to 3600
   # server_tokens:  # how much the Server header reveals, one of Original, Minimal and ProductOnly
   authentication:
     username: pgctl  # the account that may change everything; it must be the same on all members

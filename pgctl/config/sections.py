@@ -10,6 +10,9 @@ from typing import NamedTuple
 from pgctl.model.members.member import Tags, empty_mapping
 from pgctl.model.values import addresses
 
+CLIENT_TIMEOUT_S = 10
+"""The default of both timeouts of the REST API."""
+
 
 class Credentials(NamedTuple):
     """The login of an account of the REST API, or of a database role. A role also has libpq `options`, such as sslmode."""
@@ -65,6 +68,10 @@ class RestSection:
     http_extra_headers: Mapping[str, str] = field(default_factory=dict)
     https_extra_headers: Mapping[str, str] = field(default_factory=dict)
     request_queue_size: int = 5
+    handshake_timeout: float = CLIENT_TIMEOUT_S
+    """Seconds that a client has for the TLS handshake."""
+    request_timeout: float = CLIENT_TIMEOUT_S
+    """Seconds that a client has for a whole request, and again to take its reply."""
     server_tokens: str = "Original"
 
     @property

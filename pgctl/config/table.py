@@ -123,7 +123,7 @@ TABLE: tuple[ConfigKey, ...] = (
         list="allowlist",
         boolean="allowlist_include_members",
         mapping="http_extra_headers https_extra_headers",
-        number="request_queue_size",
+        number="request_queue_size handshake_timeout request_timeout",
     ),
     *_keys("restapi.authentication", "RESTAPI_", **_ACCOUNT),
     *_keys("restapi.operator", **_ACCOUNT),

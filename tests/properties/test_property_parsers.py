@@ -21,6 +21,7 @@ from pgctl.agent.shared.command_queue import Reply
 from pgctl.cli.commands.control import edit_config
 from pgctl.cli.output import formats, times
 from pgctl.config import dcs_url
+from pgctl.config.sections import RestSection
 from pgctl.model.documents import cluster_documents
 from pgctl.model.settings import managed_parameters, postgresql_section, settings_document, settings_table
 from pgctl.model.stored import sync
@@ -208,7 +209,7 @@ class Answering:
     """In place of the handler: takes every request, and answers with what it asks for."""
 
     clock = SystemClock()
-    options = SimpleNamespace(headers={"Server": "pgctl"})
+    options = SimpleNamespace(headers={"Server": "pgctl"}, section=RestSection())
 
     parse = staticmethod(partial(parse_request, all_handlers=HANDLERS))
 
@@ -244,7 +245,7 @@ def read(parts: list[bytes]) -> bytes:
     """What a connection answers, with the bytes in these parts."""
     client = Sending(parts)
     wire = Wire(client, None, Answering.clock)
-    for _wait in Connection(wire, "192.0.2.2", Answering(), Turns(1), 10, local=False).steps:
+    for _wait in Connection(wire, "192.0.2.2", Answering(), Turns(1), local=False).steps:
         pass  # this client is always ready
     return re.sub(rb"Date: .*", b"", client.answers)
 

@@ -30,8 +30,6 @@ from pgctl.rest import schema
 
 log = logging.getLogger(__name__)
 
-CLIENT_TIMEOUT_S = 10.0
-"""Seconds a client has for a TLS handshake, for a whole request, and to take its reply."""
 _IDLE_TIMEOUT_S = 60.0
 """Seconds a connection may be kept between two requests."""
 _HEAD_LIMIT = 16 * 1024
@@ -48,9 +46,7 @@ _TOO_LARGE = 413, "the body of the request is too large"
 class Connection:
     """This is one client's connection. The server advances the generator `steps`, and keeps its last yield in `wait`."""
 
-    def __init__(
-        self, wire: Wire, peer: str, handler: RequestHandler, large_bodies: Turns, client_timeout: float, *, local: bool
-    ) -> None:
+    def __init__(self, wire: Wire, peer: str, handler: RequestHandler, large_bodies: Turns, *, local: bool) -> None:
         self.wire = wire
         self.peer = peer
         self.idle_since = handler.clock.now()
@@ -63,7 +59,10 @@ class Connection:
         self._has_certificate = False
         self._handler = handler
         self._large_bodies = large_bodies
-        self._client_timeout = client_timeout
+
+    @property
+    def _request_timeout(self) -> float:
+        return self._handler.options.section.request_timeout
 
     def close(self) -> None:
         """Ends the generator, which releases whatever the present request holds or waits for."""
@@ -74,16 +73,17 @@ class Connection:
         """Answers one request after the other, until the client or a reply ends the connection."""
         self._is_closing = False
         with suppress(OSError):  # the client is gone, stays idle, or does not take its reply
-            self.wire.set_timeout(self._client_timeout)
+            self.wire.set_timeout(self._handler.options.section.handshake_timeout)
             self._has_certificate = yield from self.wire.handshake()
+            self.wire.set_timeout(self._request_timeout)
             while not self._is_closing:
                 first_byte = yield from self.wire.peek()
-                self.wire.set_timeout(self._client_timeout)
+                self.wire.set_timeout(self._request_timeout)
                 reply = yield from self._read_and_answer(first_byte)
                 parts = self._format_reply(reply)
                 self.awaits_command = False
                 self.idle_since = self._handler.clock.now()
-                self.wire.set_timeout(self._client_timeout)
+                self.wire.set_timeout(self._request_timeout)
                 while parts:
                     yield from self.wire.send(parts.pop(0))
                 self.wire.set_timeout(_IDLE_TIMEOUT_S)
@@ -181,7 +181,7 @@ class Connection:
         max_size = limit if size is None else size
         if max_size > _LARGE_BODY_BYTES:
             yield from self._take_turn_for_large_body()
-        self.wire.set_timeout(self._client_timeout)  # the time that the client has waited for us does not count
+        self.wire.set_timeout(self._request_timeout)  # the time that the client has waited for us does not count
         if self._head.headers.get("expect", "").lower() == "100-continue":
             yield from self.wire.send(b"HTTP/1.1 100 Continue\r\n\r\n")
         body = yield from (self._read_chunks(limit) if size is None else self.wire.read(size))
@@ -190,7 +190,7 @@ class Connection:
 
     def _take_turn_for_large_body(self) -> Steps[None]:
         """Waits until few enough large bodies are in memory. The turn lasts until this request is answered."""
-        until = Instant(self._handler.clock.now() + self._client_timeout)
+        until = Instant(self._handler.clock.now() + self._request_timeout)
         yield from self._large_bodies.take(until, "other large requests are under way")
         self._held_until_answered.callback(self._large_bodies.release)
 

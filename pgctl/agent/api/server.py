@@ -18,7 +18,7 @@ from collections.abc import Callable
 from functools import partial
 
 from pgctl.agent.api import access, listener
-from pgctl.agent.api.connection import CLIENT_TIMEOUT_S, MAX_LARGE_BODIES, Connection
+from pgctl.agent.api.connection import MAX_LARGE_BODIES, Connection
 from pgctl.agent.api.handler import ApiOptions, RequestHandler
 from pgctl.agent.api.waits import Turns, Wait
 from pgctl.agent.api.wire import Wire
@@ -44,19 +44,11 @@ _MAX_POLL_WAIT_S = 3600.0
 class RestServer:
     """Serves the REST API from `start` to `stop`. Other threads pass work to the server's thread only through `_post`."""
 
-    def __init__(
-        self,
-        section: RestSection,
-        services: SharedServices,
-        client_timeout: float = CLIENT_TIMEOUT_S,
-        *,
-        handlers: Handlers = (),
-    ) -> None:
+    def __init__(self, section: RestSection, services: SharedServices, *, handlers: Handlers = ()) -> None:
         self.handler = RequestHandler(ApiOptions.of(section), services, handlers)
         self.connections: dict[int, Connection] = {}
         """These are the open connections, by file descriptor."""
         self._clock = services.clock
-        self._client_timeout = client_timeout
         self._large_bodies = Turns(MAX_LARGE_BODIES)
         self._sockets: list[socket.socket] = []
         self._listening: dict[int, socket.socket] = {}
@@ -218,7 +210,7 @@ class RestServer:
         except OSError:  # the client is gone already, or there are no resources for it
             accepted.close()
             return
-        connection = Connection(wire, peer, self.handler, self._large_bodies, self._client_timeout, local=local)
+        connection = Connection(wire, peer, self.handler, self._large_bodies, local=local)
         self.connections[accepted.fileno()] = connection
         self._advance(connection)
 

@@ -3,13 +3,13 @@
 import select
 import socket
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 
-from pgctl.agent.api.connection import CLIENT_TIMEOUT_S
 from pgctl.agent.api.server import RestServer
 from pgctl.agent.shared.command_queue import Command
-from pgctl.config.sections import RestSection
+from pgctl.config.sections import CLIENT_TIMEOUT_S, RestSection
 from pgctl.ha.types.view import MemberConfig, View
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import Clock, SystemClock
@@ -30,7 +30,8 @@ class Site:
         self.wakeup, self.command_queue = services.wakeup, services.command_queue
         self.published_state, self.lease, self.members = services.published_state, services.lease, services.client
         self.lead()
-        self.server = RestServer(section, services, slowest, handlers=HANDLERS)
+        section = replace(section, handshake_timeout=slowest, request_timeout=slowest)
+        self.server = RestServer(section, services, handlers=HANDLERS)
         self.server.start()
 
     def lead(self, reading: Cluster | None = None, me: MemberConfig | None = None) -> None:

@@ -19,9 +19,8 @@ import pytest
 
 from pgctl.agent.api import handler, routes
 from pgctl.agent.api.access import Requester
-from pgctl.agent.api.connection import CLIENT_TIMEOUT_S
 from pgctl.agent.shared.command_queue import MAX_WAITING, Command, Reply
-from pgctl.config.sections import Credentials, CtlSection, RestSection
+from pgctl.config.sections import CLIENT_TIMEOUT_S, Credentials, CtlSection, RestSection
 from pgctl.ha.types.view import View
 from pgctl.model.members.member import MemberName
 from pgctl.model.server.server_state import Phase, Positions
@@ -820,6 +819,27 @@ def test_a_silent_client_does_not_hold_the_handshake_open(certificates: Path) ->
             assert wire.recv(1) == b""
     finally:
         made.server.stop()
+
+
+def test_the_handshake_has_a_timeout_of_its_own_from_a_reload_on(certificates: Path) -> None:
+    made = Site(secured(certificates))
+    try:
+        made.server.reload(replace(secured(certificates), handshake_timeout=0.05, request_timeout=3600))
+        with made.connect() as wire:
+            assert wire.recv(1) == b""
+    finally:
+        made.server.stop()
+
+
+def test_a_request_has_a_timeout_of_its_own_from_a_reload_on(timed: Site) -> None:
+    timed.server.reload(replace(LOCAL, handshake_timeout=1, request_timeout=30))
+    with timed.connect() as wire:
+        for sent in (b"", b"GET / HT"):
+            wire.sendall(sent)
+            timed.pass_time(20)
+            assert not select.select([wire], [], [], 0)[0]
+        timed.pass_time(10)
+        assert status(drain(wire)) == 408
 
 
 METRICS = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"

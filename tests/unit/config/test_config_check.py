@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 import yaml
 
-from pgctl.config import check, local, sample, table
+from pgctl.config import build, check, local, sample, table
 from pgctl.config.machine import ThisMachine
+from pgctl.config.reader import Reader
 from pgctl.model.settings import postgresql_section, settings_table
 from pgctl.model.settings.setting_types import Kind
 
@@ -371,3 +372,14 @@ def test_this_machine(tmp_path: Path) -> None:
     assert ThisMachine().entries(str(tmp_path)) == frozenset({"tool"})
     assert ThisMachine().entries(f"{tmp_path}/none") is None
     assert ThisMachine().is_readable(f"{tmp_path}/tool") and not ThisMachine().is_readable(f"{tmp_path}/none")
+
+
+@pytest.mark.parametrize("key", ["handshake_timeout", "request_timeout"])
+def test_a_timeout_of_the_api_is_kept_in_its_range(key: str) -> None:
+    for value, seconds in ((None, 10), (2, 2), ("1min", 60), (0, 1), (10**20, 3600)):
+        reader = Reader({"restapi": {"listen": "127.0.0.1:8008", key: value}})
+        built = build.configuration(reader, source="", run_dir=lambda *_: "", home="~")
+        assert getattr(built.rest, key) == seconds
+    assert told({f"restapi.{key}": 0}) == []
+    assert f"restapi.{key}: must be from 1 to 3600 seconds: 1 is used" in told({f"restapi.{key}": 0}, errors=False)
+    assert told({f"restapi.{key}": "soon"}) == [f'restapi.{key}: must be a number, not "soon"']
