@@ -21,7 +21,8 @@ _NOT_FOR_A_COPY = ("notify", "slots", *settings_table.BY_NAME["slots"].older)
 _PORTABLE_KEYS = r"(parameters|pg_hba|pg_ident).*|use_(pg_rewind|slots)|remove_data_directory_.*|pg_ctl_timeout"
 """Matches the keys of `postgresql` that are restored. The others name files, programs or poolers of lost hosts."""
 _HOST_SPECIFIC_PARAMETERS = (
-    r"ssl|ssl_.*_(file|dir)|ssl_passphrase_command|archive_(mode|command|library)|log_(directory|filename)"
+    r"ssl|ssl_.*_(file|dir)|ssl_passphrase_command|ssl_sni|hosts_file|archive_(mode|command|library)"
+    r"|log_(directory|filename)"
 )
 _SIZE_PATTERN = r"(\d+) *([kMGT]?B|)"
 """Matches a size such as `128MB` or `16384`. The groups are the number and the unit."""

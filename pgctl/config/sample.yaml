@@ -110,6 +110,10 @@ postgresql:
   # pg_ident_primary:  # the lines of pg_ident.conf while this member is the primary
   # pg_ident_replica:  # the lines of pg_ident.conf while this member is a replica
   # pg_ident_standby_leader:  # the lines of pg_ident.conf while this member is a standby leader
+  # pg_hosts:  # the lines of pg_hosts.conf, which PostgreSQL 19 and later read if ssl_sni is on
+  # pg_hosts_primary:  # the lines of pg_hosts.conf while this member is the primary
+  # pg_hosts_replica:  # the lines of pg_hosts.conf while this member is a replica
+  # pg_hosts_standby_leader:  # the lines of pg_hosts.conf while this member is a standby leader
   # recovery_conf:  # the recovery parameters of a standby, such as restore_command
   # pg_ctl_timeout:  # how many seconds the agent waits for the server to start
   # use_pg_rewind:  # rewind a server whose data have diverged, instead of cloning it again

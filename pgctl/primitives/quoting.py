@@ -14,11 +14,11 @@ _SHORTEST_SECRET = 6
 _SECRET_WORD = r"(?:pass(?:word|wd|phrase)?|pwd|secret|token|key(?:[-_]id)?|signature|credential)"
 _SECRET_ENDING = rf"(?:{_SECRET_WORD}s?|sig)"
 """The end of a name whose value is a secret, as in `sslpassword`, `api_keys`, or the `sig` of a signed URL."""
-_SECRET_NAME = rf"(?i){_SECRET_ENDING}\Z|\.[^.]*{_SECRET_WORD}|passphrase_command\Z"
+_SECRET_NAME = rf"(?i){_SECRET_ENDING}\Z|\.[^.]*{_SECRET_WORD}|passphrase_command\Z|\Apg_hosts"
 """Matches the name of a setting whose value is a secret.
 
 A name with a dot belongs to an extension or an application, and may have the word anywhere after a dot. Any other name must
-end with the word, because password_encryption is no secret.
+end with the word, because password_encryption is no secret. A line of `pg_hosts` may have a passphrase command.
 """
 _NOT_HIDDEN = r"(?!\(hidden\))"
 """Keeps a pattern from matching a value that has been replaced by `HIDDEN` already."""

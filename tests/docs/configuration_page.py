@@ -80,8 +80,11 @@ _REMARK_ON_DEFAULT = r"; (by default|on unless) .*"
 """The end of a comment in the sample that says what the page has a column for."""
 
 _OF_ROLES = """\
-`parameters`, `pg_hba` and `pg_ident` also exist with the endings `_primary`, `_replica` and `_standby_leader`, such as
-`pg_hba_replica`. These apply only while the member has that role."""
+`parameters`, `pg_hba`, `pg_ident` and `pg_hosts` also exist with the endings `_primary`, `_replica` and `_standby_leader`,
+such as `pg_hba_replica`. These apply only while the member has that role.
+
+A rewind or a new clone keeps the host's own `pg_hosts.conf`, and the certificates that it names. pgctl does not validate
+that file, so read the server's log after a change: with an error in it, the server does not start again."""
 _OF_LIBPQ = f"""\
 Each role in `postgresql.authentication` also takes `password`, and `previous_password`, which the agent tries too. It also
 takes these options of libpq: `{"`, `".join(table.ROLE_OPTIONS)}`.

@@ -73,6 +73,8 @@ TABLE: tuple[PostgresqlKey, ...] = (
     *(PostgresqlKey(f"pg_hba_{role}", BOTH, "list", f"lines of pg_hba.conf on a {role}") for role in ROLES),
     PostgresqlKey("pg_ident", BOTH, "list", "the lines of pg_ident.conf"),
     *(PostgresqlKey(f"pg_ident_{role}", BOTH, "list", f"lines of pg_ident.conf on a {role}") for role in ROLES),
+    PostgresqlKey("pg_hosts", BOTH, "list", "the lines of pg_hosts.conf, from PostgreSQL 19 on"),
+    *(PostgresqlKey(f"pg_hosts_{role}", BOTH, "list", f"lines of pg_hosts.conf on a {role}") for role in ROLES),
     PostgresqlKey("recovery_conf", BOTH, "mapping", "the recovery parameters of a standby, such as restore_command"),
     PostgresqlKey("pg_ctl_timeout", BOTH, "number", "how many seconds the agent waits for the server to start"),
     PostgresqlKey("use_pg_rewind", BOTH, "boolean", "rewind a server whose data have diverged, instead of cloning it again"),

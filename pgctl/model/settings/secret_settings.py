@@ -52,6 +52,8 @@ def _hide(value: object, path: KeyPath) -> object:
         return {name: _hide(inner, (*path, str(name))) for name, inner in value.items()}
     if value in (None, "") or isinstance(value, bool):  # such a value reveals nothing, whatever its name
         return value
+    if isinstance(value, list | tuple) and path[-1].startswith("pg_hosts"):  # anything but a list would be read as faulty
+        return [HIDDEN for _ in value]
     if quoting.is_secret_name(path[-1]):
         return HIDDEN
     if isinstance(value, list | tuple):

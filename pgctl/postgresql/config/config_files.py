@@ -16,6 +16,7 @@ from pgctl.postgresql.config import (
     config_text,
     dcs_copies,
     edits,
+    hosts_file,
     own_file,
     parameters,
     paths,
@@ -57,6 +58,7 @@ def write(
     changed = [
         _write_auth_file(instance, conf, "hba"),
         _write_auth_file(instance, conf, "ident"),
+        _writes_hosts_file(instance) and _write_auth_file(instance, conf, "hosts"),
         _write_main_file(instance, settings(instance, conf, recovery), own_text),
     ]
     # The agent's own notes in the data directory follow. The server does not read them, so they do not count as a change.
@@ -110,6 +112,7 @@ def text_without_upstream(instance: Instance) -> str:
         paths.main(instance),
         paths.auth_file(instance, "hba"),
         paths.auth_file(instance, "ident"),
+        paths.auth_file(instance, "hosts"),
         instance.data_dir / "postgresql.auto.conf",
     )
     text = "".join(files.read_text(path) or "" for path in written_files)
@@ -136,6 +139,8 @@ def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str]
     values = parameters.for_main_file(instance, conf, major)
     values["hba_file"] = str(paths.auth_file(instance, "hba"))
     values["ident_file"] = str(paths.auth_file(instance, "ident"))
+    if _writes_hosts_file(instance):
+        values["hosts_file"] = str(paths.auth_file(instance, "hosts"))
     values |= parameters.readable_log_destination(own_file.values(paths.own_file_path(instance)) | values)
     values |= _restrictions(conf, major)
     if recovery is None:
@@ -201,10 +206,17 @@ def move_own_file_to_base(instance: Instance) -> None:
         files.write(base, "" if text.startswith(config_text.HEADER) else text)
 
 
-def _write_auth_file(instance: Instance, conf: ServerConfig, kind: str) -> bool:
-    """Writes pg_hba.conf or pg_ident.conf, for the `kind` "hba" or "ident". Returns whether the server needs a reload.
+def _writes_hosts_file(instance: Instance) -> bool:
+    """Returns whether the settings have lines for pg_hosts.conf, and the server's version has that file."""
+    if not hosts_file.configured_lines(instance):
+        return False
+    return version.parse_major(files.major_version(instance.data_dir) or "") >= hosts_file.FIRST_MAJOR
 
-    The file is written only if lines are configured for it, and hba_file or ident_file does not name a file of the
+
+def _write_auth_file(instance: Instance, conf: ServerConfig, kind: str) -> bool:
+    """Writes pg_<kind>.conf, for the `kind` "hba", "ident" or "hosts". Returns whether the server needs a reload.
+
+    The file is written only if lines are configured for it, and the parameter <kind>_file does not name a file of the
     operator's.
     """
     path = paths.auth_file(instance, kind)

@@ -1,7 +1,7 @@
 """Finds manual edits in the configuration files that the agent writes. Its next write would undo them.
 
-To *keep* an edit, the operator puts it into the setting from which the agent writes that file: `parameters`, `pg_hba`
-or `pg_ident`. Each `Edit` has the values for that, so that pgctl can show the command.
+To *keep* an edit, the operator puts it into the setting from which the agent writes that file: `parameters`, `pg_hba`,
+`pg_ident` or `pg_hosts`. Each `Edit` has the values for that, so that pgctl can show the command.
 
 The texts are remembered in memory only, because a new agent writes all files in its first cycle.
 """
@@ -65,6 +65,7 @@ def find(instance: Instance, role: str) -> Iterator[Edit]:
     path_by_key = {
         "pg_hba": paths.auth_file(instance, "hba"),
         "pg_ident": paths.auth_file(instance, "ident"),
+        "pg_hosts": paths.auth_file(instance, "hosts"),
         "parameters": paths.main(instance),
     }
     for key, path in path_by_key.items():
@@ -91,6 +92,9 @@ def _describe_edit(instance: Instance, path: Path, key: str, lines: list[str], w
     """
     added = [line for line in lines if line not in written_lines]
     removed = [line for line in written_lines if line not in lines]
+    if quoting.is_secret_name(key):
+        hidden = (quoting.HIDDEN,)
+        return Edit(str(path), hidden if added else (), hidden if removed else (), key, (), key in instance.section.local)
     if key == "parameters":
         settings = [own_file.read_line(line, path, number=0) for line in added]
         values = [f"{setting.name}={setting.value}" for setting in settings]

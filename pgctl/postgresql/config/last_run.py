@@ -25,8 +25,8 @@ log = logging.getLogger(__name__)
 
 NAME = "pgctl.parameters.json"
 _NEVER_REVERTED = frozenset({
-    "hba_file", "ident_file", "config_file", "data_directory", "external_pid_file", "listen_addresses", "port",
-    "cluster_name", "hot_standby", "wal_level", "wal_log_hints", "archive_mode", *parameters.RECOVERY,
+    "hba_file", "ident_file", "hosts_file", "config_file", "data_directory", "external_pid_file", "listen_addresses",
+    "port", "cluster_name", "hot_standby", "wal_level", "wal_log_hints", "archive_mode", *parameters.RECOVERY,
 })  # fmt: skip
 """Access, replication and recovery depend on these parameters, so the other members count on the configured values."""
 

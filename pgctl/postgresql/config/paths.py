@@ -50,9 +50,9 @@ def own_file_path(instance: Instance) -> Path:
 
 
 def auth_file(instance: Instance, kind: str) -> Path:
-    """Returns the path of pg_hba.conf or pg_ident.conf, for the `kind` "hba" or "ident".
+    """Returns the path of pg_<kind>.conf, for the `kind` "hba", "ident" or "hosts".
 
-    It is hba_file or ident_file in the settings, or else in the operator's own file, or else it lies beside postgresql.conf.
+    It is <kind>_file in the settings, or else in the operator's own file, or else it lies beside postgresql.conf.
     """
     directory = main(instance).parent
     if configured := instance.options.parameters.get(f"{kind}_file"):
@@ -62,7 +62,7 @@ def auth_file(instance: Instance, kind: str) -> Path:
 
 
 def is_operators_auth_file(instance: Instance, kind: str) -> bool:
-    """Returns whether hba_file or ident_file in the settings names a file of the operator's, and not the agent's."""
+    """Returns whether <kind>_file in the settings names a file of the operator's, and not the agent's."""
     configured = instance.options.parameters.get(f"{kind}_file")
     directory = main(instance).parent
     if not configured:

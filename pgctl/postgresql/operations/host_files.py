@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from pgctl.postgresql import files
-from pgctl.postgresql.config import own_file, paths
+from pgctl.postgresql.config import hosts_file, own_file, paths
 from pgctl.postgresql.instance import Instance
 
 log = logging.getLogger(__name__)
@@ -80,7 +80,8 @@ def _saved_directory(instance: Instance) -> Path:
 
 
 def _keys_and_certificates(instance: Instance) -> list[Path]:
-    """Returns the files that the `_FILE_PARAMETERS` name. Each source of values below overrides those before it."""
+    """Returns the files that the `_FILE_PARAMETERS` name, and pg_hosts.conf with those that it names."""
+    # Each source of values overrides those before it.
     values = {
         **_FILE_PARAMETERS,
         **own_file.values(paths.main(instance)),
@@ -88,7 +89,8 @@ def _keys_and_certificates(instance: Instance) -> list[Path]:
         **own_file.values(instance.data_dir / "postgresql.auto.conf"),
     }
     # A keytab may be named as `FILE:path`. An absolute path replaces the data directory in the join.
-    return [instance.data_dir / str(values[name]).removeprefix("FILE:") for name in _FILE_PARAMETERS if values[name]]
+    named = [instance.data_dir / str(values[name]).removeprefix("FILE:") for name in _FILE_PARAMETERS if values[name]]
+    return [*named, *hosts_file.host_paths(instance)]
 
 
 def _operator_config_files(instance: Instance) -> list[Path]:

@@ -120,9 +120,10 @@ def _tls_error(instance: Instance, tls: Mapping[str, str], deadline: Instant) ->
     """Returns the log of a postmaster that fails only because of its TLS settings, or None.
 
     It starts a postmaster without a socket in a temporary directory, which loads the certificate and exits. A passphrase
-    command may ask a person, so nothing is checked if one is set.
+    command may ask a person, so nothing is checked if one is set. Neither is it with `ssl_sni`, because the certificates of
+    pg_hosts.conf then replace these.
     """
-    if not parse_bool(tls.get("ssl")) or tls.get("ssl_passphrase_command"):
+    if not parse_bool(tls.get("ssl")) or tls.get("ssl_passphrase_command") or parse_bool(tls.get("ssl_sni")):
         return None
     permissions.restrict(instance)  # as each start does
     with suppress(OSError), tempfile.TemporaryDirectory(prefix="pgctl-tls-") as directory:

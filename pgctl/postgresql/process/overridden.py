@@ -46,8 +46,8 @@ def find(
 def _overridden_auth_files(
     patched_instance: Instance, conf: ServerConfig, patch: Mapping[str, object]
 ) -> Iterator[OverriddenSetting]:
-    """Yields the patched `pg_hba` or `pg_ident`, if the server would use other lines instead."""
-    for kind in ("hba", "ident"):
+    """Yields the patched `pg_hba`, `pg_ident` or `pg_hosts`, if the server would use other lines instead."""
+    for kind in ("hba", "ident", "hosts"):
         key = f"pg_{kind}"
         role_key = f"{key}_{parameters.role_of(conf)}"
         if key in patch and paths.is_operators_auth_file(patched_instance, kind):

@@ -89,3 +89,10 @@ def test_no_message_about_a_setting_has_its_secret(name, value):
 
 def test_an_event_has_no_secret_number():
     assert events.changed_settings({}, parameter("app.password", 4711)) == ("postgresql.parameters.app.password",)
+
+
+def test_the_lines_of_pg_hosts_are_hidden_because_one_may_have_a_passphrase():
+    stored = {"postgresql": {"pg_hosts": ['* a.crt a.key "" "echo sesame"', "b b.crt b.key"]}}
+    shown = secret_settings.for_access_files(stored)
+    assert shown == {"postgresql": {"pg_hosts": ["(hidden)", "(hidden)"]}}
+    assert secret_settings.restore(shown, stored) == stored

@@ -8,9 +8,10 @@ import pytest
 
 from pgctl.config.sections import Credentials, PostgresSection
 from pgctl.model.server.server_config import ServerConfig, Upstream
-from pgctl.postgresql import pg_options
+from pgctl.postgresql import files, pg_options
 from pgctl.postgresql.config import config_files, config_text, paths, settings_copy
 from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.operations import host_files
 from pgctl.postgresql.pg_options import Options
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ServerError
@@ -200,3 +201,42 @@ def test_a_password_file_without_a_directory_is_a_server_error(instance: Instanc
     instance = replace(instance, section=replace(instance.section, pgpass=str(tmp_path / "file" / "run" / "pgpass")))
     with pytest.raises(ServerError, match="pgpass"):
         config_files.write(instance, ServerConfig(standby=True, upstream=UPSTREAM))
+
+
+@pytest.mark.parametrize(("major", "is_written"), [(18, False), (19, True)])
+def test_pg_hosts_is_written_for_the_role_from_version_19_on(instance: Instance, major: int, is_written: bool) -> None:
+    (instance.data_dir / "PG_VERSION").write_text(f"{major}\n")
+    instance = replace(instance, options=merged(pg_hosts=["* a.crt a.key"], pg_hosts_replica=["* b.crt b.key"]))
+    path = instance.data_dir / "pg_hosts.conf"
+    for conf, line in ((ServerConfig(standby=False), "* a.crt a.key"), (ServerConfig(upstream=UPSTREAM), "* b.crt b.key")):
+        config_files.write(instance, conf)
+        assert files.read_text(path) == (f"{config_text.HEADER}{line}\n" if is_written else None)
+        assert config_files.read_parameters(instance).get("hosts_file") == (str(path) if is_written else None)
+    assert config_files.write(replace(instance, options=merged(pg_hosts=["* c.crt c.key"])), conf) is is_written
+
+
+@pytest.mark.parametrize("section", [{}, {"pg_hosts": ["* a.crt a.key"], "parameters": {"hosts_file": "mine.conf"}}])
+def test_the_operators_own_pg_hosts_is_left_alone(instance: Instance, section: dict[str, object]) -> None:
+    (instance.data_dir / "PG_VERSION").write_text("19\n")
+    own = [instance.data_dir / name for name in ("pg_hosts.conf", "mine.conf")]
+    for path in own:
+        path.write_text("mine")
+    config_files.write(replace(instance, options=merged(**section)), ServerConfig(standby=False))
+    assert [path.read_text() for path in own] == ["mine", "mine"]
+
+
+def test_a_host_keeps_its_pg_hosts_and_the_files_that_it_names(instance: Instance) -> None:
+    instance = replace(instance, options=merged(pg_hosts_replica=["* later.crt later.key"]))
+    own = {
+        "pg_hosts.conf": 'a.example, b.example a.crt \\\n "a 1.key" ca.pem "cat other" # other\ninclude_dir more\n"x other',
+        "more/b.conf": "include ../pg_hosts.conf\n/no_sni/ b.crt b.key\n",
+        **dict.fromkeys(("a.crt", "a 1.key", "ca.pem", "b.crt", "b.key", "later.crt", "later.key", "other"), "own"),
+    }
+    (instance.data_dir / "more").mkdir()
+    for name, text in own.items():
+        (instance.data_dir / name).write_text(text)
+    host_files.save(instance)
+    for name in own:
+        (instance.data_dir / name).write_text("the source's")
+    host_files.restore(instance)
+    assert {name: (instance.data_dir / name).read_text() for name in own} == own | {"other": "the source's"}

@@ -49,3 +49,9 @@ def test_a_parameter_is_kept_by_its_value(edited):
 def test_no_secret_is_published(edited, name, line):
     (edit,) = edited(name, line)
     assert "s3cr3t" not in repr(edit) and edit.added and not edit.values
+
+
+def test_a_line_of_pg_hosts_is_not_shown_because_it_may_have_a_passphrase(edited, tmp_path):
+    edits.write(tmp_path / "pg_hosts.conf", "")
+    (edit,) = edited("pg_hosts.conf", '* a.crt a.key "" "echo sesame"\n')
+    assert (edit.key, edit.added, edit.values) == ("pg_hosts", ("(hidden)",), ())
