@@ -13,7 +13,9 @@ from tests.docs.rule_pages import GENERATED
 _HEAD = """# Commands and their options
 
 `pgctl COMMAND --help` and `man pgctl` say more about each command, such as when it ends. [The command line](commands.md) has
-examples, exit codes and output formats. These options stand before the command:
+examples, exit codes and output formats. Beyond those codes, `status` exits with 1 if the cluster is degraded or down.
+
+These options stand before the command:
 """
 _SHARED_FROM = 3
 """An option that so many commands describe in the same words is described only once."""
