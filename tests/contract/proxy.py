@@ -5,7 +5,7 @@ import itertools
 import socket
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 
 class Proxy:
@@ -21,6 +21,8 @@ class Proxy:
         """New connections are closed at once."""
         self.sent: list[bytearray] | None = None
         """If it is a list, it gets what clients send on each new connection."""
+        self.before_request: Callable[[], None] = lambda: None
+        """It is called before each piece that a client sends is passed on."""
         self._targets = itertools.cycle((target, *others))
         self._listener = socket.create_server((address, 0))
         self._open: set[socket.socket] = set()
@@ -78,6 +80,8 @@ class Proxy:
             while piece := source.recv(65536):
                 if record is not None:
                     record += piece
+                if not answers:
+                    self.before_request()
                 time.sleep(self.delay)
                 if not (answers and self.deaf):
                     target.sendall(piece)

@@ -5,6 +5,7 @@ have been raises OutcomeUnknown, and no fault of the way or the server is ever a
 """
 
 import contextlib
+import itertools
 import signal
 import threading
 from collections.abc import Callable, Iterator
@@ -251,3 +252,39 @@ def test_a_cut_connection_is_made_again(breakable: BreakableBackend) -> None:
             other.put(f"key{number}", "1", budget=SOON)
             name = f"key{number}"
             wait_for(lambda: any(name in keys or not keys for keys in heard), what="the change")  # noqa: B023
+
+
+@every_lease
+@pytest.mark.parametrize("write", ["reclaim", "release"])
+def test_a_late_write_spares_a_key_that_was_created_again(breakable: BreakableBackend, write: str) -> None:
+    """The leader lock passes to a successor while the write's first request is on its way, then its second, and so on."""
+    former, successor = breakable.direct.open(), breakable.direct.open()
+    overtaken = 0
+    for passing in itertools.count():
+        seen = held(former).revision
+        late = breakable.distant.open()
+        late.snapshot(budget=SOON)
+        late.put("members/a", "1", ttl=TTL, budget=SOON)  # it has its connections and its lease before the count begins
+        pieces, lock, successions = itertools.count(), threading.Lock(), []
+
+        def succeed(passing=passing, seen=seen, pieces=pieces, lock=lock, successions=successions) -> None:
+            with lock:
+                if next(pieces) == passing and isinstance(former.delete("leader", expect=seen, budget=SOON), Applied):
+                    successions.append(successor.hold("b", ttl=TTL, budget=SOON))
+
+        breakable.proxy.before_request = succeed
+        if write == "reclaim":
+            answer = late.put("leader", "a", expect=seen, ttl=TTL, budget=SOON)
+        else:
+            answer = late.delete("leader", expect=seen, budget=SOON)
+        breakable.proxy.before_request = lambda: None
+        with lock:
+            late.close()
+        if not successions:
+            break
+        overtaken += 1
+        assert isinstance(successions[0], Applied) and isinstance(answer, Rejected)
+        leader = successor.snapshot(budget=SOON).items["leader"]
+        assert (leader.value, leader.mine) == ("b", True)
+        successor.delete("leader", budget=SOON)
+    assert overtaken and isinstance(answer, Applied)

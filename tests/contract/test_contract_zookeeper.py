@@ -166,6 +166,48 @@ def test_guards_and_the_key_are_one_transaction(port: int, opened: Open) -> None
     assert keys_of(other) == {"sync", "failover"}
 
 
+@pytest.mark.parametrize("write", ["put", "delete", "reclaim", "guard"])
+def test_a_node_that_another_program_recreates_with_the_same_version_is_another_key(
+    port: int, opened: Open, monkeypatch, write: str
+) -> None:
+    store, write_node = opened(port), tree.write_node
+    seen = applied(store.put("sync", "old", budget=SOON)).revision
+    path = f"{store._base}sync"
+
+    def recreate_first(session, *arguments, **keywords):
+        monkeypatch.undo()
+        program = session._client
+        version = program.exists(path).version
+        program.delete(path)
+        program.create(path, b"")
+        assert program.set(path, b"new").version == version
+        return write_node(session, *arguments, **keywords)
+
+    monkeypatch.setattr(tree, "write_node", recreate_first)
+    writes = {
+        "put": lambda: store.put("sync", "late", expect=seen, budget=SOON),
+        "delete": lambda: store.delete("sync", expect=seen, budget=SOON),
+        "reclaim": lambda: store.put("sync", "late", expect=seen, ttl=TTL, budget=SOON),
+        "guard": lambda: store.hold("a", ttl=TTL, guard={"sync": seen}, budget=SOON),
+    }
+    assert isinstance(writes[write](), Rejected)
+    assert {key: item.value for key, item in store.snapshot(budget=SOON).items.items()} == {"sync": "new"}
+
+
+def test_the_creation_of_another_key_does_not_reject_a_write(port: int, opened: Open, monkeypatch) -> None:
+    store, other, write_node = opened(port), opened(port), tree.write_node
+    seen = applied(store.put("sync", "1", budget=SOON)).revision
+
+    def create_first(*arguments, **keywords):
+        monkeypatch.undo()
+        applied(other.put("status", "1", budget=SOON))
+        return write_node(*arguments, **keywords)
+
+    monkeypatch.setattr(tree, "write_node", create_first)
+    applied(store.put("sync", "2", expect=seen, budget=SOON))
+    assert keys_of(other) == {"sync", "status"}
+
+
 def test_what_earlier_releases_wrote_beside_the_keys_is_none(port: int, opened: Open) -> None:
     store = opened(port)
     applied(store.put("config", "1", budget=SOON))
@@ -188,6 +230,16 @@ def test_nodes_belong_to_those_whom_the_acls_name(port: int, opened: Open) -> No
     with pytest.raises(StoreUnreachable, match="refused"):
         stranger.put("config", "2", budget=SOON)
     assert keys_of(friend) == {"config", "leader"}
+
+
+def test_a_login_that_may_only_overwrite_keys_can_compare_and_set(port: int, opened: Open) -> None:
+    acls = {f"digest:{make_digest_acl_credential('pgctl', 'secret')}": ["ALL"], "world:anyone": ["READ", "WRITE"]}
+    agent, operator = opened(port, set_acls=acls, auth_data={"digest": "pgctl:secret"}), opened(port)
+    seen = applied(agent.put("config", "1", budget=SOON)).revision
+    changed = applied(operator.put("config", "2", expect=seen, budget=SOON)).revision
+    assert isinstance(operator.put("config", "3", expect=seen, budget=SOON), Rejected)
+    with pytest.raises(StoreUnreachable, match="refused"):
+        operator.delete("config", expect=changed, budget=SOON)
 
 
 def test_a_server_without_tls_is_unreachable_by_tls(port: int, opened: Open) -> None:

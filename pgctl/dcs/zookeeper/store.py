@@ -8,11 +8,15 @@ A key's revision is the transaction that last changed it (mzxid). But ZooKeeper 
 counts its changes. So a compare-and-set first reads the nodes and compares their revisions. It then writes in a transaction
 that requires the versions just read.
 
-Limitation: a node's version restarts when it is created again. If another client deletes and recreates a key between our
-read and our write, the comparison may not notice. Keys are deleted only with the cluster, after a failed bootstrap, and at
-the end of synchronous mode.
+A version restarts when its node is created again, so each new leader key has the same one. The transaction therefore also
+requires that nothing has been created in the key's directory since the read. ZooKeeper counts that itself, so it holds
+whichever program creates the key, and however late the transaction arrives.
+
+Limitation: that check needs the rights to create and to delete. Every agent has them. For a login that may only overwrite
+keys, the versions alone are compared.
 """
 
+import posixpath
 import threading
 from collections.abc import Mapping
 
@@ -112,15 +116,24 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
     ) -> WriteResult:
         """Does the compare-and-set that the module's docstring describes. It starts again if a node changes meanwhile."""
         path = self._base + key
+        # The directories are read first, so that a creation after the reading of a key cannot be in their counts.
+        directory_paths = {posixpath.dirname(self._base + name) for name in expected if expected[name] != store.ABSENT}
         for _ in range(_WRITE_ATTEMPTS):
-            nodes = tree.read_some(session, [path, *(self._base + name for name in expected)], end)
+            nodes = tree.read_some(session, [*directory_paths, path, *(self._base + name for name in expected)], end)
+            directories = {name: node for name in directory_paths if (node := nodes.pop(name)) is not None}
             compared_nodes = {name: nodes[self._base + name] for name in expected}
             revisions = {name: node.revision if node else store.ABSENT for name, node in compared_nodes.items()}
             if revisions != dict(expected):
                 return store.COMPARISON_FAILED
             if value is None and nodes[path] is None:  # the key to delete is absent already
                 return Applied(Revision(session.last_transaction))
-            revision = tree.write_node(session, path, value, nodes, end, ephemeral=ephemeral)
+            try:
+                revision = tree.write_node(session, path, value, nodes, directories, end, ephemeral=ephemeral)
+            except StoreUnreachable as error:
+                only_overwrites = bool(directories) and value is not None and not ephemeral
+                if not (error.is_denial and only_overwrites):
+                    raise
+                revision = tree.write_node(session, path, value, nodes, {}, end, ephemeral=False)
             if revision is not None:
                 return Applied(revision)
         raise StoreUnreachable("ZooKeeper is too busy", detail=f"other clients wrote {key} first each time")

@@ -22,6 +22,8 @@ _LEGACY_DIRECTORY = ".leases"
 """A directory that earlier releases used. Its nodes are not keys."""
 _ANY_VERSION = -1
 """As the version that a write expects, this makes ZooKeeper compare nothing."""
+_COUNT_CHECK_NODE = ".count-"
+"""A sequential node with this prefix exists only within a transaction (`_add_count_check`)."""
 
 
 class Znode(NamedTuple):
@@ -33,6 +35,8 @@ class Znode(NamedTuple):
     owner: int
     """The id of the session that owns an ephemeral node; 0 for any other node."""
     children: int
+    created_children: int
+    """How many children have ever been created. It is the number that the next sequential child gets."""
 
 
 Watch = Callable[[Any], None]
@@ -41,7 +45,9 @@ Watch = Callable[[Any], None]
 def parse_node(data: bytes | None, stat: Any) -> Znode:
     """Converts kazoo's answer to a Znode. `data` is None for a node that was created without any, as zkCli does."""
     value = (data or b"").decode("utf-8", "replace")
-    return Znode(value, Revision(stat.mzxid), stat.version, stat.ephemeralOwner, stat.numChildren)
+    # `cversion` is creations plus deletions, and wraps around at 32 bits. `numChildren` is creations minus deletions.
+    created_children = (stat.cversion + stat.numChildren) % 2**32 // 2
+    return Znode(value, Revision(stat.mzxid), stat.version, stat.ephemeralOwner, stat.numChildren, created_children)
 
 
 def read_tree(session: ZookeeperSession, base: str, end: Instant) -> tuple[Mapping[str, Znode], Revision]:
@@ -129,7 +135,7 @@ def _list_children(session: ZookeeperSession, parents: Sequence[str], end: Insta
 
 
 def read_some(session: ZookeeperSession, paths: Sequence[str], end: Instant) -> dict[str, Znode | None]:
-    """Reads these nodes for the comparisons of the next write. Raises StoreUnreachable."""
+    """Reads these nodes, in this order, for the comparisons of the next write. Raises StoreUnreachable."""
     session.sync(end)
     answers = session.read_all([methodcaller("get_async", path) for path in paths], end)
     return {
@@ -158,6 +164,7 @@ def write_node(
     path: str,
     value: str | None,
     compared_nodes: Mapping[str, Znode | None],
+    directories: Mapping[str, Znode],
     end: Instant,
     *,
     ephemeral: bool,
@@ -165,6 +172,7 @@ def write_node(
     """Writes a node, or deletes it if `value` is None, in one transaction that checks the versions of all `compared_nodes`.
 
     `compared_nodes` maps paths, including `path`, to the nodes as they were read, or to None for a node that was absent.
+    In `directories`, no node may have been created since they were read.
 
     Returns its new revision, or None if one of them has changed. An `ephemeral` node is created again unless this session
     owns it. A node with children is never deleted: it stays as their directory.
@@ -179,6 +187,8 @@ def write_node(
 
     def commit(client: Any) -> Any:
         transaction = client.transaction()
+        for directory_path, directory in directories.items():
+            _add_count_check(transaction, directory_path, directory)
         for other_path, other_node in compared_nodes.items():
             if other_path != path:
                 _add_comparison(transaction, other_path, other_node)
@@ -206,6 +216,16 @@ def try_creation(session: ZookeeperSession, path: str, end: Instant) -> None:
         return transaction.commit_async()
 
     session.write(commit, end)
+
+
+def _add_count_check(transaction: Any, path: str, directory: Znode) -> None:
+    """Makes the transaction fail if any client has created a node in `directory` since it was read.
+
+    ZooKeeper appends the directory's count of creations to the name of a sequential node. So the deletion finds the new node
+    only if the count is still the same. Source: ZooKeeper Programmer's Guide, Sequence Nodes.
+    """
+    transaction.create(f"{path}/{_COUNT_CHECK_NODE}", b"", sequence=True)
+    transaction.delete(f"{path}/{_COUNT_CHECK_NODE}{directory.created_children:010}")
 
 
 def _add_comparison(transaction: Any, path: str, node: Znode | None) -> None:

@@ -123,7 +123,7 @@ def test_a_refused_login_says_what_to_look_at(said: str, look: str) -> None:
 
 def test_a_node_without_data_is_an_empty_key() -> None:
     """zkCli's `create /path` stores null, which kazoo returns as None."""
-    stat = SimpleNamespace(mzxid=7, version=0, ephemeralOwner=0, numChildren=0)
+    stat = SimpleNamespace(mzxid=7, version=0, ephemeralOwner=0, numChildren=0, cversion=0)
     assert tree.parse_node(None, stat).value == ""
 
 
