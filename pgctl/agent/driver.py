@@ -121,6 +121,7 @@ class Driver:
         """The last state that was read. Before the first reading the server counts as hung."""
         self._server_read_at = Instant(0)
         self._cycle_deadline = Instant(0)
+        self._orphan_search_began_at = Instant(0)
         self._promise_at_begin = services.promise.read()
         self._has_passed_trial = False
         """A trial write has succeeded in this cycle."""
@@ -166,12 +167,14 @@ class Driver:
 
         A request that may block runs in its lane. If it times out or fails there, `_answer_after_error` gives the answer.
         """
+        if self._unguards_server(request) and (refusal := self._end_orphans()):
+            return Answer(EffectOutcome.REJECTED, refusal)  # type: ignore[return-value]
         if isinstance(request, leader_records.CHANGES_OF_LEADERSHIP) and (refusal := self._stop_vouching(request)):
             return Answer(EffectOutcome.REJECTED, refusal)  # type: ignore[return-value]
         if isinstance(request, lanes.DIRECT_REQUESTS):
             return self._perform(request)  # type: ignore[no-any-return]
         if isinstance(request, ReleaseLease):
-            self._prepare_release()
+            self._await_callback()
         if isinstance(request, WriteConf):
             self.conf_write_timed_out = False
         if isinstance(request, RunCallback):
@@ -239,19 +242,41 @@ class Driver:
             return is_being_written or (self.settings.failsafe_mode and not shared.is_removed)
         return not leader_records.survives(record, change, is_fenced=self._services.fence.armed)
 
-    def _prepare_release(self) -> None:
-        """Ends the processes that a crashed server has left, and gives a running callback a moment to end."""
-        server = self._services.server
-        control = self._server_state.control
-        stopped_cleanly = control is not None and control.cleanly_stopped
-        may_have_crashed = not self._server_state.running and not stopped_cleanly
-        # A backend without its postmaster can still commit. In a pause, the server's processes belong to the operator.
-        if may_have_crashed and not self.settings.pause:
-            with suppress(StillRunning, ServerError):  # a killed process that hangs on its disk commits nothing
-                self._run_in_lane(lanes.SERVER, server.end_orphans, self._budget(1.0))
+    def _unguards_server(self, request: Request[Any]) -> bool:
+        """Returns whether the request gives up the leadership or the fence, after which the server must not commit."""
+        if isinstance(request, MoveFence) and not request.armed and self._services.fence.armed:
+            # A job that starts a server kills the orphans itself, and its own process may look like one.
+            running = self._services.jobs.running
+            return running is None or isinstance(running.job, Stop)
+        return isinstance(request, (ReleaseLease, Resign))
+
+    def _end_orphans(self) -> str | None:
+        """Kills the backends that a crashed server has left. Returns why one of them may still commit, or None.
+
+        Their end is not awaited, because a killed process that hangs on its disk commits nothing. If the search itself hangs
+        for a TTL, so does the data directory that they would need, and the failover waits no longer.
+        """
+        state = self._server_state
+        if not state.may_have_orphans or self.settings.pause:  # in a pause, the server's processes belong to the operator
+            return None
+        clock = self._services.clock
+        if not self._calls.busy(lanes.ORPHANS):
+            self._orphan_search_began_at = clock.now()
+        kill = partial(self._services.server.end_orphans, wait=False)
+        try:
+            self._run_in_lane(lanes.ORPHANS, kill, self._budget(1.0), work_key=(state.control,))
+        except (StillRunning, ServerError) as error:
+            self._warn_once(lanes.ORPHANS, f"backends of the crashed server may still commit: {error}")
+            is_overdue = isinstance(error, StillRunning) and clock.now() >= self._orphan_search_began_at + self.settings.ttl
+            return None if is_overdue else str(error)
+        self._logged_warnings.pop(lanes.ORPHANS, None)
+        return None
+
+    def _await_callback(self) -> None:
+        """Gives a running callback a moment to end before another member may become the leader."""
         budget = self._budget(CALLBACK_WITHIN)
         with suppress(StillRunning):
-            self._run_in_lane(lanes.CALLBACK, partial(server.wait_for_callback, budget), budget)
+            self._run_in_lane(lanes.CALLBACK, partial(self._services.server.wait_for_callback, budget), budget)
 
     def _work_key(self, request: Request[Any], lane: str) -> object:
         """Returns what identifies the request's work, or None if the request takes no late answer.
@@ -374,7 +399,7 @@ class Driver:
             case MarkData(yields_to):
                 services.server.mark_data(yields_to)
             case Resign():
-                self._prepare_release()
+                self._await_callback()
                 services.lease.give_up()
             case EndPromise(promise):
                 return leadership.end_promise(services, promise)

@@ -75,6 +75,7 @@ HISTORY = "the comparison with the upstream's history"
 MISSING_WAL = "the search for missing WAL"
 RECORD = "the write of the leader record"
 KILL = "the kill of the server"
+ORPHANS = "the search for processes of the crashed server"
 REMOVAL = "the removal of replaced data"
 
 BY_REQUEST: Mapping[type[Request[Any]], str] = {

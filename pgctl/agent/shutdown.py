@@ -21,8 +21,9 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
-from pgctl.agent import leadership
+from pgctl.agent import lanes, leadership
 from pgctl.agent.driver import CALLBACK_WITHIN, Driver
 from pgctl.agent.services import Services
 from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
@@ -38,7 +39,7 @@ from pgctl.model.event_history.events import AT_AGENT_EXIT, Event, EventKind
 from pgctl.model.members.member import State
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.server.server_state import ServerState
-from pgctl.primitives.errors import PgctlError
+from pgctl.primitives.errors import PgctlError, ServerError
 from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
@@ -180,7 +181,7 @@ def request_sync_release(services: Services, driver: Driver, wait_for_change: Ca
 
 
 def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[float], None]) -> ServerState | None:
-    """Stops the server while the lease is still renewed. Returns its state, or None if it still runs."""
+    """Stops the server while the lease is still renewed. Returns its state, or None if it may still commit."""
     stop_timeout = driver.settings.primary_stop_timeout or _STOP_WITHIN
     if services.server.probe(_CALL_BUDGET).running:
         services.jobs.forget(services.jobs.latest())  # no cycle is left to take the ended job's result
@@ -195,6 +196,12 @@ def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[flo
         services.jobs.start(replace(stop, firm=bool(driver.settings.primary_stop_timeout)))
         wait_for_job(1.5 * stop_timeout + 20.0)  # the limits of the checkpoint and of the stop, and some slack
     server = services.server.probe(_CALL_BUDGET)
+    if server.may_have_orphans:
+        try:
+            driver.wait_for(lanes.ORPHANS, partial(services.server.end_orphans, wait=False))
+        except ServerError as error:
+            log.warning("backends of the crashed server may still commit: %s", error)
+            return None
     return None if server.running else server
 
 

@@ -358,6 +358,11 @@ class ServerState:
         return self.phase in RUNNING
 
     @property
+    def may_have_orphans(self) -> bool:
+        """Whether the postmaster is gone without a clean shutdown. Backends that outlive it can still commit."""
+        return not self.running and not (self.control is not None and self.control.cleanly_stopped)
+
+    @property
     def stays_in_recovery(self) -> bool:
         """Whether it is known to be a standby, or to start as one. A server whose role is unknown may be a primary."""
         return self.phase is Phase.STANDBY or (self.phase is Phase.STARTING and self.standby_signal)

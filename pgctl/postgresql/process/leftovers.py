@@ -8,6 +8,7 @@ from pathlib import Path
 
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import os_processes, postmasters
+from pgctl.postgresql.process.os_processes import Process
 
 log = logging.getLogger(__name__)
 
@@ -50,30 +51,21 @@ def _lock_files(instance: Instance, socket_directories: Iterable[Path]) -> list[
     return [instance.pid_file, *(path / f".s.PGSQL.{instance.section.port}.lock" for path in socket_directories)]
 
 
-def orphans(instance: Instance) -> list[int]:
-    """Returns the server processes of this data directory. While there is no postmaster, they are the ones that outlived it.
+def end_orphans(instance: Instance, *, wait: bool = True) -> None:
+    """Sends SIGKILL to processes that outlived their postmaster: they may still commit, and prevent a new start.
 
     They are recognized by the inode of their working directory, because in another container the same path may be another
-    directory.
-    """
-    names = {"postgres", os.path.basename(instance.program("postgres"))[: os_processes.MAX_NAME_CHARS]}
-    return [
-        process.pid
-        for process in os_processes.all_living()
-        if process.name in names and os_processes.works_in(process.pid, instance.data_dir)
-    ]
-
-
-def end_orphans(instance: Instance) -> None:
-    """Sends SIGKILL to processes that outlived their postmaster: they may still write, and prevent a new start.
-
-    Raises ServerError if they do not end.
+    directory. Raises ServerError if one may have been missed, or with `wait` if one does not end.
     """
     if postmasters.find(instance) is not None:
         return
-    if fds := os_processes.open_pidfds(orphans(instance)):
-        log.warning("killing %d server processes that outlived their postmaster", len(fds))
-    postmasters.kill_all(instance, fds)
+    names = postmasters.process_names(instance)
+
+    def is_orphan(process: Process) -> bool:
+        return process.name in names and os_processes.works_in(process.pid, instance.data_dir)
+
+    if count := postmasters.kill_all(instance, is_orphan, wait=wait):
+        log.warning("killed %d server processes that outlived their postmaster", count)
 
 
 def end_all_in(instance: Instance, directory: Path) -> None:
@@ -81,10 +73,7 @@ def end_all_in(instance: Instance, directory: Path) -> None:
 
     Raises ServerError if they do not end.
     """
-    while fds := os_processes.open_pidfds(
-        process.pid for process in os_processes.all_living() if os_processes.works_in(process.pid, directory, or_below=True)
-    ):
-        postmasters.kill_all(instance, fds)
+    postmasters.kill_all(instance, lambda process: os_processes.works_in(process.pid, directory, or_below=True))
 
 
 def end_programs(instance: Instance, arguments: tuple[str, ...]) -> None:
@@ -103,7 +92,6 @@ def end_programs(instance: Instance, arguments: tuple[str, ...]) -> None:
             has_argument = any(argument in command for argument in arguments)
             if has_argument and os.path.samefile(f"/proc/{pid}/root{directory}", directory):
                 matching_pids.add(pid)
-    pids = [pid for pid, session in session_by_pid.items() if pid in matching_pids or session in matching_pids]
-    if fds := os_processes.open_pidfds(pids):
-        log.warning("killing %d processes that an earlier agent has left", len(fds))
-    postmasters.kill_all(instance, fds)
+    pids = {pid for pid, session in session_by_pid.items() if pid in matching_pids or session in matching_pids}
+    if pids and (count := postmasters.kill_all(instance, lambda process: process.pid in pids)):
+        log.warning("killed %d processes that an earlier agent has left", count)

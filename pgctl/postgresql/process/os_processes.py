@@ -7,8 +7,8 @@ process exits. Source: proc(5), pidfd_open(2).
 import os
 import select
 import signal
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -39,10 +39,17 @@ def read_small_file(path: str | Path) -> str:
 
 
 def find(pid: int) -> Process | None:
-    """Returns the process, or None if it is gone or a zombie."""
+    """Returns the process, or None if it is gone, is a zombie, or cannot be read."""
+    with suppress(OSError):
+        return _read_process(pid)
+    return None
+
+
+def _read_process(pid: int) -> Process | None:
+    """Returns the process, or None if it is gone, hidden or a zombie. Raises OSError, as when no descriptor is free."""
     try:
         text = read_small_file(f"/proc/{pid}/stat")
-    except OSError:
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
         return None
     # The text is `pid (name) state parent ...`, and the name may itself contain parentheses and blanks. The start time, in
     # clock ticks, is the 20th field after the name.
@@ -55,9 +62,9 @@ def find(pid: int) -> Process | None:
 
 
 def all_living() -> Iterator[Process]:
-    """Yields all living processes."""
+    """Yields all living processes. Raises OSError rather than leave one out."""
     for entry in os.listdir("/proc"):
-        if entry.isdigit() and (process := find(int(entry))) is not None:
+        if entry.isdigit() and (process := _read_process(int(entry))) is not None:
             yield process
 
 
@@ -91,13 +98,26 @@ def works_in(pid: int, directory: Path, *, or_below: bool = False) -> bool:
     return False
 
 
-def open_pidfds(pids: Iterable[int]) -> list[int]:
-    """Opens a pidfd for each process that still exists."""
-    fds = []
-    for pid in pids:
-        with suppress(OSError):
-            fds.append(linux.pidfd_open(pid))
-    return fds
+def open_pidfd(pid: int) -> int | None:
+    """Returns a pidfd of the process, or None if it is gone or no descriptor is free. The caller closes it."""
+    with suppress(OSError):
+        return linux.pidfd_open(pid)
+    return None
+
+
+@contextmanager
+def pidfd_of(process: Process) -> Iterator[int | None]:
+    """Yields a pidfd of this very process, or None if it is gone. Raises OSError if that is not known."""
+    try:
+        fd = linux.pidfd_open(process.pid)
+    except ProcessLookupError:
+        yield None
+        return
+    try:
+        current = _read_process(process.pid)  # read after the opening, so the pidfd cannot be that of a reused pid
+        yield fd if current is not None and current.started == process.started else None
+    finally:
+        os.close(fd)
 
 
 def signal_pidfd(fd: int, number: signal.Signals) -> None:

@@ -9,7 +9,7 @@ import os
 import select
 import signal
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -20,6 +20,7 @@ from pgctl.model.server.server_state import ControlData, Postmaster
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, os_processes
+from pgctl.postgresql.process.os_processes import Process
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError, explained
 from pgctl.primitives.threads import Call
@@ -96,13 +97,18 @@ def verify(instance: Instance, pid_file: PidFile) -> Postmaster | None:
     process = os_processes.find(pid_file.pid)
     if process is None or works_elsewhere(instance, pid_file.pid):
         return None
-    program = instance.section.bin_names.get("postgres", "postgres")  # only the name matters; the path would need a search
-    has_server_name = process.name in ("postgres", "postmaster", os.path.basename(program)[: os_processes.MAX_NAME_CHARS])
+    has_server_name = process.name in process_names(instance)
     boot_time = instance.clock.wall() - instance.clock.now()  # `now` counts from the boot, as `process.started` does
     has_other_start_time = abs(boot_time + process.started - pid_file.start_time) > _CLOCK_TOLERANCE_S
     if not has_server_name and has_other_start_time:
         return None
     return Postmaster(pid_file.pid, process.started)
+
+
+def process_names(instance: Instance) -> tuple[str, ...]:
+    """Returns the names that the kernel may show for the server's processes. The program need not exist any more."""
+    program = instance.section.bin_names.get("postgres", "postgres")
+    return "postgres", "postmaster", os.path.basename(program)[: os_processes.MAX_NAME_CHARS]
 
 
 def started_since(postmaster: Postmaster, since: Instant) -> list[int]:
@@ -191,7 +197,7 @@ def open_pidfd(postmaster: Postmaster | None) -> int | None:
     """Returns a pidfd of this very process, readable when it exits; None when it is gone. The caller closes it."""
     if postmaster is None:
         return None
-    for pidfd in os_processes.open_pidfds([postmaster.pid]):
+    if (pidfd := os_processes.open_pidfd(postmaster.pid)) is not None:
         if is_alive(postmaster):  # checked after the opening, so the pidfd cannot be that of a reused pid
             return pidfd
         os.close(pidfd)
@@ -211,8 +217,8 @@ class ExitWatch:
         self._pidfds: list[int] = []
         if (postmaster_fd := open_pidfd(postmaster)) is not None:
             self._pidfds.append(postmaster_fd)
-            if child is not None:
-                self._pidfds += os_processes.open_pidfds([child])
+            if child is not None and (child_fd := os_processes.open_pidfd(child)) is not None:
+                self._pidfds.append(child_fd)
         for pidfd in self._pidfds:
             if not os_processes.exited(pidfd, 0):
                 self._epoll.register(pidfd, select.EPOLLIN)
@@ -397,9 +403,9 @@ def kill_tree(instance: Instance, postmaster: Postmaster | None) -> None:
 
     SIGSTOP comes first, so that the postmaster starts no more children.
     """
-    if postmaster is not None and (pidfd := open_pidfd(postmaster)) is not None:
-        os_processes.signal_pidfd(pidfd, signal.SIGSTOP)
-        kill_all(instance, [pidfd, *os_processes.open_pidfds(os_processes.children(postmaster.pid))])
+    if postmaster is not None and is_alive(postmaster):
+        send_signal(postmaster, signal.SIGSTOP)
+        kill_all(instance, lambda process: postmaster.pid in (process.pid, process.parent))
 
 
 def kill_at_once(postmaster: Postmaster) -> None:
@@ -419,18 +425,37 @@ def kill_at_once(postmaster: Postmaster) -> None:
             os.kill(postmaster.pid, signal.SIGKILL)
 
 
-def kill_all(instance: Instance, pidfds: list[int]) -> None:
-    """Kills the processes behind these pidfds, waits for them, and closes the pidfds. Raises ServerError if one survives."""
-    try:
-        for pidfd in pidfds:
-            os_processes.signal_pidfd(pidfd, signal.SIGKILL)
-        until = instance.clock.now() + _KILL_TIMEOUT_S
-        if not all(os_processes.exited(pidfd, (until - instance.clock.now()) * 1000) for pidfd in pidfds):
-            raise ServerError(
-                "the server cannot be killed",
-                detail="one of its processes did not end after SIGKILL",
-                hint="It hangs in the kernel, mostly on a disk: read the kernel log, and restart this host.",
-            )
-    finally:
-        for pidfd in pidfds:
-            os.close(pidfd)
+def kill_all(instance: Instance, is_wanted: Callable[[Process], bool], *, wait: bool = True) -> int:
+    """Sends SIGKILL to all wanted processes, also to those that start meanwhile, and returns their number.
+
+    It has only one pidfd open at a time, because a server may have more processes than the agent has descriptors. Raises
+    ServerError if one may have been missed, or with `wait` if one does not end.
+    """
+    killed: dict[tuple[int, float], Process] = {}
+
+    def is_left(process: Process) -> bool:
+        return (process.pid, process.started) not in killed and is_wanted(process)
+
+    with explained("could not kill the server's processes", hint="Stop them by hand."):
+        while remaining := [process for process in os_processes.all_living() if is_left(process)]:
+            for process in remaining:
+                with os_processes.pidfd_of(process) as pidfd:
+                    if pidfd is not None:
+                        os_processes.signal_pidfd(pidfd, signal.SIGKILL)
+                killed[process.pid, process.started] = process
+        if wait:
+            _await_killed(instance, killed.values())
+    return len(killed)
+
+
+def _await_killed(instance: Instance, processes: Iterable[Process]) -> None:
+    """Waits until the processes have ended. Raises ServerError if one does not, and OSError."""
+    until = instance.clock.now() + _KILL_TIMEOUT_S
+    for process in processes:
+        with os_processes.pidfd_of(process) as pidfd:
+            if pidfd is not None and not os_processes.exited(pidfd, (until - instance.clock.now()) * 1000):
+                raise ServerError(
+                    "the server cannot be killed",
+                    detail="one of its processes did not end after SIGKILL",
+                    hint="It hangs in the kernel, mostly on a disk: read the kernel log, and restart this host.",
+                )

@@ -177,9 +177,9 @@ class Server:
         """Kills that postmaster and its children. Reads no file, and does not wait for them. Raises ServerError."""
         postmasters.kill_at_once(postmaster)
 
-    def end_orphans(self) -> None:
+    def end_orphans(self, *, wait: bool = True) -> None:
         """Kills server processes that have no postmaster, or none that postmaster.pid names. Raises ServerError."""
-        leftovers.end_orphans(self._instance)
+        leftovers.end_orphans(self._instance, wait=wait)
 
     def upstream_history(self, upstream: Upstream, budget: Seconds, *, replayed: Lsn | None = None) -> TimelineHistory:
         """Returns another server's timeline history, and whether the local WAL has diverged from it. Raises ServerError.

@@ -140,14 +140,43 @@ def test_a_callback_may_end_before_the_leader_lock_is_released(agent: FakeAgent)
     [("in production", False, True), ("in production", True, False), ("shut down", False, False)],
 )
 def test_orphans_of_a_crash_are_killed_before_the_leader_lock_is_released(agent: FakeAgent, state, pause, killed) -> None:
-    """The leader lock is released also if they do not end."""
     agent.driver.perform(HoldLease())
     agent.server.control = ControlData(state, "7000000000000000001", Lsn(1000), 1)
-    agent.server.fails["end_orphans"] = [ServerError("the server cannot be killed")]
     agent.driver.perform(effects.ReadServer())
     agent.driver.settings = Settings(pause=pause)
     assert agent.driver.perform(ReleaseLease(leader_revision(agent))).outcome is EffectOutcome.APPLIED
     assert ("end_orphans" in agent.server.calls) is killed
+
+
+def crash_as_leader(agent: FakeAgent) -> None:
+    agent.driver.perform(HoldLease())
+    agent.server.control = ControlData("in production", "7000000000000000001", Lsn(1000), 1)
+    agent.driver.perform(effects.ReadServer())
+
+
+@pytest.mark.parametrize("path", ["release", "resign", "disarm"])
+def test_the_leadership_and_the_fence_stay_while_an_orphan_may_be_left(agent: FakeAgent, path: str) -> None:
+    crash_as_leader(agent)
+    requests = {"release": ReleaseLease(leader_revision(agent)), "resign": effects.Resign(), "disarm": MoveFence(False)}
+    agent.server.fails["end_orphans"] = [ServerError("could not kill the server's processes")]
+    assert agent.driver.perform(requests[path]).outcome is EffectOutcome.REJECTED
+    assert agent.lease.read().held and agent.fence.armed and "leader" in agent.shared_store.values()
+    assert agent.driver.perform(requests[path]) == APPLIED
+
+
+def test_a_search_for_orphans_that_hangs_keeps_the_leader_lock_for_one_ttl(agent: FakeAgent) -> None:
+    crash_as_leader(agent)
+    disk = threading.Event()
+    agent.server.end_orphans = lambda wait: disk.wait(PATIENCE)
+    release = ReleaseLease(leader_revision(agent))
+    try:
+        for _ in range(2):
+            assert agent.driver.perform(release).outcome is EffectOutcome.REJECTED
+            agent.clock.time += agent.driver.settings.ttl / 2
+            agent.services.store.renew(Seconds(agent.driver.settings.ttl), budget=Seconds(1))
+        assert agent.driver.perform(release) == APPLIED
+    finally:
+        disk.set()
 
 
 def test_a_lead_that_was_not_given_up_is_kept(agent: FakeAgent) -> None:

@@ -18,10 +18,11 @@ from pgctl.ha.types.view import Decision, with_reading
 from pgctl.model.event_history import events
 from pgctl.model.event_history.events import EventHistory
 from pgctl.model.members.member import Member, MemberName
-from pgctl.model.server.server_state import Phase
+from pgctl.model.server.server_state import ControlData, Phase
 from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored.cluster import Revision
 from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 from tests.inproc import CallOutcome, Fault, InprocStore
@@ -76,6 +77,16 @@ def test_who_found_nobody_to_hand_over_to_leaves_the_key_to_expire(agent: Ending
     keys = agent.end()
     assert keys["leader"] == "a" and keys["status"] == '{"optime":1000}'
     assert not agent.fence.armed
+
+
+@pytest.mark.parametrize("is_one_left", [False, True])
+def test_after_a_crash_the_fence_stays_unless_all_orphans_are_killed(agent: EndingAgent, is_one_left: bool) -> None:
+    agent.lead()
+    agent.server.phase = Phase.DOWN
+    agent.server.control = ControlData("in production", "7000000000000000001", Lsn(1000), 1)
+    agent.server.fails["end_orphans"] = [ServerError("could not kill the server's processes")] * is_one_left
+    assert agent.end()["leader"] == "a"
+    assert "end_orphans" in agent.server.calls and agent.fence.armed is is_one_left
 
 
 def test_a_follower_stops_its_server_and_touches_no_key_but_its_own(agent: EndingAgent) -> None:

@@ -16,6 +16,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import leftovers, os_processes, postmasters
 from pgctl.primitives import linux
 from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import FakeClock
 
@@ -41,6 +42,11 @@ def program(cwd: Path, name: str = "postgres") -> Iterator[int]:
     finally:
         child.kill()
         child.communicate()
+
+
+def server_processes(instance: Instance) -> list[int]:
+    named = (process.pid for process in os_processes.all_living() if process.name == "postgres")
+    return [pid for pid in named if os_processes.works_in(pid, instance.data_dir)]
 
 
 def note(instance: Instance, pid: int, *, started: float | None = None, status: str = "ready", home: str = "") -> None:
@@ -128,10 +134,51 @@ def test_an_exit_is_waited_for(instance: Instance) -> None:
 
 def test_what_outlived_its_postmaster_is_ended_and_nothing_else(instance: Instance, tmp_path: Path) -> None:
     with program(instance.data_dir) as orphan, program(instance.data_dir, "psql") as other, program(tmp_path) as elsewhere:
-        assert leftovers.orphans(instance) == [orphan]
+        assert server_processes(instance) == [orphan]
         leftovers.end_orphans(instance)
-        assert leftovers.orphans(instance) == []
+        assert server_processes(instance) == []
         assert Path(f"/proc/{other}/cwd").exists() and Path(f"/proc/{elsewhere}/cwd").exists()
+
+
+_KILLER = """
+import os, resource, sys
+from pgctl.config.sections import PostgresSection
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import leftovers
+from pgctl.primitives.clock import SystemClock
+from pgctl.primitives.errors import ServerError
+instance = Instance(PostgresSection(sys.argv[1]), "main", "alpha", SystemClock(), {})
+lowest_free = os.dup(0)
+os.close(lowest_free)
+resource.setrlimit(resource.RLIMIT_NOFILE, (lowest_free + int(sys.argv[2]),) * 2)
+try:
+    leftovers.end_orphans(instance)
+except ServerError as error:
+    print(error)
+"""
+
+
+@pytest.mark.parametrize(("descriptors", "is_enough"), [(0, False), (1, False), (2, True)])
+def test_all_orphans_are_killed_with_few_descriptors_or_else_that_is_an_error(
+    instance: Instance, descriptors: int, is_enough: bool
+) -> None:
+    with program(instance.data_dir), program(instance.data_dir), program(instance.data_dir):
+        command = [sys.executable, "-c", _KILLER, str(instance.data_dir), str(descriptors)]
+        output = subprocess.run(command, input="", capture_output=True, text=True, check=True).stdout
+        assert ("could not kill the server's processes" in output) is not is_enough
+        assert len(server_processes(instance)) == (0 if is_enough else 3)
+
+
+def test_an_orphan_that_outlasts_its_kill_is_an_error_only_if_its_end_is_awaited(instance: Instance, monkeypatch) -> None:
+    """It is as if it hung on its disk."""
+    signals = []
+    monkeypatch.setattr(os_processes, "signal_pidfd", lambda pidfd, number: signals.append(number))
+    monkeypatch.setattr(postmasters, "_KILL_TIMEOUT_S", 0.0)
+    with program(instance.data_dir):
+        leftovers.end_orphans(instance, wait=False)
+        assert signals == [9]
+        with pytest.raises(ServerError, match="cannot be killed"):
+            leftovers.end_orphans(instance)
 
 
 def test_another_directory_of_the_same_path_is_not_taken_for_it(tmp_path: Path) -> None:
@@ -147,7 +194,7 @@ def test_another_directory_of_the_same_path_is_not_taken_for_it(tmp_path: Path) 
         assert postmasters.find(instance) is None
         leftovers.end_orphans(instance)
         leftovers.end_all_in(instance, data)
-        assert leftovers.orphans(instance) == [] and Path(f"/proc/{stranger}/cwd").exists()
+        assert server_processes(instance) == [] and Path(f"/proc/{stranger}/cwd").exists()
 
 
 def test_what_works_below_a_directory_is_ended(instance: Instance, tmp_path: Path) -> None:
@@ -164,7 +211,7 @@ def test_children_of_a_living_postmaster_are_no_orphans(instance: Instance) -> N
     with program(instance.data_dir) as postmaster, program(instance.data_dir) as child:
         note(instance, postmaster)
         leftovers.end_orphans(instance)
-        assert set(leftovers.orphans(instance)) == {postmaster, child}
+        assert set(server_processes(instance)) == {postmaster, child}
 
 
 def test_killing_takes_the_children_along(instance: Instance) -> None:
@@ -203,7 +250,7 @@ def test_locks_of_a_living_server_are_believed(instance: Instance) -> None:
 def test_killing_what_is_gone_is_done_already(instance: Instance) -> None:
     with program(instance.data_dir) as pid:
         postmasters.kill_tree(instance, Postmaster(pid, 0.0))
-        assert leftovers.orphans(instance) == [pid]
+        assert server_processes(instance) == [pid]
 
 
 def test_one_that_ends_or_has_ended_serves_nobody(instance: Instance) -> None:
