@@ -11,6 +11,13 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
 
 
+class BackupEnd(NamedTuple):
+    """The place in the WAL at which a backup ended. Its files may have any change up to there."""
+
+    timeline: int
+    lsn: Lsn
+
+
 class Backup(NamedTuple):
     """A complete base backup."""
 
@@ -25,6 +32,8 @@ class Backup(NamedTuple):
     """The system identifier of the data; empty if unknown."""
     start_lsn: Lsn = Lsn(0)
     """The backup needs archived WAL from this LSN on. It is 0 if the backup includes that WAL, or its start is unknown."""
+    builds_on: tuple[BackupEnd, ...] = ()
+    """The backups from which an incremental one of PostgreSQL takes the blocks that the WAL has not changed since."""
 
 
 class BackupList(NamedTuple):
@@ -62,10 +71,16 @@ def is_in_history(backup: Backup, history: TimelineHistory) -> bool:
 
     The history comes from the DCS's key `/history`, which may lack the oldest timelines. So a backup of any timeline before
     the first listed one is accepted too.
+
+    That must also hold for each backup that it builds on. PostgreSQL may take an incremental backup on one that had begun
+    before a failover, and then copied changes which the failover has lost.
     """
     oldest_known = min((switch.timeline for switch in history.switches), default=history.timeline)
-    is_ancestor = timelines.can_follow(timelines.with_ordered_switches(history), backup.timeline, backup.end_lsn)
-    return not history.timeline or backup.timeline < oldest_known or is_ancestor
+    ordered = timelines.with_ordered_switches(history)
+    ends = (*backup.builds_on, BackupEnd(backup.timeline, backup.end_lsn))
+    return not history.timeline or all(
+        end.timeline < oldest_known or timelines.can_follow(ordered, end.timeline, end.lsn) for end in ends
+    )
 
 
 def write_backups(backup_list: BackupList) -> dict[str, object]:
@@ -77,7 +92,7 @@ def write_backups(backup_list: BackupList) -> dict[str, object]:
     )
     return {
         "archive": backup_list.archive,
-        "backups": [backup._asdict() for backup in backup_list.backups],
+        "backups": [json_codec.write_plain(backup) for backup in backup_list.backups],
         **history_fields,
     }
 

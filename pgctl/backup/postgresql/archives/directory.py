@@ -14,7 +14,7 @@ from pathlib import Path
 
 from pgctl.backup.postgresql.archives import incremental
 from pgctl.backup.postgresql.archives.source import AskProgram, RunProgram, Source
-from pgctl.backup.rules.catalog import Backup
+from pgctl.backup.rules.catalog import Backup, BackupEnd
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
@@ -129,22 +129,31 @@ def _read_backup(backup_dir: Path) -> Iterator[Backup]:
     """Yields the backup in this directory, if there is a complete one. Raises OSError, ServerError."""
     manifest = backup_dir / incremental.MANIFEST
     text = files.read_text(manifest) if backup_dir.is_dir() else None
-    ranges = _WAL_RANGE.findall(text or "")
-    if text is None or not ranges or not (chain := incremental.chain(backup_dir, text)):
+    if text is None or not (chain := incremental.chain(backup_dir, text)):
         return
-    timeline, _, end = ranges[-1]
+    end = _end(text)
+    builds_on = [_end(files.read_text(earlier / incremental.MANIFEST) or "") for earlier in chain[:-1]]
+    if end is None or None in builds_on:
+        return
     includes_wal = any(backup_dir.glob("pg_wal.tar*")) or any(backup_dir.glob(_SEGMENTS_GLOB))
     # A start of 0 says that the backup needs no archived WAL to become consistent.
-    start = Lsn(0) if includes_wal else min(lsns.parse(begin) for _, begin, _ in ranges)
+    start = Lsn(0) if includes_wal else min(lsns.parse(begin) for _, begin, _ in _WAL_RANGE.findall(text))
     size = sum(map(int, _SIZE.findall(text))) if chain == (backup_dir,) else incremental.size(chain)
     # From PostgreSQL 17 on the manifest has the system identifier.
     identifier = match[1] if (match := _IDENTIFIER.search(text)) else incremental.identifier(backup_dir)
     yield Backup(
         label=backup_dir.name,
         ended=manifest.stat().st_mtime,
-        timeline=int(timeline),
-        end_lsn=lsns.parse(end),
+        timeline=end.timeline,
+        end_lsn=end.lsn,
         size=size,
         identifier=identifier,
         start_lsn=start,
+        builds_on=tuple(filter(None, builds_on)),
     )
+
+
+def _end(manifest: str) -> BackupEnd | None:
+    """Returns where a backup ended; None if its manifest does not say. It has a range of WAL for each timeline."""
+    ends = (BackupEnd(int(timeline), lsns.parse(end)) for timeline, _, end in _WAL_RANGE.findall(manifest))
+    return max(ends, default=None)

@@ -12,7 +12,7 @@ from typing import ClassVar
 
 from pgctl.backup import contents, repository
 from pgctl.backup.postgresql.archives.source import AskProgram, RunProgram, Source
-from pgctl.backup.rules.catalog import Backup
+from pgctl.backup.rules.catalog import Backup, BackupEnd
 from pgctl.model.values import json_values
 from pgctl.model.wal import lsns
 from pgctl.postgresql import run
@@ -236,11 +236,11 @@ class Barman(Source):
             row for row in json_values.rows(self._ask(ask, "list-backup", self.server)) if row.get("status") == "DONE"
         ]
         labels = [str(row.get("backup_id")) for row in complete_rows]
-        return tuple(
-            backup
-            for label in labels
-            for backup in _read_barman_backup(label, self._ask(ask, "show-backup", self.server, label))
-        )
+        backups: dict[str, Backup] = {}
+        for label in sorted(labels):  # a label is a time, so an incremental backup comes after its parent
+            answer = self._ask(ask, "show-backup", self.server, label)
+            backups |= {backup.label: backup for backup in _read_barman_backup(label, answer, backups)}
+        return tuple(backups.values())
 
     def commands_to_restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
         options = self.command.options_except(_BARMAN_OVERRIDDEN | _BARMAN_GENERAL_OPTIONS)
@@ -268,9 +268,14 @@ def barman(section: Mapping[str, object]) -> Barman | None:
     return Barman(command, command.arguments[1]) if command is not None and len(command.arguments) > 1 else None
 
 
-def _read_barman_backup(label: str, answer: object) -> Iterator[Backup]:
-    """Yields the backup that the output of `barman show-backup` describes, unless its end is unknown."""
+def _read_barman_backup(label: str, answer: object, earlier: Mapping[str, Backup]) -> Iterator[Backup]:
+    """Yields the backup that the output of `barman show-backup` describes, unless its end or its parent is unknown."""
     attributes = json_values.fields(answer)
+    builds_on: tuple[BackupEnd, ...] = ()
+    if parent_label := json_values.text(json_values.fields(attributes.get("catalog_information")).get("parent_backup_id")):
+        if (parent := earlier.get(parent_label)) is None:
+            return
+        builds_on = (*parent.builds_on, BackupEnd(parent.timeline, parent.end_lsn))
     base = json_values.fields(attributes.get("base_backup_information"))
     end = json_values.text(base.get("end_lsn"))
     ended = json_values.integer(base.get("end_time_timestamp"))
@@ -289,4 +294,5 @@ def _read_barman_backup(label: str, answer: object) -> Iterator[Backup]:
             size=size,
             identifier=identifier,
             start_lsn=start,
+            builds_on=builds_on,
         )

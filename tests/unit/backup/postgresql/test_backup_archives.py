@@ -1,13 +1,17 @@
 """Archives of base backups: what they say they have, and how one is restored."""
 
 import json
+import os
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
 from pgctl.backup.postgresql.archives import sources
-from pgctl.backup.rules.catalog import Backup
+from pgctl.backup.rules import catalog
+from pgctl.backup.rules.catalog import Backup, BackupList
 from pgctl.model.wal.lsns import Lsn
+from pgctl.model.wal.timelines import Switch, TimelineHistory
 from pgctl.postgresql import pg_options
 from pgctl.postgresql.run import Finished
 from pgctl.primitives.errors import ServerError
@@ -109,6 +113,46 @@ def test_an_incremental_backup_is_combined_with_those_that_it_builds_on(tmp_path
     assert source.commands_to_restore(found["tuesday"], PLACE)[0][2:] == [f"{tmp_path}/whole-monday", f"{tmp_path}/tuesday"]
     with pytest.raises(ServerError, match="one that it builds on is gone"):
         source.commands_to_restore(found["tuesday"]._replace(label="orphan"), PLACE)
+
+
+@pytest.mark.parametrize(("switch_point", "chosen"), [(0x2000100, "monday"), (0x20000FF, None)])
+def test_no_backup_of_a_chain_may_have_changes_that_a_failover_has_lost(tmp_path, switch_point, chosen):
+    part(tmp_path / "sunday", "0/2000028")
+    part(tmp_path / "monday", "0/3000028", "0/2000028")
+    manifest = tmp_path / "sunday/backup_manifest"
+    manifest.write_text(
+        manifest.read_text().replace(RANGE, '{"Timeline": 1, "Start-LSN": "0/2000028", "End-LSN": "0/2000100"}')
+    )
+    os.utime(manifest, (1, 1))
+    listed = BackupList("directory", configured({"backup_directory": str(tmp_path)}).backups(silent))
+    assert catalog.read_backups(json.loads(json.dumps(catalog.write_backups(listed)))) == listed
+    history = TimelineHistory(2, (Switch(1, switch_point),))
+    found = catalog.choose(listed.backups, datetime(2100, 1, 1, tzinfo=UTC), history)
+    assert (found and found.label) == chosen
+
+
+def test_a_backup_that_spans_a_timeline_switch_ends_on_the_later_timeline(tmp_path):
+    backup(tmp_path / "monday", "base.tar")
+    manifest = tmp_path / "monday/backup_manifest"
+    earlier = '{"Timeline": 1, "Start-LSN": "0/2000028", "End-LSN": "0/3000000"}'
+    manifest.write_text(manifest.read_text().replace(RANGE, f"{RANGE}, {earlier}"))
+    (found,) = configured({"backup_directory": str(tmp_path)}).backups(silent)
+    assert (found.timeline, found.end_lsn) == (2, 0x4000100)
+
+
+def test_an_incremental_backup_of_barman_builds_on_its_parents():
+    parents = {"3": "2", "2": "1", "1": None, "5": "4"}
+
+    def ask(command):
+        label = command[-1]
+        if "list-backup" in command:
+            return [json.dumps({"main": [{"backup_id": name, "status": "DONE"} for name in parents]})]
+        base = {"end_lsn": f"0/{label}", "end_time_timestamp": 9, "timeline": 1}
+        shown = {"base_backup_information": base, "catalog_information": {"parent_backup_id": parents[label]}}
+        return [json.dumps({"main": shown})]
+
+    found = configured({"barman": {"command": "barman restore main latest /data"}}).backups(ask)
+    assert {each.label: each.builds_on for each in found} == {"1": (), "2": ((1, 1),), "3": ((1, 1), (1, 2))}
 
 
 def test_an_incremental_backup_of_tar_files_is_none_that_can_be_restored(tmp_path):
