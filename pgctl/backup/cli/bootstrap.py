@@ -41,7 +41,7 @@ _SCHEDULE_SETTINGS = r"backup_.*|restore_test_interval|maximum_backup_age"
 @click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]")
 @from_backup.timeline_option
 @from_backup.as_of_option
-@click.option("--copy", is_flag=True, help="The old cluster still runs: switch subscriptions and scheduled jobs off.")
+@click.option("--copy", is_flag=True, help="The old cluster still runs: switch off what reaches other systems.")
 @from_backup.take_over_option
 @questions.repository_options
 @click.option("--datadir", required=True, metavar="PATH", help="The empty data directory. The agent adds this option.")

@@ -16,7 +16,7 @@ NO_WORKERS = ("--max_worker_processes=0", "--max_logical_replication_workers=0")
 
 
 class Link(NamedTuple):
-    """Something that acts by itself, such as a subscription, and the instruction that switches it on again."""
+    """Something that acts on another system, such as a subscription, and the instruction that switches it on again."""
 
     name: str
     switch_on: str
@@ -27,20 +27,24 @@ class Links(NamedTuple):
     """What pgctl switches off in a copy."""
     unknown: tuple[str, ...] = ()
     """What may reach other systems as well, each with the way to prevent that. pgctl leaves it as it is."""
+    in_queries: tuple[Link, ...] = ()
+    """What lets a query reach other systems, such as a foreign server. It can be switched off only on a primary."""
 
 
 def report_on_copy(links: Links) -> list[str]:
-    """Returns the lines about a new cluster in which the active links were switched off."""
-    if not links.active:
+    """Returns the lines about a new cluster in which the links were switched off."""
+    switched_off = (*links.active, *links.in_queries)
+    if not switched_off:
         return ["The copy has no subscription and no scheduled job to switch off.", *_lines_on_unknown_links(links)]
     lines = ["Switched off, so that the copy touches nothing outside itself:"]
-    for link in links.active:
+    for link in switched_off:
         lines += [f"  - {link.name}", f"    to switch on: {link.switch_on}"]
     return [*lines, *_lines_on_unknown_links(links)]
 
 
 def report_on_standby(links: Links, switch_on: str) -> list[str]:
     """Returns the lines about a member that stays at a recovery target. As a standby it starts none of the active links."""
+    links = links._replace(unknown=(*(link.name for link in links.in_queries), *links.unknown))
     if not links.active:
         return _lines_on_unknown_links(links)
     heading = "Switched off on this member, so that it touches nothing outside itself:"

@@ -1,8 +1,7 @@
 """Finds a server's links to other systems, and switches them off in a restored copy of a cluster.
 
-The links are subscriptions, job schedulers and foreign servers. A copy that kept them would act in the name of the original
-cluster (see `model.server.outside_links`). Subscriptions and schedulers are switched off. Foreign servers are only
-reported.
+The links are subscriptions, job schedulers, foreign servers and dblink. A copy that kept them would act in the name of the
+original cluster (see `model.server.outside_links`).
 
 Source: PostgreSQL 15, 53.54 pg_subscription; the READMEs of pg_cron and pg_partman; TimescaleDB's list of parameters.
 """
@@ -41,7 +40,23 @@ The original cluster still uses those slots, and a DROP SUBSCRIPTION in the copy
 updated directly, because ALTER SUBSCRIPTION fires event triggers, and cannot reach a database that accepts no connections.
 """
 _EXTENSIONS = "SELECT extname FROM pg_extension"
-_FOREIGN_SERVERS = "SELECT quote_ident(srvname) FROM pg_foreign_server ORDER BY 1"
+_REACHES_OUTSIDE = """fdwhandler <> 0 AND EXISTS (SELECT FROM pg_foreign_server WHERE srvfdw = w.oid) AND (
+    (SELECT prosrc FROM pg_proc WHERE oid = fdwhandler) <> 'file_fdw_handler' OR EXISTS (
+        SELECT FROM pg_foreign_table JOIN pg_foreign_server s ON s.oid = ftserver, unnest(ftoptions) AS o
+        WHERE srvfdw = w.oid AND starts_with(o, 'program=')))"""
+"""This holds for a foreign-data wrapper `w` that has a server. file_fdw only reads files, unless it runs a program."""
+_WRAPPERS = f"""SELECT quote_ident(fdwname), fdwhandler::regproc::text,
+    (SELECT string_agg(quote_ident(srvname), ', ' ORDER BY srvname) FROM pg_foreign_server WHERE srvfdw = w.oid)
+FROM pg_foreign_data_wrapper w WHERE {_REACHES_OUTSIDE} ORDER BY 1"""
+_REMOVE_HANDLERS = f"UPDATE pg_foreign_data_wrapper w SET fdwhandler = 0 WHERE {_REACHES_OUTSIDE}"
+"""Without its handler a wrapper fails each query of its tables, whatever its kind, and also that of a superuser."""
+_DBLINK_CONNECTS = "probin ~ '(^|/)dblink([.]so)?$' AND prosrc IN ('dblink_connect', 'dblink_exec', 'dblink_record')"
+"""This holds for the functions of dblink that open a connection. They take any connection string, and need no server."""
+_OFF = "switched_off_in_this_copy_"
+_DBLINK_FUNCTIONS = f"SELECT oid FROM pg_proc WHERE {_DBLINK_CONNECTS}"
+_BREAK_DBLINK = f"UPDATE pg_proc SET prosrc = '{_OFF}' || prosrc WHERE {_DBLINK_CONNECTS}"
+"""A call then fails with this name, which the library lacks. Privileges would not stop a superuser."""
+_REPAIR_DBLINK = f"UPDATE pg_proc SET prosrc = replace(prosrc, '{_OFF}', '') WHERE starts_with(prosrc, '{_OFF}')"
 _CRON_JOBS = "SELECT jobid FROM cron.job WHERE active ORDER BY 1"
 _STOP_CRON_JOBS = "UPDATE cron.job SET active = false WHERE active"
 
@@ -73,27 +88,19 @@ class _Server:
 def find(instance: Instance, host: str = "") -> Links:
     """Returns the links that the catalogs of all databases and the preloaded libraries show. Raises ServerError.
 
-    An *active* link is one that `switch_off` disables; it comes with the instructions to switch it on again. An *unknown*
-    link may reach another system, and is only reported. `host` is the server's address or socket directory, if that is not
-    the usual one.
+    A link that `switch_off` disables comes with the instructions to switch it on again. An *unknown* link may reach another
+    system, and is only reported. `host` is the server's address or socket directory, if that is not the usual one.
     """
     server = _Server(instance, host)
     active_links = list(_subscriptions(server))
     unknown_links = []
+    links_in_queries: list[Link] = []
     for database in server.column(queries.CONNECTABLE_DATABASES):
         extensions = server.column(_EXTENSIONS, database)
         if "pg_cron" in extensions and (jobs := ", ".join(server.column(_CRON_JOBS, database))):
             switch_on = f"UPDATE cron.job SET active = true WHERE jobid IN ({jobs})"
             active_links.append(Link(f"the jobs {jobs} of pg_cron in database {database}", switch_on))
-        for name in server.column(_FOREIGN_SERVERS, database):
-            unknown_links.append(
-                f"the foreign server {name} in database {database}: its tables are the original's. "
-                f"To point it elsewhere: ALTER SERVER {name} OPTIONS (SET ...)"
-            )
-        if "dblink" in extensions:
-            unknown_links.append(
-                f"dblink in database {database}: functions and triggers that call it connect where they did"
-            )
+        links_in_queries += _links_in_queries(server, database)
     for library in server.preloaded_libraries():
         if library in _SCHEDULER_PARAMETERS:
             parameter, _ = _SCHEDULER_PARAMETERS[library]
@@ -104,7 +111,18 @@ def find(instance: Instance, host: str = "") -> Links:
             unknown_links.append(
                 f"the library {library}: if it has background workers, take it out of shared_preload_libraries"
             )
-    return Links(tuple(active_links), tuple(unknown_links))
+    return Links(tuple(active_links), tuple(unknown_links), tuple(links_in_queries))
+
+
+def _links_in_queries(server: _Server, database: str) -> Iterator[Link]:
+    for wrapper, handler, names in server.rows(_WRAPPERS, database):
+        yield Link(
+            f"the foreign server{'s' if ', ' in names else ''} {names} in database {database}",
+            f"ALTER SERVER ... OPTIONS (SET ...) for each that leads to production, then "
+            f"ALTER FOREIGN DATA WRAPPER {wrapper} HANDLER {handler}",
+        )
+    if server.rows(_DBLINK_FUNCTIONS, database):
+        yield Link(f"dblink in database {database}", _REPAIR_DBLINK)
 
 
 def _subscriptions(server: _Server) -> Iterator[Link]:
@@ -133,6 +151,7 @@ def switch_off(instance: Instance, host: str) -> None:
     for database in server.column(queries.CONNECTABLE_DATABASES):
         if "pg_cron" in server.column(_EXTENSIONS, database):
             server.rows(_STOP_CRON_JOBS, database)
+        server.rows(f"{_REMOVE_HANDLERS}; {_BREAK_DBLINK}", database)
     schedulers = [library for library in server.preloaded_libraries() if library in _SCHEDULER_PARAMETERS]
     _override_parameters(instance, dict(_SCHEDULER_PARAMETERS[library] for library in schedulers))
     files.write(files.sibling_path(instance.data_dir, outside_links.REPORT_SUFFIX), report)
