@@ -29,6 +29,8 @@ class Extension:
     """Each returns why the running job must not go on. They are called at its point of no return, in its thread."""
     clone_methods: Mapping[str, CloneMethod] = field(default_factory=dict)
     """These are further ways to clone a standby, by their name in `create_replica_methods`."""
+    after_bootstrap_method: tuple[Callable[[Instance], None], ...] = ()
+    """These complete the data that a bootstrap method has restored, again after a crash. A ServerError fails that."""
 
 
 def combine(extensions: Iterable[Extension]) -> Extension:
@@ -43,5 +45,6 @@ def combine(extensions: Iterable[Extension]) -> Extension:
             tasks=combined.tasks + extension.tasks,
             last_checks=combined.last_checks + extension.last_checks,
             clone_methods={**combined.clone_methods, **extension.clone_methods},
+            after_bootstrap_method=combined.after_bootstrap_method + extension.after_bootstrap_method,
         )
     return combined

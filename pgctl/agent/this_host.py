@@ -35,6 +35,7 @@ def platform(configuration: Configuration, environment: Mapping[str, str], exten
         environment=environment,
         probes=extensions.probes,
         clone_methods=extensions.clone_methods,
+        after_bootstrap_method=extensions.after_bootstrap_method,
     )
     return Platform(
         clock=clock,

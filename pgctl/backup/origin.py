@@ -14,6 +14,9 @@ from pgctl.backup.histories import Histories
 from pgctl.backup.inventory import AskPgBackRest
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model.server import outside_links
+from pgctl.model.values import json_codec
+from pgctl.model.wal import timelines
+from pgctl.primitives import file_versions
 from pgctl.primitives.errors import PgctlError
 
 BOOTSTRAP_METHOD = "from_backup"
@@ -22,7 +25,24 @@ FORMER_SETTINGS_FILES = ("patroni.dynamic.json", "pg_hba.conf")
 """The backup's files with the lost cluster's settings. The agent replaces them, so they are copied first."""
 RECEIPT_FILE = "restored-with"
 """The file in which the bootstrap method notes `RestorePlan.options`. A later run may have been given others."""
+TARGET_FILE = "restore.target"
+"""The file in the restored data in which the bootstrap method leaves the `Target` for the agent."""
 _TIMELINE_HINT = "Without --timeline the service's own is restored."
+
+
+class Target(NamedTuple):
+    """This is what the agent needs to find the record at which the recovery stops."""
+
+    to: str
+    """The recovery target, in ISO 8601."""
+    backup: Backup
+    timeline: int
+    history: str
+    """The text of that timeline's history file."""
+    segment_size: int
+    last_segment: str
+    """The end of the restorable period in which the target lies."""
+    restore_command: str
 
 
 class RestorePlan(NamedTuple):
@@ -144,7 +164,8 @@ def bootstrap_method(plan: RestorePlan, directory: PurePath, data_dir: PurePath,
     The method is a shell command that restores the backup and prepares its recovery, with the parameters for that recovery.
     """
     history = plan.contents.history
-    skipped = _skipped_history_files(plan.contents)
+    skipped = _skipped_history_files(plan)
+    restore_command = repository.restore_command(directory)
     options = [repository.REPO_OPTION, f"--set={plan.stored_backup.backup.label}", *repository.RESTORE_OPTIONS]
     restore = [*repository.base_command(directory), *options, "restore"]
     save_former_settings = (
@@ -160,23 +181,46 @@ def bootstrap_method(plan: RestorePlan, directory: PurePath, data_dir: PurePath,
         save_former_settings,
         f"echo {shlex.quote(plan.options)} >{shlex.quote(str(directory / RECEIPT_FILE))}",
         *(f"touch pg_wal/{name}" for name in skipped),
+        *(_target_steps(plan, plan.to, restore_command) if plan.to else ()),
     )
     is_backup_timeline = history.timeline == plan.stored_backup.backup.timeline
     recovery = {
-        "restore_command": repository.restore_command(directory),
+        "restore_command": restore_command,
         "recovery_target_timeline": "current" if is_backup_timeline else str(history.timeline),
-        **({"recovery_target_time": plan.to.isoformat(sep=" ")} if plan.to else {}),
     }
     return {"command": shlex.join(["sh", "-c", " && ".join(steps)]), "no_params": True, "recovery_conf": recovery}
 
 
-def _skipped_history_files(listing: Contents) -> list[str]:
+def _target_steps(plan: RestorePlan, to: datetime, restore_command: str) -> tuple[str, ...]:
+    """Returns the shell commands that write TARGET_FILE.
+
+    They also set recovery_target_time, which the agent replaces. So a server that starts otherwise does not replay all WAL.
+    """
+    target = Target(
+        to=to.isoformat(),
+        backup=plan.stored_backup.backup,
+        timeline=plan.contents.history.timeline,
+        history=timelines.show(plan.contents.history),
+        segment_size=plan.contents.archive.segment_size,
+        last_segment=plan.period.last,
+        restore_command=restore_command,
+    )
+    setting = f"recovery_target_time = '{to.isoformat(sep=' ')}'"
+    return (
+        f"echo {shlex.quote(setting)} >>postgresql.auto.conf",
+        f"printf %s {shlex.quote(file_versions.dumps(json_codec.write_plain(target)))} >{TARGET_FILE}",
+    )
+
+
+def _skipped_history_files(plan: RestorePlan) -> list[str]:
     """Returns the history files that the archive lacks between the restored timeline and its highest one.
 
     The new timeline must come after all in the archive, or a later promotion would collide with one. PostgreSQL takes the
     first number without a history file, so each of these files has to be created empty.
     """
-    archived_names = listing.landmarks
+    archived_names = plan.contents.landmarks
+    # A recovery to a target may end on any timeline since the backup's.
+    restored_timeline = plan.stored_backup.backup.timeline if plan.to else plan.contents.history.timeline
     highest_timeline = max(int(name[:8], 16) for name in archived_names)
-    later_files = map(continuity.history_name, range(listing.history.timeline + 1, highest_timeline + 1))
+    later_files = map(continuity.history_name, range(restored_timeline + 1, highest_timeline + 1))
     return [name for name in later_files if name not in archived_names]

@@ -68,6 +68,8 @@ class Instance:
     """The running operation calls this function repeatedly, and ends once it returns True."""
     clone_methods: Mapping[str, CloneMethod] = field(default_factory=dict)
     """These are the clone methods that features add, by name."""
+    after_bootstrap_method: tuple[Callable[["Instance"], None], ...] = ()
+    """With these, features complete the data that a bootstrap method has restored, before their first start."""
     failures: Failures = field(default_factory=lambda: Failures(SystemClock()), compare=False)
 
     @property

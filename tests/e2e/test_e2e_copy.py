@@ -1,5 +1,6 @@
 """A server that is restored beside a running cluster touches nothing outside itself."""
 
+import re
 import shlex
 import shutil
 import subprocess
@@ -15,6 +16,7 @@ from tests.e2e.cluster import PGCTL, STEADY, Cluster
 from tests.e2e.editing import edit, section
 
 pytestmark = [pytest.mark.e2e, pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")]
+BY_DBLINK = "SELECT dblink_exec('billing', 'DELETE FROM orders')"
 
 
 class Publisher:
@@ -67,7 +69,13 @@ def production(build, publisher, scheduler, tmp_path, monkeypatch):
         target = f"host=127.0.0.1 port={publisher.port} user=outsider dbname=postgres"
         cluster.query(leader, "CREATE TABLE orders (id int PRIMARY KEY)")
         cluster.query(leader, f"CREATE SUBSCRIPTION orders CONNECTION '{target}' PUBLICATION orders WITH (copy_data = off)")
-        cluster.query(leader, "CREATE FOREIGN DATA WRAPPER w; CREATE SERVER billing FOREIGN DATA WRAPPER w")
+        cluster.query(
+            leader,
+            "CREATE EXTENSION postgres_fdw; CREATE EXTENSION dblink; CREATE SERVER billing FOREIGN DATA WRAPPER "
+            f"postgres_fdw OPTIONS (host '127.0.0.1', port '{publisher.port}', dbname 'postgres'); "
+            "CREATE USER MAPPING FOR PUBLIC SERVER billing OPTIONS (user 'outsider'); "
+            "CREATE FOREIGN TABLE billed (id int) SERVER billing OPTIONS (table_name 'orders')",
+        )
         if scheduler:
             cluster.query(leader, "CREATE EXTENSION pg_cron")
             cluster.query(
@@ -85,16 +93,21 @@ def production(build, publisher, scheduler, tmp_path, monkeypatch):
     return start
 
 
+def copy_from_backups(tmp_path, bin_dir, options, parameters):
+    (tmp_path / "passphrase").write_text("open sesame")
+    words = ["backup", "bootstrap", f"{tmp_path}/repository", *options, "--passphrase-file", f"{tmp_path}/passphrase"]
+    method = {"command": shlex.join([*PGCTL, *words]), "keep_existing_recovery_conf": True}
+    copy = Cluster(str(tmp_path / "copy"), nodes=1, settings={**STEADY, **settings(**parameters)}, bin_dir=str(bin_dir))
+    edit(copy.plan, "pg1", lambda document: section(document, "bootstrap").update(method="restore", restore=method))
+    return copy
+
+
 @pytest.mark.parametrize("options", [[], pytest.param(["--copy"], marks=pytest.mark.slow)], ids=["implied", "requested"])
 def test_a_copy_leaves_the_publisher_to_production(production, publisher, scheduler, tmp_path, bin_dir, options):
     cluster = production(nodes=1)
     leader = cluster.leader()
     logins = publisher.logins()
-    (tmp_path / "passphrase").write_text("open sesame")
-    words = ["backup", "bootstrap", f"{tmp_path}/repository", *options, "--passphrase-file", f"{tmp_path}/passphrase"]
-    method = {"command": shlex.join([*PGCTL, *words]), "keep_existing_recovery_conf": True}
-    copy = Cluster(str(tmp_path / "copy"), nodes=1, settings={**STEADY, **settings(**scheduler)}, bin_dir=str(bin_dir))
-    edit(copy.plan, "pg1", lambda document: section(document, "bootstrap").update(method="restore", restore=method))
+    copy = copy_from_backups(tmp_path, bin_dir, options, scheduler)
     with copy.running():
         report = Path(f"{data_dir(copy, 'pg1')}.switched-off.txt").read_text()
         assert "the subscription orders in database postgres" in report and "ALTER SUBSCRIPTION orders ENABLE" in report
@@ -103,6 +116,9 @@ def test_a_copy_leaves_the_publisher_to_production(production, publisher, schedu
         if scheduler:
             assert "UPDATE cron.job SET active = true WHERE jobid IN (1)" in report
             assert copy.query("pg1", "SELECT active FROM cron.job") == [(False,)]
+        for sql, error in (("DELETE FROM billed", "has no handler"), (BY_DBLINK, "switched_off_in_this_copy")):
+            with pytest.raises(psycopg2.Error, match=error):
+                copy.query("pg1", sql)
         refusal = " ".join(backup(copy, "enable", tmp_path / "repository", code=1).split())
         assert "another cluster owns the repository" in refusal and "--take-over" in refusal
         publisher.query("INSERT INTO orders VALUES (2)")
@@ -114,6 +130,30 @@ def test_a_copy_leaves_the_publisher_to_production(production, publisher, schedu
         publisher.query("INSERT INTO orders VALUES (3)")
         copy.wait("as the report says, it is switched on", lambda: copy.query("pg1", "TABLE orders") == [(1,), (3,)])
         cluster.wait("production has all rows", lambda: len(cluster.query(leader, "TABLE orders")) == 3)
+        for statement in re.findall(r"ALTER FOREIGN DATA WRAPPER .*|UPDATE pg_proc .*", report):
+            copy.query("pg1", statement)
+        assert copy.query("pg1", "SELECT count(*) FROM billed") == [(3,)]
+        assert copy.query("pg1", BY_DBLINK) == [("DELETE 3",)]
+
+
+@pytest.mark.parametrize("afterwards", ["DROP DATABASE shop", pytest.param("CHECKPOINT", marks=pytest.mark.slow)])
+def test_a_copy_has_the_data_of_its_target(build, tmp_path, bin_dir, monkeypatch, afterwards):
+    """DROP DATABASE destroys before it commits. And on a quiet cluster no commit at all follows the target."""
+    cluster = build(nodes=1, settings={**settings(), "restore_test_interval": 0}).start()
+    leader = cluster.leader()
+    monkeypatch.setenv("PGCTL_PASSPHRASE", "open sesame")
+    (tmp_path / "repository").mkdir()
+    backup(cluster, "enable", tmp_path / "repository")
+    cluster.query(leader, "CREATE DATABASE shop")
+    ((moment,),) = cluster.query(leader, "SELECT clock_timestamp()::text FROM pg_sleep(2)")  # after the backup's end
+    cluster.query(leader, "SELECT pg_sleep(1)")  # the repository's times are whole seconds
+    cluster.query(leader, afterwards)
+    ((segment,),) = cluster.query(leader, "SELECT pg_walfile_name(pg_switch_wal())")
+    is_archived = f"SELECT last_archived_wal >= '{segment}' FROM pg_stat_archiver"
+    cluster.wait("the segment is archived", lambda: cluster.query(leader, is_archived) == [(True,)])
+    copy = copy_from_backups(tmp_path, bin_dir, ["--copy", "--to", moment], {})
+    with copy.running():
+        assert copy.query("pg1", "SELECT datconnlimit FROM pg_database WHERE datname = 'shop'") == [(-1,)]
 
 
 @pytest.mark.slow

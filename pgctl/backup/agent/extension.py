@@ -8,7 +8,7 @@ from pgctl.agent.shared.handlers import Handler
 from pgctl.backup import operations, repository
 from pgctl.backup.agent import archive_watch, commands, jobs, listing, requests, scheduler
 from pgctl.backup.operations import UsedArchive
-from pgctl.backup.postgresql import recover_beside, replay
+from pgctl.backup.postgresql import first_recovery, recover_beside, replay
 from pgctl.backup.rules.jobs import Recover, RecoverBeside
 from pgctl.ha.types.jobs import ReplayRepositories
 from pgctl.postgresql.instance import Instance
@@ -52,6 +52,7 @@ EXTENSION = Extension(
         Handler(operations.SHARE_KEYS, beside_loop=requests.share_keys),
     ),
     clone_methods={repository.CLONE_METHOD: replay.clone},
+    after_bootstrap_method=(first_recovery.set_target,),
     probes=(archive_watch.with_archive_hole,),
     cleanups=(_clean_up,),
     tasks=(scheduler.tasks,),

@@ -16,14 +16,12 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
-from pgctl.backup import continuity
+from pgctl.backup.postgresql import wal_check
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model.server import clone_plan, outside_links
 from pgctl.model.server.permissions import Permission
 from pgctl.model.server.server_config import ServerConfig
-from pgctl.model.wal import lsns, timelines
-from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files
 from pgctl.postgresql.config import config_text, own_file, parameters, recovery_target, settings_copy
 from pgctl.postgresql.instance import Instance
@@ -116,24 +114,12 @@ def _prepare_for_recovery(instance: Instance, plan: Restore, staged: Path) -> No
     if not commands.get("restore_command"):
         commands["restore_command"] = plan.restore_command
     staged.chmod(staged.stat().st_mode & 0o750)  # PostgreSQL refuses a data directory with wider permissions
-    _write_recovery_target(plan, staged, commands)
+    recovery_target.write(staged, plan.to, commands | wal_check.prepare_recovery(plan.wal, plan.history, staged))
     for mark in (files.unfinished_marker(staged), staged / "recovery.signal"):
         files.write(mark, "")
     files.remove_if_there(staged / "standby.signal")
     (staged / "log" / instance.start_log.name).unlink(missing_ok=True)
     settings_copy.remove(staged)
-
-
-def _write_recovery_target(plan: Restore, staged: Path, commands: dict[str, str]) -> None:
-    """Writes where the recovery stops, the history of the timeline that it follows, and its `commands`."""
-    stop_lsn = plan.wal.stop
-    timeline = plan.wal.timeline
-    history = TimelineHistory(timeline, tuple(switch for switch in plan.history.switches if switch.timeline < timeline))
-    target = {"recovery_target_lsn": lsns.show(stop_lsn)} if stop_lsn else {"recovery_target": "immediate"}
-    target |= {"recovery_target_inclusive": "on", "recovery_target_timeline": str(history.timeline)}
-    if history.switches:  # PostgreSQL reads it here if the archive lacks it
-        files.write(staged / "pg_wal" / continuity.history_name(history.timeline), timelines.show(history))
-    recovery_target.write(staged, plan.to, commands | target)
 
 
 def replay(instance: Instance, conf: ServerConfig, timeline: int, server_options: tuple[str, ...] = ()) -> set[str]:

@@ -6,6 +6,7 @@ instead, that of the last transaction which ended by the requested time. pg_wald
 PostgreSQL 15, xlogrecovery.c (recoveryStopsBefore), dbcommands.c.
 """
 
+import logging
 import re
 import struct
 from collections.abc import Callable
@@ -13,14 +14,18 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
+from pgctl.backup import continuity
 from pgctl.backup.continuity import Wal
 from pgctl.backup.postgresql.archives.wal import Fetcher
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model.wal import lsns
+from pgctl.model.wal import lsns, timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
+from pgctl.postgresql import files
 from pgctl.postgresql.wal import waldump
 from pgctl.primitives.errors import ServerError
+
+log = logging.getLogger(__name__)
 
 _SEGMENTS_AT_ONCE = 4
 """Segments for each run of pg_waldump. It also gets the one before, in which a record may begin."""
@@ -79,12 +84,19 @@ class TargetSearch:
 
 
 def check(
-    fetcher: Fetcher, wal: Wal, backup: Backup, to: datetime, identifier: str, archive_newest: Callable[[], object]
+    fetcher: Fetcher,
+    wal: Wal,
+    backup: Backup,
+    to: datetime,
+    identifier: str,
+    archive_newest: Callable[[], object],
+    last_segment: int | None = None,
 ) -> CheckedWal:
     """Reads the WAL from the backup up to the target `to`, and returns where the recovery has to stop.
 
     Raises ServerError if a segment is missing or damaged, or if the WAL ends before `to`. `archive_newest` is called once,
-    when a segment is missing.
+    when a segment is missing. `last_segment` is the number of one that was archived after `to`, if that is known. The WAL
+    may end with it, as that of a quiet cluster does, without a later transaction.
 
     It fetches and scans a few segments at a time, until it has seen a transaction that ended after `to`, and has all the
     segments that make the backup consistent. `archive_newest` has the leader archive its newest WAL.
@@ -106,6 +118,9 @@ def check(
         has_all_needed_wal = bool(search.first_later_lsn) and is_consistent
         if not problem or has_all_needed_wal:  # a missing or bad segment matters only if it is still needed
             continue
+        if is_consistent and last_segment is not None and next_segment > last_segment:
+            log.warning("no transaction after the recovery target is archived  last=%s", search.last_time or "in the backup")
+            break
         if not has_asked_leader:
             archive_newest()
             has_asked_leader = True
@@ -128,6 +143,16 @@ def _stopping_point(search: TargetSearch, wal: Wal, backup: Backup) -> CheckedWa
         timeline=wal.timeline(last_segment),
         segments=last_segment + 1 - needed[0],
     )
+
+
+def prepare_recovery(checked: CheckedWal, history: TimelineHistory, data_dir: Path) -> dict[str, str]:
+    """Returns the settings that stop a recovery there, and writes the history that it follows. Raises ServerError."""
+    timeline = checked.timeline
+    followed = TimelineHistory(timeline, tuple(switch for switch in history.switches if switch.timeline < timeline))
+    if followed.switches:  # PostgreSQL reads it here if the archive lacks it
+        files.write(data_dir / "pg_wal" / continuity.history_name(timeline), timelines.show(followed))
+    target = {"recovery_target_lsn": lsns.show(checked.stop)} if checked.stop else {"recovery_target": "immediate"}
+    return target | {"recovery_target_inclusive": "on", "recovery_target_timeline": str(timeline)}
 
 
 def _fetch_batch(fetcher: Fetcher, wal: Wal, first: int, identifier: str) -> tuple[int, str]:

@@ -137,6 +137,8 @@ def _prepare_restored_data(
     instance: Instance, section: BootstrapSection, method: Mapping[str, object], conf: ServerConfig
 ) -> None:
     """Recovers the data of the operator's method on a server that is closed to clients, and creates the roles there."""
+    for complete in instance.after_bootstrap_method:
+        complete(instance)
     needs_tcp = bool(section.post_bootstrap)
     # A copy of a cluster that still runs must start no subscriptions or scheduled jobs (`copy_isolation`).
     is_copy = (instance.data_dir / outside_links.COPY_MARK).exists()

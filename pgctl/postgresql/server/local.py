@@ -107,6 +107,7 @@ class Server:
         environment: Mapping[str, str],
         probes: tuple[Completion, ...] = (),
         clone_methods: Mapping[str, CloneMethod] | None = None,
+        after_bootstrap_method: tuple[Callable[[Instance], None], ...] = (),
     ) -> None:
         self.failures = Failures(clock, lambda: self._instance.passwords)
         self._instance: Instance = Instance(
@@ -117,6 +118,7 @@ class Server:
             environment,
             find_programs=programs.bin_dir_of_data,
             clone_methods=clone_methods or {},
+            after_bootstrap_method=after_bootstrap_method,
             failures=self.failures,
         )
         self._configuration = Configuration(self._instance)

@@ -39,11 +39,11 @@ def check(tmp_path):
     for number in range(2, 13):
         (tmp_path / WAL.name(number)).write_bytes(segment(number))
 
-    def run(minute, second=30):
+    def run(minute, second=30, last_segment=None):
         to = datetime(2026, 12, 18, 14, minute, second, tzinfo=UTC)
         with archived_wal.fetching(instance, "cp %f %p") as fetcher:
             return wal_check.check(
-                fetcher, WAL, BACKUP, to, "77", lambda: (tmp_path / WAL.name(13)).write_bytes(segment(13))
+                fetcher, WAL, BACKUP, to, "77", lambda: (tmp_path / WAL.name(13)).write_bytes(segment(13)), last_segment
             )
 
     return run
@@ -61,6 +61,13 @@ def test_wal_that_ends_before_the_target_is_no_success(check):
     with pytest.raises(ServerError, match=f"lacks the WAL segment {WAL.name(14)}.*14:13:00.000000"):
         check(13)
     assert check(13, 0).stop == 13 * SIZE + 100, "the target that the error names is possible"
+
+
+def test_wal_that_was_archived_after_the_target_needs_no_later_commit(check, tmp_path):
+    assert check(20, last_segment=12).stop == 12 * SIZE + 100
+    (tmp_path / WAL.name(12)).unlink()
+    with pytest.raises(ServerError, match=f"lacks the WAL segment {WAL.name(12)}"):
+        check(20, last_segment=12)
 
 
 @pytest.mark.parametrize(("content", "words"), [(None, "lacks"), (b"half", "incomplete"), (segment(6, 5), "not of this")],
