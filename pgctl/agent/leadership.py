@@ -52,6 +52,10 @@ def margin(lease: Lease, settings: Settings) -> Seconds:
     return Seconds(settings.margin if lease.margin is None else lease.margin)
 
 
+def _granted_ttl(services: Services, settings: Settings) -> Seconds:
+    return services.store.granted_ttl(settings.ttl)
+
+
 def may_write(services: Services, settings: Settings) -> bool:
     """Returns whether the server may be made writable now: it is guarded, and the fence is not due. Any thread may ask.
 
@@ -74,7 +78,8 @@ def acquire(services: Services, request: HoldLease | ReclaimLease, settings: Set
     # The DCS may grant the lock although its reply is lost, so a writable server must be guarded before the request.
     arms_in_advance = request.arm and request.writable and not services.fence.armed
     if arms_in_advance:
-        services.fence.arm(Instant(services.clock.now() + settings.ttl), Seconds(settings.margin))
+        ttl = _granted_ttl(services, settings)
+        services.fence.arm(Instant(services.clock.now() + ttl), Seconds(settings_table.margin(ttl)))
     try:
         answer = _write_leader_key(services, request, settings, budget)
     finally:
@@ -88,7 +93,10 @@ def _begin_attempt(services: Services, settings: Settings, *, needs_watchdog: bo
     """Returns why this member must not try to become the leader. Otherwise no promise is made until `end_attempt`."""
     if not services.fence.alive():
         return "the fence process is not running"
-    if needs_watchdog and (watchdog_error := services.watchdog.unusable_reason(settings.ttl)) is not None:
+    if (
+        needs_watchdog
+        and (watchdog_error := services.watchdog.unusable_reason(_granted_ttl(services, settings))) is not None
+    ):
         return f"the watchdog that is required cannot be used: {watchdog_error}"
     return services.promise.begin_attempt(services.clock.now())
 
@@ -104,7 +112,7 @@ def _write_leader_key(services: Services, request: HoldLease | ReclaimLease, set
 
     def on_applied(key: Applied) -> None:
         # If the reply has no deadline, the key expires with this member's session in the DCS.
-        services.lease.hold(key.deadline or services.lease.session, settings.margin)
+        services.lease.hold(key.deadline or services.lease.session, settings_table.margin(_granted_ttl(services, settings)))
         if request.arm:
             arm(services, settings)
 
@@ -152,8 +160,8 @@ def arm(services: Services, settings: Settings) -> None:
     if services.lease.read().inherited:  # both are armed for it, and opening the watchdog would restart its timer
         return
     # The watchdog comes first, because its timeout may shorten the lease.
-    services.watchdog.arm(settings.ttl)
-    watchdog_deadline = services.watchdog.extend(services.lease.read().deadline, settings.ttl)
+    services.watchdog.arm(_granted_ttl(services, settings))
+    watchdog_deadline = services.watchdog.extend(services.lease.read().deadline, _granted_ttl(services, settings))
     services.lease.limit(watchdog_deadline, _margin_with_watchdog(services, settings))
     lease = services.lease.read()
     services.fence.arm(lease.deadline, margin(lease, settings))
@@ -174,24 +182,24 @@ def check_watchdog(services: Services, settings: Settings) -> str | None:
     lease = services.lease.read()
     is_guarded_leader = services.fence.armed and lease.held and not lease.inherited
     if not is_guarded_leader:
-        return watchdog.unusable_reason(settings.ttl)
+        return watchdog.unusable_reason(_granted_ttl(services, settings))
     if not watchdog.open:
         _reopen_watchdog(services, settings)
     if watchdog.missing:  # it is required, and still not open
-        return watchdog.unusable_reason(settings.ttl) or "it is not open"
+        return watchdog.unusable_reason(_granted_ttl(services, settings)) or "it is not open"
     return None
 
 
 def _reopen_watchdog(services: Services, settings: Settings) -> None:
     """Tries to open the leader's watchdog. If that works, the lease and the fence are fitted to its timeout."""
-    services.watchdog.arm(settings.ttl)
+    services.watchdog.arm(_granted_ttl(services, settings))
     if services.watchdog.open:
         arm(services, settings)
 
 
 def _margin_with_watchdog(services: Services, settings: Settings) -> float:
     """Returns the margin for a new deadline. An open watchdog's timeout takes the place of the TTL."""
-    return settings_table.margin(services.watchdog.lead_duration(settings.ttl))
+    return settings_table.margin(services.watchdog.lead_duration(_granted_ttl(services, settings)))
 
 
 # --- without the DCS --------------------------------------------------------------------------------------------------
@@ -241,7 +249,7 @@ def extend_without_store(services: Services, request: ExtendLease, settings: Set
     """Extends this member's leadership to the deadline that all other members have promised in failsafe mode."""
     previous = services.lease.read()
     fence_margin = _margin_with_watchdog(services, settings)
-    deadline = services.watchdog.extend(request.deadline, settings.ttl)
+    deadline = services.watchdog.extend(request.deadline, _granted_ttl(services, settings))
     lease = services.lease.prolong(deadline, services.clock.now(), fence_margin)
     if lease is None:
         return Answer(EffectOutcome.REJECTED, "the members agreed too late: the lease has nearly expired")

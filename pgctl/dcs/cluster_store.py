@@ -162,6 +162,10 @@ class ClusterStore:
         """Extends our lease, with the keys on it."""
         return self._store.renew(ttl=ttl, budget=budget)
 
+    def granted_ttl(self, ttl: float) -> Seconds:
+        """Returns `ttl`, or less if the DCS is known to limit our lease. Renewals, margin and watchdog must follow that."""
+        return self._store.granted_ttl(Seconds(ttl))
+
     def release_leader(self, revision: Revision, *, budget: Seconds) -> WriteResult:
         """Deletes the leader key, if it is still at the revision that the caller has read."""
         return self._store.delete(keys.LEADER, expect=revision, budget=budget)

@@ -221,6 +221,10 @@ class Store(ABC):
         """Returns the DCS's voting servers, with their health as far as this login may read it. Raises StoreUnreachable."""
         return NOT_REPLICATED
 
+    def granted_ttl(self, ttl: Seconds) -> Seconds:
+        """Returns for how long a lease of `ttl` can be relied on: less, if the DCS is known to limit it. Does no I/O."""
+        return ttl
+
     def why_ttl_differs(self, ttl: Seconds, *, budget: Seconds) -> str | None:
         """Returns why a lease in this DCS would not last for `ttl`, or None. Changes no key. Raises StoreUnreachable."""
         return None

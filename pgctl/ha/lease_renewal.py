@@ -4,8 +4,8 @@ Invariant. A lease is renewed only while the agent's loop works. Renewals stop w
 lease ends one TTL later. So within two TTLs a stuck leader loses the leader lock, and any stuck member loses its member key,
 which no longer tells the truth.
 
-With most kinds of DCS a renewal is due every quarter of the TTL, so three may be missed. An unanswered renewal is repeated:
-at once after a timeout, else in a moment.
+With most kinds of DCS a renewal is due every quarter of the lease, so three may be missed. An unanswered renewal is
+repeated: at once after a timeout, else in a moment.
 
 Some kinds of DCS confirm a renewal only by a read (`after_readings`). To save that read, the renewal is made right after a
 cycle, which has just read the DCS. With the usual settings that is one renewal per `loop_wait`. If no cycle ends in time, a
@@ -45,8 +45,8 @@ class LeaseStatus:
     """The leader's lease ends at this time. It has a meaning only if this member is `leading`."""
     last_cycle_at: Instant = Instant(0)
     """The last cycle ended at this time."""
-    leader_duration: float = 0.0
-    """A leader's renewed lease lasts this many seconds, which is less than the TTL with a watchdog. 0 means the TTL."""
+    granted: float = 0.0
+    """A renewed lease lasts this many seconds, if the DCS or a leader's watchdog limits it. 0 means the TTL."""
     after_readings: bool = False
     """A renewal costs the DCS less right after a cycle has read it."""
     round_trip: float = 0.0
@@ -57,7 +57,7 @@ class LeaseStatus:
     @property
     def duration(self) -> float:
         """Returns the seconds that a renewed lease lasts."""
-        return self.leader_duration or self.ttl
+        return self.granted or self.ttl
 
 
 class Wait(Request[LeaseStatus]):

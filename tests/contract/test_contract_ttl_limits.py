@@ -48,6 +48,9 @@ def test_zookeeper_names_its_longest_session(servers):
     with opened("zookeeper", hosts=[f"127.0.0.1:{servers.get('zookeeper').port}"]) as store:
         assert [warning(store, ttl) for ttl in (5, 19, 31, 600)] == [None] * 4
         assert "maxSessionTimeout" in warning(store, 601)
+        for ttl, granted in ((900, 600), (31, 31), (5, 5)):
+            assert isinstance(store.hold("a", ttl=ttl, budget=SOON), Applied)
+            assert store.granted_ttl(ttl) == granted
 
 
 @pytest.mark.store("etcd3")
@@ -55,3 +58,12 @@ def test_etcd_names_its_shortest_lease(tmp_path):
     with services.etcd(tmp_path, 1, "--election-timeout", "5000") as (node,), opened("etcd3", hosts=[node.url]) as store:
         assert "8 s" in warning(store, 5) and warning(store, 8) is None
         assert "leases" not in node.post("/v3/lease/leases", {})
+
+
+@pytest.mark.store("consul")
+@pytest.mark.parametrize(("checks", "granted"), [([], 300), (["serfHealth"], 60)])
+def test_consul_protects_a_session_with_checks_for_a_minute_at_most(servers, checks, granted):
+    section = StoreSection("consul", {"url": servers.get("consul").url, "checks": checks}, "limits", f"prod{granted}")
+    with closing(factory.open_store(section, SystemClock())) as store:
+        assert store.granted_ttl(300) == granted
+        assert store.hold("a", ttl=300, budget=SOON).deadline <= store.clock.now() + granted

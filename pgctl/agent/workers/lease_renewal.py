@@ -84,7 +84,7 @@ class LeaseRenewer(threading.Thread):
             self._wake.set()
 
     def _is_renewal_due_after_cycle(self) -> bool:
-        return lease_renewal.is_due_after_cycle(self._status(), self._status_at_last_renewal)
+        return self._has_lease_shrunk() or lease_renewal.is_due_after_cycle(self._status(), self._status_at_last_renewal)
 
     def run(self) -> None:
         Pool(spare=2).reserve()  # keeps threads for a request to the DCS, and for the lookup of its host
@@ -118,7 +118,6 @@ class LeaseRenewer(threading.Thread):
         progress = self._progress
         lease = self._lease.read()
         ttl = progress.settings.ttl
-        lease_duration = self._watchdog.lead_duration(ttl) if lease.held else ttl
         is_cheaper_after_read = self._services.store.renews_cheaply_after_read
         now = self._clock.now()
         term = self._lease.token()
@@ -128,11 +127,20 @@ class LeaseRenewer(threading.Thread):
             leading=lease.held,
             deadline=lease.deadline,
             last_cycle_at=progress.last_cycle,
-            leader_duration=lease_duration,
+            granted=self._lease_duration(ttl),
             after_readings=is_cheaper_after_read,
             round_trip=self._last_renewal_took_s,
             term=term,
         )
+
+    def _lease_duration(self, ttl: float) -> float:
+        """Returns the seconds that a renewed lease lasts. The DCS may limit that, and so may a leader's watchdog."""
+        granted_ttl = self._services.store.granted_ttl(ttl)
+        return self._watchdog.lead_duration(granted_ttl) if self._lease.read().held else granted_ttl
+
+    def _has_lease_shrunk(self) -> bool:
+        """Returns whether the DCS has turned out to grant less than the interval after the last renewal was planned for."""
+        return self._services.store.granted_ttl(self._progress.settings.ttl) < self._status_at_last_renewal.duration
 
     def _tell_fence_agent_is_alive(self) -> None:
         """Sends the fence a sign of life, unless the loop has been stuck for more than a TTL."""
@@ -145,11 +153,10 @@ class LeaseRenewer(threading.Thread):
         self._status_at_last_renewal = status
         # The reply counts only if the loop has not acquired or released the leader lock since this token was taken.
         token = self._lease.token()
-        lease_duration = self._watchdog.lead_duration(ttl) if self._lease.read().held else ttl
-        margin = settings_table.margin(lease_duration)
+        margin = settings_table.margin(self._lease_duration(ttl))
         budget = lease_renewal.renewal_timeout(status, margin)
         # If the TTL was lowered, the earlier deadline counts before the request is sent. Otherwise this changes nothing.
-        self._move_fence(self._lease.limit(Instant(self._clock.now() + lease_duration), margin))
+        self._move_fence(self._lease.limit(Instant(self._clock.now() + self._watchdog.lead_duration(ttl)), margin))
         try:
             outcome = self._services.store.renew(Seconds(ttl), budget=budget)
         except (StoreUnreachable, OutcomeUnknown) as error:
@@ -162,8 +169,10 @@ class LeaseRenewer(threading.Thread):
             self._note_lease_lost(token, outcome.reason)
             return Answer(EffectOutcome.REJECTED, outcome.reason)
         if outcome.deadline is not None:
-            deadline = self._ping_watchdog(outcome.deadline, ttl)
+            deadline = self._ping_watchdog(outcome.deadline, self._services.store.granted_ttl(ttl))
             self._move_fence(self._lease.extend(token, deadline, self._clock.now(), margin))
+        if self._has_lease_shrunk():
+            self._wake.set()
         return APPLIED
 
     def _ping_watchdog(self, deadline: Instant, ttl: float) -> Instant:

@@ -67,6 +67,10 @@ class ConsulLease(GrantedLease[Sessions]):
         """Returns all sessions of this process."""
         return frozenset(session for sessions in self.ids() for session in sessions)
 
+    def granted_ttl(self, ttl: Seconds) -> Seconds:
+        """Returns for how long this process's kind of session protects the leader key."""
+        return self._protected_time(ttl, tied=self._is_tied)
+
     def why_ttl_differs(self, ttl: Seconds, end: Instant) -> str | None:
         """Returns a sentence if Consul's shortest session outlasts `ttl`. Raises StoreUnreachable.
 
@@ -207,7 +211,7 @@ class ConsulLease(GrantedLease[Sessions]):
         except LeaseGone:
             self._give_up(grant.id, end)
             return None
-        return self._protected_time(ttl, tied=self._is_tied)
+        return self.granted_ttl(ttl)
 
     def _is_renewal_in_time(self, grant: Grant[Sessions]) -> bool:
         """Returns whether the deadline is still ahead. After it, Consul may confirm a session that it is already ending."""

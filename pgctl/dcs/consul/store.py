@@ -181,6 +181,9 @@ class ConsulStore(LeasedStore[Sessions]):
     def servers(self, *, budget: Seconds) -> DcsServers:
         return health.poll(self._client, self._end_of_budget(budget))
 
+    def granted_ttl(self, ttl: Seconds) -> Seconds:
+        return self._sessions.granted_ttl(ttl)
+
     def why_ttl_differs(self, ttl: Seconds, *, budget: Seconds) -> str | None:
         return self._sessions.why_ttl_differs(ttl, self._end_of_budget(budget))
 

@@ -102,6 +102,10 @@ class ZookeeperConnection:
         return self._id
 
     @property
+    def _effective_timeout(self) -> float:
+        return min(self._timeout, self.granted_timeout)
+
+    @property
     def connected(self) -> bool:
         return self._connected.is_set()
 
@@ -159,7 +163,7 @@ class ZookeeperConnection:
         if self.silent_since is None:
             self.silent_since = asked_at
         has_other_hosts = len(self._client.hosts) > 1
-        max_silence_s = self._timeout / 8 if has_other_hosts else self._timeout / 3
+        max_silence_s = self._effective_timeout / 8 if has_other_hosts else self._effective_timeout / 3
         if self._clock.now() - self.silent_since >= max(_MIN_SILENCE_LIMIT, max_silence_s):
             self.silent_since = None
             _hang_up(self._client)
@@ -239,7 +243,7 @@ class ZookeeperConnection:
                 raise
             # kazoo sets its read timeout to two thirds of the timeout that the server has granted.
             read_timeout_ms = result[0]
-            self.granted_timeout = Seconds(read_timeout_ms * 1.5 / 1000)
+            self.granted_timeout = Seconds(round(read_timeout_ms * 1.5) / 1000)
             self._session_id_and_password = self._client.client_id
             self._connected_at = began_at
             self.connect_failure = _NO_ANSWER
@@ -264,14 +268,16 @@ class ZookeeperConnection:
         """
         invoke = connection._invoke
         create = connection.handler.create_connection
-        limit_s = max(_MIN_CONNECT_TIMEOUT, self._timeout / 6)
+
+        def limited(timeout: float) -> float:
+            return min(timeout, max(_MIN_CONNECT_TIMEOUT, self._effective_timeout / 6))
 
         def invoke_limited(timeout: float, *arguments: Any, **keywords: Any) -> Any:
-            return invoke(min(timeout, limit_s), *arguments, **keywords)
+            return invoke(limited(timeout), *arguments, **keywords)
 
         def create_limited(*arguments: Any, timeout: float, **keywords: Any) -> Any:
             try:
-                return create(*arguments, timeout=min(timeout, limit_s), **keywords)
+                return create(*arguments, timeout=limited(timeout), **keywords)
             except OSError as error:
                 # kazoo does not close the socket of a failed TLS handshake, and the traceback would keep it open.
                 raise error.with_traceback(None)  # noqa: B904 - it is the same error

@@ -24,6 +24,7 @@ kazoo keeps a session alive as long as its process lives, even if the agent is s
 the deadline. If it passes without a renewal, the thread ends the session, and with it the keys.
 """
 
+import math
 import threading
 from collections.abc import Mapping
 from typing import Any
@@ -49,6 +50,8 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
     def __init__(self, options: Mapping[str, Any], clock: Clock) -> None:
         super().__init__(clock)
         self._options = options
+        self.timeout_limit = math.inf
+        """The timeout of the last session, if the server has granted less than its ttl."""
 
     def owners(self) -> frozenset[int]:
         """Returns the ids of this process's sessions. A node that one of them owns is ours."""
@@ -69,7 +72,7 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
     def why_ttl_differs(self, ttl: Seconds, end: Instant) -> str | None:
         """Opens a session for `ttl`, which expires unused. Returns a sentence if the server has granted another timeout."""
         session = self._grant(ttl, end).id
-        granted_s = round(session.granted_timeout, 1)  # kazoo's figure is not exact
+        granted_s = session.granted_timeout
         session.abandon()
         granted = show_duration(granted_s)
         if granted_s < ttl:
@@ -95,7 +98,11 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
         except StoreUnreachable:
             session.abandon()
             raise
+        self._note_timeout(session, ttl)
         return Grant(session, ttl, Instant(sent_at + min(ttl, session.granted_timeout)))
+
+    def _note_timeout(self, session: ZookeeperSession, ttl: Seconds) -> None:
+        self.timeout_limit = session.granted_timeout if session.granted_timeout < ttl else math.inf
 
     def _renew(self, grant: Grant[ZookeeperSession], ttl: Seconds, end: Instant) -> Seconds | None:
         """Returns for how long the session is certain to last, counted from before this call; None if it has expired."""
@@ -106,6 +113,7 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
         except StoreUnreachable:
             if not session.lost:  # a lost session is reported below, as None
                 raise
+        self._note_timeout(session, ttl)  # each server that the session connects to grants it anew
         heard_by_leader_at = session.last_heard(answered_by=Instant(sent_at - _REPORTED_WITHIN))  # point 2
         expires_at = heard_by_leader_at + session.granted_timeout
         return None if session.lost else Seconds(min(ttl, expires_at - sent_at))

@@ -166,6 +166,9 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
     def servers(self, *, budget: Seconds) -> DcsServers:
         return health.poll(self._general_session(), self._options, self._clock, self._end_of_budget(budget))
 
+    def granted_ttl(self, ttl: Seconds) -> Seconds:
+        return Seconds(min(ttl, self._sessions.timeout_limit))
+
     def why_ttl_differs(self, ttl: Seconds, *, budget: Seconds) -> str | None:
         return self._sessions.why_ttl_differs(ttl, self._end_of_budget(budget))
 

@@ -164,6 +164,44 @@ def test_a_lowered_ttl_without_an_answer_shortens_the_lease(agent: RenewingAgent
     assert agent.fence.told == [("move", sent + 6, Seconds(1.0))]
 
 
+def limit_leases(agent: RenewingAgent, longest: float) -> None:
+    """Makes the DCS grant no longer lease, which it tells with its next answer."""
+    store = agent.store._store
+    renew = store.renew
+
+    def renew_for_less(*, ttl, budget):
+        store.granted_ttl = lambda ttl: min(ttl, longest)
+        return renew(ttl=min(ttl, longest), budget=budget)
+
+    store.renew = renew_for_less
+
+
+@pytest.mark.parametrize("leading", [True, False])
+def test_renewals_and_margin_follow_the_time_that_the_dcs_grants(agent: RenewingAgent, leading: bool) -> None:
+    agent.store.write_member(Member(MemberName("a")), ttl=Seconds(12), budget=Seconds(1))
+    if leading:
+        agent.lead()
+    limit_leases(agent, 6)
+    for is_news in (True, False):
+        assert agent.renewer.renew(agent.settings.ttl) == APPLIED
+        assert bool(select.select([agent.renewer._wake.fileno()], [], [], 0)[0]) is is_news
+        agent.renewer._wake.clear()
+    assert lease_renewal.renewal_interval(agent.renewer._status()) == 1.5
+    assert agent.fence.told[-1:] == ([("move", agent.clock.now() + 6, Seconds(1.0))] if leading else [])
+
+
+def test_the_watchdog_is_fitted_to_the_time_that_the_dcs_grants(tmp_path: Path) -> None:
+    """With a timeout that outlasts the lease it would never be pinged, and the leadership would end with that timeout."""
+    agent = RenewingAgent("required", str(tmp_path))
+    agent.lead()
+    agent.watchdog.arm(120)
+    limit_leases(agent, 40)
+    for _ in range(20):
+        assert agent.renewer.renew(120) == APPLIED
+        assert agent.lease.read().deadline == agent.clock.now() + 32
+        agent.clock.time += 8
+
+
 def test_a_follower_does_not_move_the_fence(agent: RenewingAgent) -> None:
     agent.store.write_member(Member(MemberName("a")), ttl=Seconds(12), budget=Seconds(1))
     assert agent.renewer.renew(12) == APPLIED
