@@ -118,6 +118,23 @@ def test_a_removed_lead_can_be_taken_when_its_ttl_is_over(namespace: Namespace, 
     assert isinstance(store.renew(ttl=TTL, budget=SOON), Rejected)
 
 
+@pytest.mark.parametrize("was_free", [False, True])
+def test_a_removed_lead_is_not_judged_by_an_old_reading(
+    namespace: Namespace, controller: EndpointsController, was_free: bool
+) -> None:
+    store, other = leading(namespace), namespace.open("b", use_endpoints=True, pod_ip="10.9.9.9")
+    applied(store.renew(ttl=TTL, budget=SOON))
+    if was_free:
+        applied(store.delete("leader", budget=SOON))
+    assert values(other) == ({} if was_free else {"leader": "a"})
+    applied(store.hold("a", ttl=TTL, budget=SOON))
+    controller.delete_service("prod")
+    observed = other._objects.observed
+    for ref, seen in observed._objects.items():  # the reading becomes older than the ttl
+        observed._objects[ref] = seen._replace(renewed_at=seen.renewed_at - 2 * TTL)
+    assert isinstance(other.hold("b", ttl=TTL, budget=SOON), Rejected)
+
+
 def test_the_leaders_address_says_where_it_is(namespace: Namespace) -> None:
     """Traffic that a Service keeps on its node finds no address without one."""
     spec = {

@@ -166,6 +166,8 @@ class KubernetesLease(LeaseMutex):
             is_expected_key = leader_key is not None and leader_key.revision == take_over
             return None if is_expected_key else store.COMPARISON_FAILED
         if leader_key is None:
+            if self._objects.observed.may_have_missed_lock(self._clock.now()):
+                return Rejected("the leader lock's object was deleted less than a ttl ago, so it may still be held")
             if self._configmap_claim is not None and (rejection := self._configmap_claim.claim(name, end)):
                 return rejection
             return None if self._are_guards_unchanged(guard) else store.COMPARISON_FAILED

@@ -48,7 +48,7 @@ class KubernetesObjects:
         self._client = client
         self._clock = clock
         self.layout = layout
-        self.observed = ObservedCluster(layout)
+        self.observed = ObservedCluster(layout, member)
         self.stamps = WriteStamps(member, clock)
 
     def key(self, key: str) -> StoredKey | None:
@@ -62,7 +62,7 @@ class KubernetesObjects:
         except KubernetesRefusal as error:
             if error.code != HTTPStatus.NOT_FOUND:
                 raise
-            self.observed.note_removed(ref, self.observed.newest_version(ref.resource))
+            self.observed.note_removed(ref, self.observed.newest_version(ref.resource), self._clock.now())
             return None
         return self._record_answer(document, ref.resource)
 

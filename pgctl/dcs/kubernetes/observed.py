@@ -15,9 +15,13 @@ run at the same rate; a primary is stopped about ttl / 6 before its deadline, wh
 sees a record for the first time waits a whole ttl. The other premises are those in `dcs.store`.
 
 Deleting an object does not free the leader lock. A holder that releases the lock removes only the key, so the deletion must
-be another program's, such as a controller's. The holder creates the object again, and all others wait for the ttl as if it
-existed. Limitation: a process that never saw the object may acquire the lock at once, and the holder notices that only at
-its next renewal.
+be another program's, such as a controller's. The holder creates the object again. The others have no version to compare any
+more, and may have missed any renewal or acquisition before the deletion. So they wait a whole ttl from when they notice it,
+also if the object has come back empty. Only the member that the last record names does not wait: a primary must get its lock
+back at once, and if another member was promoted meanwhile, the new timeline keeps it from leading.
+
+Limitation: a process cannot wait for a deletion that it does not notice, because it never saw the object, or missed that it
+was created and deleted again. The holder then learns of the new leader only at its next renewal.
 
 An object has one version for all its keys, and a renewal changes it too. So a key's revision is computed from its content,
 and is the same for every process (`layout.StoredKey`). For a compare-and-set, a process reads the current object,
@@ -29,6 +33,7 @@ import threading
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from pgctl.dcs.keys import LEADER
 from pgctl.dcs.kubernetes.layout import Layout, ObjectMetadata, ObjectRef, StoredKey, public_name
 from pgctl.primitives.units import Instant, Seconds
 
@@ -39,7 +44,7 @@ class ObservedObject(NamedTuple):
     metadata: ObjectMetadata
     keys: Mapping[str, StoredKey]
     renewed_at: Instant
-    """When the current record of the leader lock was first seen."""
+    """When the current record of the leader lock was first seen, or the deletion of its object."""
     is_deleted: bool = False
     """A deleted object is remembered only for its leader key, which has yet to expire."""
 
@@ -57,8 +62,11 @@ class ObservedObject(NamedTuple):
 class ObservedCluster:
     """The objects of one cluster as last seen. Thread-safe. `ttl` applies to a record that has no ttl of its own."""
 
-    def __init__(self, layout: Layout) -> None:
+    def __init__(self, layout: Layout, member: str = "") -> None:
         self.layout = layout
+        self._member = member
+        self._lock_deleted_at = -math.inf
+        """When the leader's object was found deleted, if no record is left to time."""
         self._lock = threading.Lock()
         self._objects: dict[ObjectRef, ObservedObject] = {}
         self._newest_versions: dict[str, int] = {}
@@ -90,19 +98,34 @@ class ObservedCluster:
             observed = ObservedObject(metadata, self.layout.stored_keys(metadata), now)
             if previous is not None and observed.lease_record and observed.lease_record == previous.lease_record:
                 observed = observed._replace(renewed_at=previous.renewed_at)  # this write did not renew the leader lock
+            if metadata.ref == self.layout.object_of(LEADER):
+                if observed.leader_key is not None:
+                    self._lock_deleted_at = -math.inf
+                elif previous is not None and previous.metadata.uid != metadata.uid and not self._names_us(previous):
+                    self._lock_deleted_at = previous.renewed_at if previous.is_deleted else now
             self._objects[metadata.ref] = observed
             self._note_version(metadata.ref.resource, metadata.version)
 
-    def note_removed(self, ref: ObjectRef, version: int) -> None:
+    def note_removed(self, ref: ObjectRef, version: int, now: Instant) -> None:
         """Notes that at this version an object was deleted, or had lost the cluster's labels."""
         with self._lock:
             observed = self._objects.get(ref)
-            if observed is None or observed.metadata.version > version:
+            if observed is None or observed.is_deleted or observed.metadata.version > version:
                 return
             if leader_keys := {key: stored for key, stored in observed.keys.items() if stored.lease_record}:
-                self._objects[ref] = observed._replace(keys=leader_keys, is_deleted=True)
-            else:
-                del self._objects[ref]
+                renewed_at = observed.renewed_at if self._names_us(observed) else now
+                self._objects[ref] = observed._replace(keys=leader_keys, renewed_at=renewed_at, is_deleted=True)
+                return
+            del self._objects[ref]
+            if ref == self.layout.object_of(LEADER):
+                self._lock_deleted_at = now
+
+    def may_have_missed_lock(self, now: Instant) -> bool:
+        """Returns whether a leader lock that this process does not know may have been deleted within the last ttl."""
+        return now < self._lock_deleted_at + self.ttl
+
+    def _names_us(self, observed: ObservedObject) -> bool:
+        return observed.leader_key is not None and observed.leader_key.value == self._member
 
     def note_list(self, resource: str, objects: Iterable[ObjectMetadata], version: int, now: Instant) -> None:
         """Notes a complete list of one resource, read at `version`. A known object that it lacks counts as deleted."""
@@ -113,7 +136,7 @@ class ObservedCluster:
             missing = [ref for ref in self._objects if ref.resource == resource and ref not in listed]
             self._note_version(resource, version)
         for ref in missing:
-            self.note_removed(ref, version)
+            self.note_removed(ref, version, now)
 
     def clear(self) -> None:
         """Forgets everything, because the DCS was replaced and its versions restarted. Leader locks are timed from now."""

@@ -117,7 +117,7 @@ class KubernetesWatch:
             return START_OVER
         metadata = objects.metadata_of(document, resource)
         if kind == "DELETED":
-            self._observed.note_removed(metadata.ref, metadata.version)
+            self._observed.note_removed(metadata.ref, metadata.version, self._clock.now())
             self._wakeups.put(None)
         elif kind != "BOOKMARK":  # a bookmark changes no object, and only reports the version reached
             self._observed.note(metadata, self._clock.now())

@@ -3,6 +3,7 @@
 import base64
 import json
 import threading
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -216,6 +217,38 @@ def test_a_lease_is_over_when_its_record_stood_still_for_its_ttl() -> None:
     assert renewed.revision == first.revision != book.keys(Instant(160))["leader"].revision
 
 
+@pytest.mark.parametrize(("member", "is_timed_again"), [("b", True), ("a", False)])
+def test_a_deleted_lock_is_timed_from_the_first_news_of_its_deletion(member: str, is_timed_again: bool) -> None:
+    book = ObservedCluster(MAPS, member)
+    book.note(thing("prod-leader", 5, record("a", "1")), Instant(100))
+    for now in (200, 220):
+        book.note_list("configmaps", [], 9, Instant(now))
+    assert ("leader" in book.keys(Instant(229.9))) is is_timed_again
+    assert book.keys(Instant(230)) == {} and not book.may_have_missed_lock(Instant(220))
+
+
+@pytest.mark.parametrize(
+    ("last_seen", "comes_back", "waits"),
+    [({}, False, True), ({}, True, True), (record("a", "1"), True, True), (record("b", "1"), True, False)],
+)
+def test_a_deletion_that_leaves_no_record_is_waited_for_too(last_seen, comes_back: bool, waits: bool) -> None:
+    book = ObservedCluster(MAPS, "b")
+    book.note(thing("prod-leader", 5, last_seen), Instant(100))
+    empty = replace(thing("prod-leader", 8, {}), uid="another")
+    for now in (200, 220):
+        book.note_list("configmaps", [empty] * comes_back, 9, Instant(now))
+    assert book.may_have_missed_lock(Instant(229.9)) is waits and not book.may_have_missed_lock(Instant(230))
+
+
+def test_a_lock_that_was_restored_and_released_is_free_at_once() -> None:
+    book = ObservedCluster(MAPS, "b")
+    book.note(thing("prod-leader", 5, {}), Instant(100))
+    book.note_list("configmaps", [], 6, Instant(101))
+    for version, annotations in ((7, record("a", "1")), (8, {})):
+        book.note(replace(thing("prod-leader", version, annotations), uid="another"), Instant(102))
+    assert not book.may_have_missed_lock(Instant(102))
+
+
 def test_old_news_renew_nothing() -> None:
     book = ObservedCluster(MAPS)
     book.note(thing("prod-leader", 6, record("a", "2")), Instant(100))
@@ -241,7 +274,7 @@ def test_keys_of_one_object_have_revisions_of_their_own() -> None:
     assert after["config"] != before["config"] and after["initialize"] == before["initialize"]
     book.note(thing("prod-config", 7, {"config": "1", "initialize": "7"}), now)  # late
     assert book.keys(now)["config"].value == "2"
-    book.note_removed(ObjectRef("configmaps", "prod-config"), 12)
+    book.note_removed(ObjectRef("configmaps", "prod-config"), 12, now)
     assert book.keys(now) == {}
 
 
