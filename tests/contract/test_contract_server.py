@@ -569,6 +569,38 @@ def test_the_synchronous_standbys_change_although_postgresql_conf_cannot_be_writ
     assert (state.altered_sync_names, state.conf_write_due, alpha.server.failures.published()) == (None, False, ())
 
 
+def test_after_alter_system_the_agent_still_tells_its_names_from_the_operators(alpha: Member) -> None:
+    data = Path(alpha.section.data_dir)
+
+    def override(names: str | None) -> None:
+        data.chmod(0o500)
+        try:
+            alpha.server.write_conf(alpha.primary_conf(sync_names=names), reload=True)
+        finally:
+            data.chmod(0o700)
+
+    def names_after_write() -> str | None:
+        alpha.server.write_conf(alpha.primary_conf(sync_names=None), reload=True)
+        assert "pgctl" not in (data / "postgresql.auto.conf").read_text()
+        return alpha.look().altered_sync_names
+
+    override('"b"')
+    override('"c d"')
+    alpha.sql("alter system set work_mem = '8MB'")
+    override(None)
+    assert alpha.look().altered_sync_names == ""
+    alpha.sql("alter system set work_mem = '9MB'")
+    assert names_after_write() is None and "9MB" in (data / "postgresql.auto.conf").read_text()
+
+    with (data / "postgresql.auto.conf").open("a") as file:  # as the previous release writes it
+        file.write("synchronous_standby_names = 'b'  # by pgctl, until it can write postgresql.conf again\n")
+    assert names_after_write() is None
+
+    override("b")
+    alpha.sql("alter system set synchronous_standby_names = 'b'")
+    assert names_after_write() == "b"
+
+
 def test_an_unwritable_standby_gets_only_the_names_for_its_promotion(pair: tuple[Member, Member]) -> None:
     alpha, beta = pair
     conf = replace(beta.standby_conf(alpha), upstream=None)

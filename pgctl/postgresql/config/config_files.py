@@ -9,6 +9,8 @@ Files that the server reads only on a reload are written first. The signal file 
 import logging
 from collections.abc import Mapping
 from contextlib import suppress
+from itertools import pairwise
+from pathlib import Path
 
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.postgresql import conninfo, files, pg_options, version
@@ -23,6 +25,7 @@ from pgctl.postgresql.config import (
     recovery_target,
     settings_copy,
 )
+from pgctl.postgresql.config.own_file import Line
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import cluster_timelines, reserved_timelines, resets
@@ -35,6 +38,8 @@ _PASSWORD_CHECK_TIMEOUT_S = 0.5
 SYNC_BYPASSED = "pgctl.sync-bypassed"
 _LAST_ACCEPTED_HBA = "pg_hba.last.conf"
 _OVERRIDE_COMMENT = "  # by pgctl, until it can write postgresql.conf again\n"
+_OVERRIDE_MARK = "pgctl.temporary_standby_names"
+"""This parameter repeats the agent's line in postgresql.auto.conf right after it, because ALTER SYSTEM drops comments."""
 _UPSTREAM_PARAMETERS = ("primary_conninfo", "primary_slot_name")
 
 
@@ -95,12 +100,29 @@ def override_sync_names(instance: Instance, conf: ServerConfig) -> bool:
     names = conf.sync_names
     if names is None:  # the operator's setting counts again
         names = (own_file.values(paths.own_file_path(instance)) | settings(instance, conf)).get(name, "")
-    is_operators = conf.sync_names is None and _OVERRIDE_COMMENT not in text and altered_sync_names(instance) is not None
+    has_own_line = any(line.name == name for line in _override_lines(text))
+    is_operators = conf.sync_names is None and not has_own_line and altered_sync_names(instance) is not None
     if is_operators or names == read_parameters(instance).get(name, ""):
         return False
     line_break = "\n" if text and not text.endswith("\n") else ""
-    files.append(path, f"{line_break}{name} = {config_text.quoted(names)}{_OVERRIDE_COMMENT}")
+    value = config_text.quoted(names)
+    files.append(path, f"{line_break}{name} = {value}{_OVERRIDE_COMMENT}{_OVERRIDE_MARK} = {value}\n")
     return True
+
+
+def _override_lines(text: str) -> list[Line]:
+    """Returns the lines of postgresql.auto.conf that `override_sync_names` has written, with their marks.
+
+    If the operator sets the names by ALTER SYSTEM, PostgreSQL puts them at the end of the file, where no mark follows.
+    """
+    lines = [own_file.read_line(line, Path(), number) for number, line in enumerate(text.split("\n"))]
+
+    def is_own(line: Line, following: Line) -> bool:
+        is_repeated = (following.name, following.value) == (_OVERRIDE_MARK, line.value)
+        is_marked = is_repeated or f"{line.text}\n".endswith(_OVERRIDE_COMMENT)
+        return line.name == _OVERRIDE_MARK or (line.name == "synchronous_standby_names" and is_marked)
+
+    return [line for line, following in pairwise([*lines, Line("")]) if is_own(line, following)]
 
 
 def text_without_upstream(instance: Instance) -> str:
@@ -116,7 +138,8 @@ def text_without_upstream(instance: Instance) -> str:
         instance.data_dir / "postgresql.auto.conf",
     )
     text = "".join(files.read_text(path) or "" for path in written_files)
-    remaining_text, _ = config_text.without_settings(text, (*_UPSTREAM_PARAMETERS, "synchronous_standby_names"))
+    left_out = (*_UPSTREAM_PARAMETERS, "synchronous_standby_names", _OVERRIDE_MARK)
+    remaining_text, _ = config_text.without_settings(text, left_out)
     return remaining_text
 
 
@@ -265,7 +288,8 @@ def _clean_auto_conf(instance: Instance, conf: ServerConfig) -> bool:
     path = instance.data_dir / "postgresql.auto.conf"
     managed = parameters.RECOVERY if conf.sync_names is None else {*parameters.RECOVERY, "synchronous_standby_names"}
     text = files.read_text(path) or ""
-    operators_text = "".join(line for line in text.splitlines(keepends=True) if not line.endswith(_OVERRIDE_COMMENT))
+    own_numbers = {line.number for line in _override_lines(text)}
+    operators_text = "\n".join(line for number, line in enumerate(text.split("\n")) if number not in own_numbers)
     remaining_text, removed_names = config_text.without_settings(operators_text, managed)
     if removed_names:
         log.warning("removed from postgresql.auto.conf, because the agent sets them: %s", ", ".join(removed_names))
