@@ -21,7 +21,7 @@ from pgctl.ha.failover import (
 )
 from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs, progress, replay_progress, upstreams
 from pgctl.ha.reporting import downtime, exhaustion, leader_loss, own_events
-from pgctl.ha.slots import logical_slots, lost_slots, wanted_slots
+from pgctl.ha.slots import awaited_standbys, gaps, logical_slots, lost_slots, unknown_slots, wanted_slots
 from pgctl.ha.sync import candidates, evidence, host_loss, namesakes, next_step, release, slow
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
@@ -65,6 +65,9 @@ OBSERVERS: tuple[Observer, ...] = (
     wanted_slots.observe,
     logical_slots.observe,
     lost_slots.observe,
+    unknown_slots.observe,
+    awaited_standbys.observe,
+    gaps.observe,
     downtime.observe_commits,
     downtime.observe,
     leader_loss.observe,

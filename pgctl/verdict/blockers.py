@@ -35,7 +35,7 @@ _FIXES: Mapping[Reason, str] = {
     Reason.LAG: _CATCH_UP,
     Reason.TIMELINE: _CATCH_UP,
     Reason.NOT_STREAMING: _CATCH_UP,
-    Reason.SLOT_NOT_READY: "let the consumers of the logical slots catch up. If they may miss changes, run "
+    Reason.SLOT_NOT_READY: "list the slots in `slots`, and let their consumers catch up. If they may be lost, run "
     "`{switchover} --allow-slot-loss`",
     Reason.HAZARD: "fix what `{doctor}` reports of {name}. If clients can bear it, run `{switchover} --allow-hazard`",
     Reason.NO_STANDBY: "{name} {text}: add a standby, or change synchronous_cross_site with `{edit_config}`",

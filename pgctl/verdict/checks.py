@@ -216,7 +216,7 @@ CHECKS = (
           observed.exhausted_limits, _RISK, needs="limits"),
     Check("slot", _WARNING, "The leader keeps this WAL until its disk is full.",
           needing_dcs(cluster.slots_retaining_wal), _RISK),
-    Check("undeclared-slot", _WARNING, "After a restart or a broken connection its client fails, and may miss changes.",
+    Check("undeclared-slot", _WARNING, "Once the slot is gone, its client fails or misses changes.",
           needing_dcs(strays.undeclared_slots), _RISK, needs="undeclared_slots"),
     Check("unknown-receiver", _WARNING, "It gets the cluster's data, and no WAL is kept for it while it is disconnected.",
           needing_dcs(strays.unknown_receivers), needs="pgctl_version"),

@@ -265,7 +265,7 @@ CONDITIONS = (
     Condition("unlogged", _NO_LOSS, "no table is unlogged", "unlogged tables",
               partial(_observe_losses, (Kind.UNLOGGED_ROWS,), "unlogged_tables")),
     Condition("slots", _NO_LOSS, "the standby has the leader's replication slots", "slots",
-              partial(_observe_losses, (Kind.UNREADY_SLOTS, Kind.UNMANAGED_SLOTS), "unmanaged_slots")),
+              partial(_observe_losses, (Kind.UNREADY_SLOTS, Kind.UNGUARDED_SLOTS, Kind.UNMANAGED_SLOTS), "unmanaged_slots")),
 )  # fmt: skip
 
 

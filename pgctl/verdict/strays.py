@@ -57,6 +57,20 @@ def undeclared_slots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
                 strays.command_to_keep(cluster, answer, slot),
                 answer.name,
             )
+        for slot in strays.kept_slots(answer):
+            keep = strays.command_to_keep(cluster, answer, slot)
+            evidence = "neither `slots` nor `ignore_slots` names it, so no other member has it"
+            if slot.active:
+                problem = f"the replication slot {slot.name} on {answer.name} would not survive a failover"
+                yield Finding(problem, evidence, keep, answer.name)
+                continue
+            drop = reading.command("query", "-r", "leader", "-c", f"SELECT pg_drop_replication_slot($${slot.name}$$)")
+            yield Finding(
+                f"the replication slot {slot.name} on {answer.name} has no consumer, and retains WAL",
+                f"{evidence}. It is given up before the disk fills, or transaction IDs run out",
+                f"if its consumer will be back, run `{keep}`. Otherwise run `{drop}`",
+                answer.name,
+            )
 
 
 def _describe(sender: Sender) -> str:

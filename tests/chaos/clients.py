@@ -13,10 +13,7 @@ import psycopg2
 
 FEED = {"feed": {"type": "logical", "database": "postgres", "plugin": "test_decoding"}}
 """For the setting `slots`."""
-CREATE, DROP = (
-    "SELECT pg_create_logical_replication_slot('feed', 'test_decoding')",
-    "SELECT pg_drop_replication_slot('feed')",
-)
+DROP = "SELECT pg_drop_replication_slot('feed')"
 POSITION = "SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = 'feed' AND NOT temporary"
 SOUND = "SELECT wal_status <> 'lost' FROM pg_replication_slots WHERE slot_name = 'feed' AND confirmed_flush_lsn IS NOT NULL"
 

@@ -131,12 +131,13 @@ class Judge:
         return self.calm()
 
     def failover_with_slot(self, kind: Lasting) -> Sequence[Violation]:
-        """Loses the leader once every standby has the logical slot. Its consumer must not have to begin again."""
+        """Loses the leader once every standby has the logical slot. From PostgreSQL 17 on that must survive."""
         cluster = self._cluster
         self._await_slot_progress()
         since = cluster.consumer.since
         violations = list(self.endurance(kind))
-        if cluster.consumer.since != since:
+        has_waited = cluster.query(cluster.wait_leader(), "SELECT current_setting('server_version_num')::int >= 170000")
+        if cluster.consumer.since != since and has_waited == [(True,)]:
             violations.append(Violation("the failover has lost the logical slot", cluster.names))
         return violations
 
@@ -226,10 +227,10 @@ class Judge:
             say("  the leader was started while a person had removed its wal_level: restart")
             cluster.pgctl("restart", "--pending", "--force")
             return
-        if "feed" in state.status.lost_slots and (found := cluster.query(leader, clients.SOUND)) != [(True,)]:
+        if "feed" in state.status.lost_slots and cluster.query(leader, clients.SOUND) != [(True,)]:
             say("  the logical slot is lost: its consumer begins again")
             cluster.consumer.since = None
-            cluster.query(leader, clients.DROP if found else clients.CREATE)
+            cluster.query(leader, clients.DROP)
         if cluster.consumer.since is None and cluster.query(leader, clients.SOUND) == [(True,)]:
             cluster.consumer.since = self._writer.acknowledged[-1].id + 1  # that one may be under way
 

@@ -16,7 +16,7 @@ from pgctl.model.members.member import (
     SettingsCopy,
     Stage,
 )
-from pgctl.model.stored.cluster import Status
+from pgctl.model.stored.cluster import Consumers, Status
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.history import History, HistoryLine
@@ -37,6 +37,7 @@ STATUS = Status(
     failsafe_ttl=30,
     confirmed={"pg2": LAG + 8},
     current_site="north",
+    consumers=Consumers("pg1", 2, awaited=("pg2",), logical=("audit",), physical=("barman",)),
 )
 SYNC = SyncState("pg1", ("pg2", "pg3"), quorum=1)
 HISTORY = History((HistoryLine(1, LAG, "no recovery target specified", LATER, "pg1"),), known=True)

@@ -9,14 +9,23 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.model.server.server_config import LogicalPlan, LogicalResult, ServerConfig, SlotPlan, StopMode, WantedSlot
+from pgctl.model.server.server_config import (
+    LogicalPlan,
+    LogicalResult,
+    ServerConfig,
+    SlotPlan,
+    StopMode,
+    StreamsToStop,
+    Subscriptions,
+    WantedSlot,
+)
 from pgctl.model.server.server_state import DiskSpace, Slot
 from pgctl.postgresql import files, pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.slots import full_disk
 from pgctl.postgresql.slots import logical as logical_slots
 from pgctl.postgresql.slots import synced as synced_slots
-from pgctl.postgresql.sql import connection
+from pgctl.postgresql.sql import connection, observations
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.postgresql.wal import segments
 from pgctl.primitives.errors import ServerError
@@ -299,6 +308,32 @@ def test_postgresql_keeps_a_failover_slot_and_no_consumer_is_ahead_of_a_standby(
     fail_over(alpha, beta)
     beta.sql("INSERT INTO public.t VALUES (3)")
     assert changes(beta)[-2:] == ["2", "3"]
+
+
+def test_a_promotion_stops_the_streams_that_may_have_a_gap(pair: tuple[Member, Member]) -> None:
+    alpha, beta = pair
+    for name, level in ("hasty", "off"), ("patient", "on"), ("spared", "off"):
+        options = f"connect = false, synchronous_commit = '{level}'"
+        alpha.sql(f"CREATE SUBSCRIPTION {name} CONNECTION 'host=/nowhere' PUBLICATION p WITH ({options})")
+        alpha.sql(f"ALTER SUBSCRIPTION {name} ENABLE")
+    assert beta.caught_up(alpha) and not beta.server.ends_with_shutdown(beta.look().lsn)
+    alpha.sql("SELECT pg_switch_wal()")
+    alpha.server.stop(StopMode.FAST, deadline=soon())
+    assert beta.server.ends_with_shutdown(beta.look().lsn) and beta.look().may_subscribe
+    with pytest.raises(ServerError, match="refused"):
+        beta.server.promote(stop_streams=StreamsToStop(("other",)), deadline=soon(), point_of_no_return=lambda: False)
+    streams = StreamsToStop(("feed",), Subscriptions.ASYNCHRONOUS, spared=("spared",))
+    beta.server.promote(stop_streams=streams, deadline=soon(), point_of_no_return=lambda: True)
+    assert [(slot.name, slot.type, slot.restart_lsn) for slot in beta.look().slots] == [("feed", "physical", None)]
+    assert beta.sql("SELECT subname FROM pg_subscription WHERE NOT subenabled") == [("hasty",)]
+
+    def reported() -> int:
+        with connection.local(beta.server.configured(), "test", soon()) as conn:
+            return sum(worker.is_stopped for worker in observations.subscription_workers(conn, soon()).values())
+
+    assert reported() == 1
+    beta.sql("ALTER SUBSCRIPTION hasty ENABLE; ALTER SUBSCRIPTION hasty DISABLE")
+    assert reported() == 0
 
 
 def test_what_a_killed_copy_left_is_swept_away(pair: tuple[Member, Member]) -> None:

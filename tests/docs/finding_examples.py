@@ -260,7 +260,7 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
         on("db1", limits=[{"parameter": "max_slot_wal_keep_size", "used": 9 * GB, "most": 10 * GB, "holder": "db3"}]),
     ),
     "slot": (read(cluster(status=Status(END, {"feed": END - 20 * GB}))),),
-    "undeclared-slot": (on("db1", undeclared_slots=[{"name": "barman", "type": "physical", "active": True}]),),
+    "undeclared-slot": (on("db1", undeclared_slots=[{"name": "barman", "type": "physical", "active": True, "kept": True}]),),
     "unknown-receiver": (on("db1", senders=[_TWO_NAMED_DB2[1] | {"name": "walreceiver"}]),),
     "missing-member": (
         read(cluster(names=NAMES[:2]), etcd_members=tuple(EtcdStatus(name, "", expects_server=True) for name in NAMES)),

@@ -54,4 +54,4 @@ def test_an_operator_promotes_it_and_the_slot_that_it_lacks_stays_lost(build):
     done = cluster.pgctl("failover", "--candidate", standby, "--force")
     assert done.returncode == 0, done.stderr
     cluster.wait("the loss is reported", lambda: "logical slot feed is lost" in cluster.pgctl("list", "--check").stderr)
-    assert cluster.query(standby, "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'feed'") == []
+    assert cluster.query(standby, "SELECT 1 FROM pg_replication_slots WHERE slot_type = 'logical'") == []

@@ -50,7 +50,7 @@ def test_a_switch_names_its_hazards_and_losses_and_a_consumer_gets_no_gap(tmp_pa
         await_ready(standby)
         succeeds(standby, "switchover", "--to-cluster", main.plan.scope, "--yes")
         main.wait("the slot is reported", lambda: "logical slot feed is lost" in str(main.member("pg1").problems))
-        with pytest.raises(psycopg2.errors.UndefinedObject):
+        with pytest.raises(psycopg2.Error, match="physical replication slot"):
             main.query("pg1", "SELECT pg_logical_slot_get_changes('feed', NULL, NULL)")
 
 

@@ -144,7 +144,6 @@ def test_every_member_keeps_the_log_for_every_other(running: Cluster) -> None:
         )
 
 
-@pytest.mark.slow
 def test_a_logical_consumer_misses_nothing_in_a_switchover(consumer: Consumer) -> None:
     cluster = consumer.cluster
     settle(consumer)
@@ -159,17 +158,24 @@ def test_a_logical_consumer_misses_nothing_in_a_switchover(consumer: Consumer) -
     cluster.wait_healthy()
 
 
-def test_a_logical_consumer_misses_nothing_in_a_failover(consumer: Consumer) -> None:
+def test_after_the_loss_of_a_host_a_slot_continues_only_if_its_consumer_has_waited(consumer: Consumer) -> None:
     cluster = consumer.cluster
     settle(consumer)
-    consumer.insert(10)
     lost = cluster.wait_leader()
+    has_waited = int(cluster.query(lost, "SHOW server_version_num")[0][0]) >= 170000
+    cluster.wait("the forecast", lambda: ("wait for no standby (feed)" in cluster.pgctl("status").stdout) is not has_waited)
+    consumer.insert(10)
     cluster.lose_host(lost)
     heir = cluster.wait_leader(other_than=lost)
     consumer.insert(10)
-    consumer.consume()
-    assert consumer.missed() == set(), cluster.last_words(40)
-    assert "not ready here" not in cluster.log(heir)
+    if has_waited:
+        consumer.consume()
+        assert consumer.missed() == set(), cluster.last_words(40)
+    else:
+        cluster.wait("the loss is reported", lambda: "logical slot feed is lost" in cluster.pgctl("list", "--check").stderr)
+        with pytest.raises(psycopg2.Error, match="physical replication slot"):
+            cluster.query(heir, CHANGES.format("peek"))
+        cluster.query(heir, "SELECT pg_drop_replication_slot('feed')")
     cluster.heal()
 
 
@@ -188,11 +194,14 @@ def test_a_slot_that_is_not_ready_blocks_a_switchover_and_its_loss_is_an_error(c
     order = ("switchover", "--candidate", wanted, "--force")
     refused = cluster.pgctl(*order)
     assert refused.returncode == 1 and "not ready (feed)" in refused.stdout + refused.stderr and cluster.leader() == leader
-    assert "but the logical slots" in cluster.pgctl(*order, "--allow-slot-loss", "--dry-run").stdout
+    assert "but the slots" in cluster.pgctl(*order, "--allow-slot-loss", "--dry-run").stdout
     assert cluster.pgctl(*order, "--allow-slot-loss").returncode == 0, cluster.last_words()
     cluster.wait("the loss is reported", lambda: "logical slot feed is lost" in cluster.pgctl("list", "--check").stderr)
     cluster.wait("no member has it", lambda: not any(slots(cluster, name, "logical") for name in cluster.names))
-    cluster.query(wanted, "SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
+    with pytest.raises(psycopg2.errors.DuplicateObject):
+        cluster.query(wanted, "SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
+    cluster.query(wanted, "SELECT pg_drop_replication_slot('feed')")
+    cluster.wait("the agent creates it again", lambda: slots(cluster, wanted, "logical") == {"feed"})
     cluster.wait("it is lost no more", lambda: "is lost" not in cluster.pgctl("list", "--check").stderr)
 
 

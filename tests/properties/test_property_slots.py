@@ -167,7 +167,9 @@ def a_logical_slot_on_a_standby_is_not_moved_past_replay_or_its_consumer(view: V
         assert (slot.confirmed_flush_lsn or 0) < at <= min(told, view.server.replay_lsn or 0)
         assert not (slot.active or slot.temporary or slot.synced or matched(view, slot))
     assert not [want for want in plan.create if want.name in have]
-    assert not [name for name in plan.make_failover if matched(view, have[name]) or have[name].active]
+    assert not [
+        name for name in plan.make_failover if matched(view, have[name]) or (have[name].active and view.settings.pause)
+    ]
 
 
 @holds

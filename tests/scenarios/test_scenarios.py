@@ -46,6 +46,9 @@ def word(effect: object) -> str:
                 ]
             if isinstance(job, jobs.StartPrimary) and job.conf.sync_names is not None:
                 extra.append(f"names {job.conf.sync_names or 'none'}")
+            if isinstance(job, jobs.Promote):
+                certain = job.stop_streams_after_shutdown.slots
+                extra += [f"losing {name}{'' if name in certain else ' after a crash'}" for name in job.stop_streams.slots]
             return " ".join(["StartJob", job.name, *extra])
         case e.MoveFence(armed):
             return "MoveFence armed" if armed else "MoveFence open"
@@ -77,6 +80,7 @@ def slot_words(plan: SlotPlan) -> list[str]:
     create = [f"create {slot.name}" for slot in plan.create]
     advance = [f"{name} to {lsns.show(at)}" for name, at in plan.advance]
     cleared = [f"clear the xmin of {name}" for name in plan.clear_xmin]
+    create += [f"reserve {name}" for name in plan.placeholders]
     return [*drop, *create, *cleared, *advance, *([f"{len(plan.notes)} logged"] if plan.notes else [])]
 
 

@@ -23,6 +23,7 @@ from tests.sim.record import (
 from tests.sim.record_agents import (
     AgentBegan,
     ConfigSet,
+    ConsumerContinued,
     DecidedAgain,
     ForeignData,
     HostLost,
@@ -152,6 +153,7 @@ CASES: list[tuple[str, Mode, tuple[Event, ...], tuple[Event, ...]]] = [
         (JobStarted(11, "a", "Stop", "follow.10", False), JobStarted(12, "a", "Rewind", "follow.40", False)),
     ),
     ("ignored slots kept", ANY, (SlotChanged(7, "b", KEPT, True),), (SlotChanged(8, "b", KEPT, False),)),
+    ("every change or an error", Mode.LOGICAL, (ConsumerContinued(7, "b", ""),), (ConsumerContinued(8, "c", "a gap"),)),
     ("slot never ahead of replay", Mode.LOGICAL, (SlotMoved(7, "b", "feed", 5, 5),), (SlotMoved(8, "b", "feed", 6, 5),)),
     (
         "published role is true",

@@ -26,6 +26,7 @@ from pgctl.model.server.server_config import (
     ServerConfig,
     SlotPlan,
     StopMode,
+    StreamsToStop,
     Upstream,
 )
 from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
@@ -42,7 +43,7 @@ from pgctl.primitives.units import Instant
 from tests.sim import changes_model, logical_model, stored, workload_model
 from tests.sim.postgres_model import RECORD, Server, records, server_name
 from tests.sim.record import StartFailed
-from tests.sim.record_agents import PromotionWaited, RewindLackedWal, Rewound, SlotChanged
+from tests.sim.record_agents import ConsumerContinued, PromotionWaited, RewindLackedWal, Rewound, SlotChanged
 from tests.sim.record_procedures import ChangeTried
 from tests.sim.scheduler import Event, sleep
 
@@ -445,11 +446,15 @@ class LocalServer:
     def history_to_restart_with(self, lsn: object) -> TimelineHistory | None:
         return history_files.for_promotion(*self.model.files_and_end(), is_archived=lambda history: False)
 
+    def ends_with_shutdown(self, lsn: object) -> bool:
+        return any(self.model.tail in server.shutdowns for server in self.world.servers.values())
+
     def promote(
         self,
         *,
         timeline: int,
         lsn: object,
+        stop_streams: StreamsToStop = StreamsToStop(),
         deadline: Instant,
         point_of_no_return: Callable[[], bool],
         held_up: object,
@@ -467,7 +472,7 @@ class LocalServer:
         if server.backlog:
             self.world.note(PromotionWaited(self.world.now, server.name, server.backlog))
         replays_for = server.unreplayed * REPLAY + server.backlog
-        self.world.at(self._seldom(0.05, 0.3, 8.0) + replays_for, lambda: self._promoted(number, timeline))
+        self.world.at(self._seldom(0.05, 0.3, 8.0) + replays_for, lambda: self._promoted(number, timeline, stop_streams))
         while server.phase is Phase.STANDBY and server.starts == number and self.node.clock.now() < deadline:
             sleep(LOOK)
         if server.phase is not Phase.PRIMARY:
@@ -475,14 +480,17 @@ class LocalServer:
         on_open()
         return server.timeline
 
-    def _promoted(self, number: int, timeline: int) -> None:
+    def _promoted(self, number: int, timeline: int, stop_streams: StreamsToStop) -> None:
         server = self.node.server
         if server.promotion_hangs and server.starts == number:
-            self.world.at(1.0, lambda: self._promoted(number, timeline))
+            self.world.at(1.0, lambda: self._promoted(number, timeline, stop_streams))
         elif server.starts == number and server.phase is Phase.STANDBY:
             timeline = max(server.timeline + 1, timeline)
             while timeline in self.world.foreign_timelines:
                 timeline += 1
+            logical_model.stop(server, stop_streams)
+            if (gap := logical_model.gap(server, self.world.servers.values())) is not None:
+                self.world.note(ConsumerContinued(self.world.now, server.name, gap))
             server.promote(timeline)
             self.world.at(self._seldom(0.1, 1.0, 8.0) + SPREAD * server.dirty, lambda: self._first_checkpoint(number))
 

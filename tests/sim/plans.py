@@ -88,6 +88,7 @@ RARE = {
         5.0, "", (), bootstrap_acts=tuple(Act(0.1, "fail jobs", name, 3.0) for name in NAMES)
     ),
     "a plain fault is explained": Plan(5.0, "", (CRASH,)),
+    "every change or an error": Plan(5.0, "", (Act(15.0, "switchover", LEADER),), Mode.LOGICAL),
     "routine work is quiet": Plan(5.0, "", (Act(10.0, "switchover", LEADER),)),
     "free key is taken": Plan(5.0, "", (Act(10.0, "lose host", LEADER, 40.0),)),
     "key released when start fails": Plan(5.0, "", (Act(10.0, "fail jobs", LEADER, 40.0), CRASH), primary_start_timeout=4.0),

@@ -210,6 +210,12 @@ class Server:
 
     logical: dict[str, int] = field(default_factory=dict)
     """The same of logical ones: what their consumers have."""
+    placeholders: set[str] = field(default_factory=set)
+    """Physical slots that retain nothing."""
+    sent: tuple[int, int, int] = (0, 0, 0)
+    """The timeline, the count and the last of the records that it has last sent to a logical consumer."""
+    shutdowns: set[tuple[int, ...]] = field(default_factory=set)
+    """Each `tail` of its log at which it has shut down as a primary. The checkpoint is no record of its own here."""
     published: bool = False
     """It keeps all changes for a server of another major version."""
     made_of: tuple[str | None, str] = (None, "")
@@ -256,6 +262,10 @@ class Server:
     def shut_down(self) -> bool:
         """It has written its last record, whether or not its archiver and walsenders still work."""
         return self.phase in (Phase.DOWN, Phase.STOPPING) and self.control.startswith("shut down")
+
+    @property
+    def tail(self) -> tuple[int, ...]:
+        return (self.timeline, len(self.wal), *self.wal[-1:])
 
     @property
     def standby(self) -> bool:
@@ -313,6 +323,8 @@ class Server:
         for name in plan.drop:
             self.slots.pop(name, None)
             self.logical.pop(name, None)
+            self.placeholders.discard(name)
+        self.placeholders.update(set(plan.placeholders) - self.logical.keys())
         for want in plan.create:
             self.slots.setdefault(want.name, self.last_redo)
         for name, goal in plan.advance:
@@ -460,6 +472,8 @@ class Server:
         if self.phase is Phase.STOPPING and not self.control.startswith("shut down"):
             self.control = {"shutting down": "shut down"}.get(self.control, "shut down in recovery")
             self.flushed = len(self.wal)
+            if self.control == "shut down":
+                self.shutdowns.add(self.tail)
             self.checkpoint()
 
     def end_stop(self) -> None:
@@ -530,7 +544,7 @@ class Server:
         self.identifier, self.prepared, self.version = self.prepared, "", self.version + 20000
         self.switches = [*self.switches, _Upgraded((self.timeline, len(self.wal)))]
         self.timeline = self.control_timeline = max(self.timeline + 1, timeline)
-        self.slots, self.logical = {}, {}
+        self.slots, self.logical, self.placeholders = {}, {}, set()
 
     def part(self, identifier: str, source: "Server") -> None:
         """Data of the next version, with the records that the source has by now, for it to follow from there."""
@@ -567,6 +581,7 @@ class Server:
         self.cut_at, self.kept_settings, self.kept_names = None, None, other.kept_names
         self.leader_record, self.yields_to = other.leader_record, other.yields_to
         self.phase, self.control, self.slots, self.logical = Phase.DOWN, "in archive recovery", {}, {}
+        self.placeholders = set()
         self.recovers_for, self.incomplete, self.replay_stands_at = 0.0, False, None
 
     def snapshot(self) -> "Server":

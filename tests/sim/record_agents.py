@@ -207,6 +207,15 @@ class SlotChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class ConsumerContinued:
+    """A promoted server has kept the logical slot. `gap` says what its consumer misses, and is empty if nothing."""
+
+    at: float
+    member: str
+    gap: str
+
+
+@dataclass(frozen=True, slots=True)
 class SlotMoved:
     """An agent asked for a standby's logical slot to be moved to `goal`, where the server had `replayed`; in records."""
 
@@ -345,6 +354,7 @@ AgentEvent = (
     | TimelineTaken
     | SlotChanged
     | SlotMoved
+    | ConsumerContinued
     | WatchdogChanged
     | ActWithoutEffect
     | StatusTaken

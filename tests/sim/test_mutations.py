@@ -17,6 +17,7 @@ from pgctl.agent.shared.lease import SharedLease
 from pgctl.agent.workers.lease_renewal import LeaseRenewer
 from pgctl.ha.replication import foreign_timeline
 from pgctl.ha.retries import Retries
+from pgctl.ha.slots import gaps
 from pgctl.ha.sync import namesakes
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, HoldLease, RefuseRequest, StartJob, WriteSync
 from pgctl.ha.types.jobs import Rebuild, StartStandby, Stop
@@ -95,6 +96,12 @@ def planned(seed: int) -> Plan:
 def standbys_that_lag(seed: int) -> Plan:
     """The consumer of a logical slot goes on, and the standbys hear of it by the store alone."""
     return Plan(15.0, "", tuple(Act(10.0 + seed, "cut link", LEADER, 30.0, name) for name in generators.NAMES), Mode.LOGICAL)
+
+
+def consumer_ahead(seed: int) -> Plan:
+    """The leader loses its standbys, and a moment later its host."""
+    cuts = (Act(15.0, "cut link", LEADER, 20.0, name) for name in generators.NAMES)
+    return Plan(5.0, "", (*cuts, Act(15.4 + seed / 10, "lose host", LEADER, 20.0)), Mode.LOGICAL)
 
 
 def silent_store(seed: int) -> Plan:
@@ -293,6 +300,10 @@ def closes_watchdog_first(monkeypatch):
     performing(monkeypatch, change)
 
 
+def assumes_all_wal(monkeypatch):
+    monkeypatch.setattr(gaps, "_has_all_wal", lambda view, ends_with_shutdown: True)
+
+
 def promotes_with_any_target(monkeypatch):
     monkeypatch.setattr(history_files, "for_promotion", lambda files, end, is_archived: None)
 
@@ -340,6 +351,7 @@ MUTATIONS = [
     (Mutation(no_fence=True), frozen_leader, "one writable server"),
     (Mutation(never_resets=True), frozen_machines, "one writable server"),
     (Mutation(reports_ahead=True), standbys_that_lag, "slot never ahead of replay"),
+    (assumes_all_wal, consumer_ahead, "every change or an error"),
 ]
 PLANS = [*dict.fromkeys(plan for _, plan, _ in MUTATIONS), silent_store]
 SEEDS = 12

@@ -12,7 +12,7 @@ from pgctl.ha import emptied_dcs, irreversible, unwritable_dcs
 from pgctl.ha.failover import awaited, candidates, failsafe, failsafe_handover, failsafe_service, resumption, serving, vote
 from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.reporting import exhaustion, member_key
-from pgctl.ha.slots import slot_changes, wanted_slots
+from pgctl.ha.slots import gaps, slot_changes, wanted_slots
 from pgctl.ha.sync import first_checkpoint, slow
 from pgctl.ha.types.view import View, was_read
 from pgctl.model.documents import report_document
@@ -149,6 +149,9 @@ def status(
         kept_data=tuple(irreversible.copies_left_to_operator(view)),
         unmanaged_slots=wanted_slots.unmanaged_names(view),
         undeclared_slots=slot_changes.undeclared(view),
+        unguarded_slots=gaps.unguarded_names(view, allowed=False) or None,
+        skipping_slots=gaps.unguarded_names(view, allowed=True) or None,
+        final_wal_end=gaps.final_wal_end(view),
         wraparound=server.wraparound,
         probe=_probe_trouble(view),
         wal_end=awaited.reported_wal_end(view),

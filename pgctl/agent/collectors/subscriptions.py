@@ -22,6 +22,7 @@ _FAILURE_LIFETIME = 120.0
 """A failure that no later sample confirms is forgotten after this many seconds."""
 _HINT = "Fix the cause that the message names, or run ALTER SUBSCRIPTION with DISABLE. The server's log has the details."
 _DISABLED_HINT = "Fix the cause, and run ALTER SUBSCRIPTION with ENABLE. To leave it disabled, turn disable_on_error off."
+_STOPPED_HINT = "Copy its tables again, or accept the gap. Then run ALTER SUBSCRIPTION with ENABLE."
 
 
 class SubscriptionWatch:
@@ -77,6 +78,10 @@ class SubscriptionWatch:
             self._logged_error = ""
 
     def _describe_failure(self, worker: Worker) -> ServerError:
+        if worker.is_stopped:
+            return ServerError(
+                "the agent has disabled it, as a failover or a restore may have lost rows", hint=_STOPPED_HINT
+            )
         if not worker.is_enabled:
             return ServerError("the server has disabled it after an error", hint=_DISABLED_HINT)
         if self._logged_error:

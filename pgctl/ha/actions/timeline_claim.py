@@ -19,8 +19,8 @@ from dataclasses import replace
 
 from pgctl.ha import vacancy
 from pgctl.ha.replication import upstreams
-from pgctl.ha.slots import slot_changes
-from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, SetSlots, StartJob, WriteUpgrade
+from pgctl.ha.slots import gaps
+from pgctl.ha.types.effects import Answer, ClaimTimeline, Request, StartJob, WriteUpgrade
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.wal.history import TimelineClaim
@@ -35,14 +35,14 @@ def claim_and_promote(view: ReadView) -> tuple[Request[Answer], ...]:
         timeline=timeline,
         lsn=view.server.lsn,
         former_lsn=vacancy.former_leader_lsn(view),
+        stop_streams=gaps.streams_to_stop(view, ends_with_shutdown=False),
+        stop_streams_after_shutdown=gaps.streams_to_stop(view, ends_with_shutdown=True),
         restart_conf=replace(upstreams.standby_conf(view), upstream=None, sync_names=sync_names),
     )
     # An open upgrade is abandoned first. The DCS accepts either this write or the one that commits the upgrade, never both.
     abandoned_upgrade = view.cluster.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
     close_upgrade = () if abandoned_upgrade is None else (WriteUpgrade(abandoned_upgrade, view.cluster.revision("upgrade")),)
-    slots = slot_changes.plan_before_promotion(view)
-    drop_slots = (SetSlots(slots),) if slots.drop else ()
-    return (*close_upgrade, *claim(view, timeline), *drop_slots, StartJob(job))
+    return (*close_upgrade, *claim(view, timeline), StartJob(job))
 
 
 def claim(view: ReadView, timeline: int) -> tuple[ClaimTimeline, ...]:

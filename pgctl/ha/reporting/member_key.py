@@ -9,7 +9,7 @@ from pgctl.ha.replication import confirmed_wal, divergence, kept_settings, outda
 from pgctl.ha.reporting import exhaustion
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.retries import Retries
-from pgctl.ha.slots import logical_slots, lost_slots, wanted_slots
+from pgctl.ha.slots import gaps, logical_slots, lost_slots, wanted_slots
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync import slow
 from pgctl.ha.sync.release import ReleaseRequest
@@ -294,6 +294,7 @@ def status(view: ReadView) -> Status:
         retain_slots=retained.names,
         retain_members=tuple(name for name, _ in retained.other_members),
         lost_slots=lost_slots.names(view),
+        consumers=gaps.for_status(view),
         local_commits=view.server.local_commits if view.server.lsn and not view.server.problem else stored.local_commits,
         current_site=view.host.site,
         failsafe_ttl=failsafe.configured_ttl(view.settings),

@@ -36,7 +36,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.slots import lost_slots, wanted_slots
+from pgctl.ha.slots import awaited_standbys, lost_slots, wanted_slots
 from pgctl.ha.types.jobs import CopySlots
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.ha.vacancy import Vacancy
@@ -198,7 +198,8 @@ def _can_become_failover_slot(view: ReadView, slot: Slot) -> bool:
     """Returns whether this is a logical slot that is no failover slot yet, and that the agent may alter now."""
     if slot.type != wanted_slots.LOGICAL or slot.failover:
         return False
-    return not slot.active and not wanted_slots.is_ignored(view, slot)
+    is_being_created = slot.confirmed_flush_lsn is None
+    return not (is_being_created or (slot.active and view.settings.pause) or wanted_slots.is_ignored(view, slot))
 
 
 def _advance_target(view: ReadView, slot: Slot) -> Lsn | None:
@@ -254,17 +255,25 @@ def _consumer_has_reached(view: ReadView, slot: Slot) -> bool:
 
 
 def unready_names(view: View) -> tuple[str, ...]:
-    """Returns the logical slots that a promotion here would break, because they are missing or not ready on this standby.
+    """Returns the slots that a promotion here would break, because they are missing or not ready on this standby.
 
-    A failover slot that is not in the `slots` setting is included only once PostgreSQL has begun to synchronize it.
+    That includes the leader's unknown slots that have had a consumer, unless PostgreSQL has synchronized them.
     """
     last_read_view = as_last_read(view)
     if last_read_view is None or view.server.phase is not Phase.STANDBY or view.host.never_leads:
         return ()
+    consumers = last_read_view.cluster.status.consumers
+    unknown = {*consumers.logical, *consumers.physical} if consumers.timeline == view.server.timeline else set()
+    unknown -= {slot.name for slot in view.server.slots if slot.synced and not slot.temporary}
+    return tuple(sorted(unknown.union(_unready_copies(last_read_view))))
+
+
+def _unready_copies(view: ReadView) -> tuple[str, ...]:
+    """Returns the permanent logical slots that are not ready here, and those that PostgreSQL has begun to synchronize."""
     existing = {slot.name: slot for slot in view.server.slots}
-    names = wanted_slots.permanent_logical(last_read_view).keys() & last_read_view.cluster.status.slots.keys()
+    names = wanted_slots.permanent_logical(view).keys() & view.cluster.status.slots.keys()
     names |= {name for name, slot in existing.items() if slot.synced and slot.temporary}
-    return tuple(name for name in sorted(names) if not (name in existing and is_ready(last_read_view, existing[name])))
+    return tuple(name for name in sorted(names) if not (name in existing and is_ready(view, existing[name])))
 
 
 def leaves_gap(view: ReadView, slot: Slot) -> bool:
@@ -289,19 +298,19 @@ def leaves_gap(view: ReadView, slot: Slot) -> bool:
 
 
 def promotion_warnings(view: View) -> tuple[str, ...]:
-    """Returns the warning to log at a promotion if some logical slots are not ready."""
+    """Returns the warning to log at a promotion if some slots are not ready."""
     names = unready_names(view)
-    return (f"logical slots {', '.join(names)} are not ready here: their consumers may miss changes",) if names else ()
+    return (f"slots {', '.join(names)} are not ready here: their consumers may fail",) if names else ()
 
 
 def problems(view: View) -> tuple[str, ...]:
     """Returns a problem for each slot that this standby should keep, and that a failover to it would lose."""
     last_read_view = as_last_read(view)
-    if last_read_view is None or not wanted_slots.keeps_logical(last_read_view):
+    if last_read_view is None or view.server.phase is not Phase.STANDBY or not wanted_slots.keeps_logical(last_read_view):
         return ()
     return tuple(
         f"logical slot {name} is not ready here, and a failover could lose it; it is once its consumer has caught up"
-        for name in unready_names(last_read_view)
+        for name in _unready_copies(last_read_view)
     )
 
 
@@ -368,13 +377,18 @@ def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | No
 
     A standby needs hot_standby_feedback and slot synchronization. A primary needs the standbys that consumers wait for.
     """
-    logical = [slot for slot in wanted_slots.permanent(view).values() if slot.type == wanted_slots.LOGICAL]
-    if not logical or not view.settings.uses_slots or view.settings.standby_cluster is not None:
+    if not view.settings.uses_slots or view.settings.standby_cluster is not None:
         return conf
-    uses_failover_slots = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
-    if not conf.standby:
-        return replace(conf, confirm_slots=_slots_that_consumers_await(view) if uses_failover_slots else ())
-    return _with_standby_slot_settings(view, conf, leader, uses_failover_slots=uses_failover_slots)
+    is_defined = any(slot.type == wanted_slots.LOGICAL for slot in wanted_slots.permanent(view).values())
+    uses_failover_slots = is_defined and has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
+    if conf.standby:
+        return (
+            _with_standby_slot_settings(view, conf, leader, uses_failover_slots=uses_failover_slots) if is_defined else conf
+        )
+    has_failover_slot = any(slot.failover for slot in view.server.slots)
+    if uses_failover_slots or has_failover_slot or awaited_standbys.published(view):
+        return replace(conf, confirm_slots=awaited_standbys.for_parameter(view))
+    return conf
 
 
 def _with_standby_slot_settings(
@@ -401,22 +415,3 @@ def _with_standby_slot_settings(
         copy_slots=tuple(sorted(wanted_here(view))) if keeps_slots else (),
         leader=leader if keeps_slots else None,
     )
-
-
-def _slots_that_consumers_await(view: ReadView) -> tuple[str, ...]:
-    """Returns the slots of the standbys that stream from here and may be promoted. No consumer may get ahead of them.
-
-    If the server cannot say which of them stream, their member keys do.
-    """
-    streaming = {slot.name for slot in view.server.slots if slot.active and slot.type == wanted_slots.PHYSICAL}
-    candidates = [
-        member
-        for member in wanted_slots.members_without_nostream(view)
-        if not member.tags.nofailover and member.name != view.me
-    ]
-    if not view.server.queried:
-        direct_followers = (
-            member for member in candidates if wanted_slots.should_stream_from_here(view, member, leading=True)
-        )
-        streaming = {slot_name(member.name) for member in direct_followers if member.replication_state == "streaming"}
-    return tuple(sorted(streaming.intersection(slot_name(member.name) for member in candidates)))

@@ -1,8 +1,12 @@
-"""This module finds the permanent logical slots that are lost: the primary's is invalidated, or a new primary lacks it.
+"""This module finds the logical slots that are lost: the primary's is invalidated, or a new primary lacks it.
 
 Invariant. A consumer gets every change or an error, never a gap. A new slot begins at the present, and PostgreSQL lets a
 consumer continue there without an error. So the agent creates a slot only if the cluster never had it, or if an operator has
 dropped it on the primary. The leader names the lost ones in `/status`, so that they stay lost under the next leader.
+
+Many consumers create their slot if it is missing. So a *placeholder* takes the name of a lost slot on the primary: a
+physical slot that retains no WAL. The loss ends when an operator drops it. That also holds for an unknown slot that has had
+a consumer. A slot that `allow_gaps` names gets no placeholder, and is created again if it is permanent.
 
 A standby cluster keeps no logical slots, so it has lost those that it had as a primary cluster. In a pair it has lost the
 others too, because a consumer may have used the partner's slot of that name.
@@ -12,9 +16,9 @@ from typing import NamedTuple
 
 from pgctl.ha import emptied_dcs
 from pgctl.ha.slots import wanted_slots
+from pgctl.ha.types.jobs import Bootstrap
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.model.server.server_config import WantedSlot
-from pgctl.model.server.server_state import Phase
+from pgctl.model.server.server_state import Phase, Slot
 
 
 class KnownSlots(NamedTuple):
@@ -24,6 +28,12 @@ class KnownSlots(NamedTuple):
     """The slots that some leader has had. They are remembered, because the DCS may lose its keys."""
     of_this_primary: frozenset[str] = frozenset()
     """The slots that this server has had since it became the primary. If one of them is gone, it was dropped on purpose."""
+    timeline: int | None = None
+    """The timeline of this primary. On another one it has been restored from a backup, which has no slots."""
+    unknown: frozenset[str] = frozenset()
+    """The logical slots that no setting names, and that this primary has lost."""
+    is_restored: bool = False
+    """This agent has made the cluster from a backup, and has not read its settings yet."""
 
 
 def observe(view: View) -> KnownSlots:
@@ -37,21 +47,45 @@ def observe(view: View) -> KnownSlots:
     status = view.cluster.status
     # If the DCS has lost its keys, the slots that it named before still count.
     of_cluster = previous.of_cluster.union(emptied_dcs.lost_names(view).slots)
+    # A new cluster that begins on a later timeline is restored from a backup, whose slots had consumers.
+    is_bootstrapped = view.job is not None and isinstance(view.job.job, Bootstrap)
+    is_restored = previous.is_restored or (is_bootstrapped and (view.server.timeline or 1) > 1)
     if view.cluster.config is None:
-        return previous._replace(of_cluster=of_cluster)
+        return previous._replace(of_cluster=of_cluster, is_restored=is_restored)
+    if is_restored:
+        of_cluster = of_cluster.union(view.settings.slots)
     of_this_primary = _slots_of_this_primary(view, previous)
+    timeline = view.server.timeline if view.server.phase is Phase.PRIMARY and view.server.queried else previous.timeline
     defined = wanted_slots.permanent_logical_of_primary(view).keys()
     if view.settings.pair is not None and view.settings.standby_cluster is not None:
-        return KnownSlots(frozenset(defined), of_this_primary)  # a consumer may have used any of them on the partner
+        return KnownSlots(frozenset(defined), of_this_primary, timeline)  # a consumer may have used any on the partner
     of_cluster = of_cluster.union(status.slots, status.lost_slots, of_this_primary)
-    return KnownSlots(of_cluster.intersection(defined), of_this_primary)
+    unknown = _lost_unknown_slots(view, previous, of_this_primary).difference(view.settings.slots)
+    return KnownSlots(of_cluster.intersection(defined), of_this_primary, timeline, unknown)
+
+
+def _lost_unknown_slots(view: ReadView, previous: KnownSlots, of_this_primary: frozenset[str]) -> frozenset[str]:
+    """Returns the unknown logical slots that have a placeholder here, or that an earlier primary had and this one lacks."""
+    server = view.server
+    status = view.cluster.status
+    if server.phase is not Phase.PRIMARY or not server.queried:
+        return previous.unknown
+    placeholders = {slot.name for slot in server.slots if _retains_no_wal(slot)}
+    of_earlier_primary = set(status.consumers.logical) if status.consumers.timeline != server.timeline else set()
+    missing = (of_earlier_primary | previous.unknown) - of_this_primary
+    return frozenset(missing | placeholders.intersection((*status.lost_slots, *status.consumers.logical, *previous.unknown)))
+
+
+def _retains_no_wal(slot: Slot) -> bool:
+    return slot.type == wanted_slots.PHYSICAL and slot.restart_lsn is None and slot.wal_status != "lost"
 
 
 def _slots_of_this_primary(view: ReadView, previous: KnownSlots) -> frozenset[str]:
     """Returns the slots that this server has had since it became the primary. A standby has had none."""
     server = view.server
     is_deposed_or_standby = view.another_leads or server.phase is Phase.STANDBY
-    earlier_slots = frozenset[str]() if is_deposed_or_standby else previous.of_this_primary
+    is_restored = server.phase is Phase.PRIMARY and server.queried and previous.timeline not in (None, server.timeline)
+    earlier_slots = frozenset[str]() if is_deposed_or_standby or is_restored else previous.of_this_primary
     if server.phase is not Phase.PRIMARY:
         return earlier_slots
     fully_created = (slot for slot in server.slots if slot.type == wanted_slots.PHYSICAL or slot.confirmed_flush_lsn)
@@ -71,23 +105,40 @@ def names(view: ReadView) -> tuple[str, ...]:
     status = view.cluster.status
     defined = wanted_slots.permanent_logical(view)
     if server.phase is not Phase.PRIMARY or server.problem:
-        return tuple(name for name in status.lost_slots if name in defined and name not in status.slots)
+        return tuple(name for name in status.lost_slots if name not in status.slots)
     known = view.recall(KnownSlots)
     # A slot that this primary has had, and has no more, was dropped on purpose.
     missing = known.of_cluster - known.of_this_primary - {slot.name for slot in server.slots}
-    invalidated = {slot.name for slot in server.slots if slot.wal_status == "lost"}
-    return tuple(sorted((missing | invalidated) & defined.keys()))
+    placeholders = {slot.name for slot in server.slots if _retains_no_wal(slot)}
+    invalidated = {slot.name for slot in server.slots if slot.wal_status == "lost"} & defined.keys()
+    lost = ((missing | placeholders) & defined.keys()) | known.unknown
+    return tuple(sorted(invalidated.union(name for name in lost if is_strict(view, name))))
+
+
+def is_strict(view: View, name: str) -> bool:
+    """Returns whether the consumer of this slot must get an error instead of a gap."""
+    return name not in view.settings.allow_gaps
+
+
+def is_placeholder(view: ReadView, slot: Slot) -> bool:
+    """Returns whether this slot takes the name of a lost logical slot on the primary."""
+    return view.server.phase is Phase.PRIMARY and _retains_no_wal(slot) and slot.name in names(view)
+
+
+def missing_placeholders(view: ReadView) -> tuple[str, ...]:
+    """Returns the lost slots whose names are free on this primary, as after a restore."""
+    if view.server.phase is not Phase.PRIMARY or not view.server.queried or view.settings.standby_cluster is not None:
+        return ()
+    existing = {slot.name for slot in view.server.slots}
+    return tuple(name for name in names(view) if name not in existing)
 
 
 def problems(view: View) -> tuple[str, ...]:
     """Returns a problem for each lost slot. Only the leader reports them."""
     if view.server.phase is not Phase.PRIMARY or view.server.problem or not was_read(view) or not view.leads:
         return ()
-    existing = {slot.name for slot in view.server.slots}
-    defined = wanted_slots.permanent_logical(view)
-    return tuple(
-        _describe_invalidated(name) if name in existing else _describe_missing(defined[name]) for name in names(view)
-    )
+    invalidated = {slot.name for slot in view.server.slots if slot.wal_status == "lost"}
+    return tuple(_describe_invalidated(name) if name in invalidated else _describe_missing(name) for name in names(view))
 
 
 def _describe_invalidated(name: str) -> str:
@@ -97,9 +148,8 @@ def _describe_invalidated(name: str) -> str:
     )
 
 
-def _describe_missing(slot: WantedSlot) -> str:
+def _describe_missing(name: str) -> str:
     return (
-        f"logical slot {slot.name} is lost, as this server became the primary without it; run SELECT "
-        f"pg_create_logical_replication_slot('{slot.name}', '{slot.plugin}') in {slot.database}, "
-        "then resynchronize its consumer"
+        f"logical slot {name} is lost, as its consumer could not continue here without a gap; run "
+        f"SELECT pg_drop_replication_slot('{name}') to drop its placeholder, then resynchronize the consumer with a new slot"
     )

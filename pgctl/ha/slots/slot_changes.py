@@ -17,20 +17,21 @@ gets its WAL elsewhere, it is created again without one. Otherwise the WAL is st
 cleared.
 
 A member that lacks more WAL than the disk has free space loses that WAL: its slot is *given up*, by advancing it to this
-server's position. A new clone costs less than a cluster without writes.
+server's position. A new clone costs less than a cluster without writes. An unknown slot that has had a consumer
+(`unknown_slots`) is dropped at that same point, or when it has held back VACUUM until transaction IDs run short.
 """
 
 from collections.abc import Iterator, Mapping
 from enum import StrEnum
 
-from pgctl.ha.slots import droppable, logical_slots, lost_slots, wanted_slots
+from pgctl.ha.slots import droppable, logical_slots, lost_slots, unknown_slots, wanted_slots
 from pgctl.ha.types.view import ReadView, View, as_last_read
-from pgctl.model.features.upgrade import SLOT_PREFIX
 from pgctl.model.members.member import slot_name
 from pgctl.model.overview import strays
 from pgctl.model.server.observations import UndeclaredSlot
 from pgctl.model.server.server_config import LITTLE_WAL, SlotPlan, WantedSlot
 from pgctl.model.server.server_state import Phase, Slot
+from pgctl.model.server.serving import CRITICAL_AGE, Holder
 from pgctl.model.stored import membership
 from pgctl.model.wal.lsns import Lsn
 
@@ -71,7 +72,13 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     remaining = [slot for name, slot in existing.items() if name in wanted and name not in drop]
     advance = _advances(view, remaining, give_up, leading=leading)
     notes = (*_notes(view, wanted, drop), *(_GIVEN_UP_NOTE.format(name) for name in give_up))
-    return SlotPlan(drop=drop, create=create, advance=advance, notes=notes, clear_xmin=clear_xmin, give_up=give_up)
+    # A logical slot that is given up is lost, like one that a failover has left behind.
+    abandoned = (name for name in drop if existing[name].plugin and unknown_slots.has_had_consumer(view, existing[name]))
+    placeholders = (
+        *lost_slots.missing_placeholders(view),
+        *(name for name in abandoned if lost_slots.is_strict(view, name)),
+    )
+    return SlotPlan(drop, create, advance, notes, clear_xmin, give_up, placeholders)
 
 
 def plan_without_reading(view: View, positions: Mapping[str, int]) -> SlotPlan:
@@ -96,22 +103,14 @@ def _advances(
     return tuple((name, target) for name, target in targets.items() if target is not None)
 
 
-def plan_before_promotion(view: ReadView) -> SlotPlan:
-    """Plans to drop the logical slots whose consumers would miss changes. They get an error instead (`lost_slots`)."""
-    drop = tuple(
-        slot.name
-        for slot in view.server.slots
-        if not droppable.reason_to_keep(view, slot) and logical_slots.leaves_gap(view, slot)
-    )
-    return SlotPlan(drop, notes=tuple(f"logical slot {name} is dropped: its consumer would miss changes" for name in drop))
-
-
 def choose_step(view: ReadView, slot: Slot, definition: WantedSlot | None, *, leading: bool) -> Step:
     """Returns what to do with an existing slot. `definition` is None if the slot is not wanted."""
     if droppable.reason_to_keep(view, slot) or _is_managed_by_postgresql(view, slot):
         return Step.KEEP
+    if lost_slots.is_placeholder(view, slot):
+        return Step.KEEP
     if definition is None:
-        return Step.DROP if _is_unwanted(view, slot, definition) else Step.KEEP
+        return Step.DROP if _is_unwanted(view, slot, definition) and not _may_have_consumer(view, slot) else Step.KEEP
     if differs_from_definition(slot, definition) or _may_recreate_unusable(view, slot):
         return Step.RENEW
     if slot.type == wanted_slots.PHYSICAL:
@@ -121,11 +120,22 @@ def choose_step(view: ReadView, slot: Slot, definition: WantedSlot | None, *, le
     return Step.DROP if is_copy_of_lost_slot else Step.KEEP
 
 
+def _may_have_consumer(view: ReadView, slot: Slot) -> bool:
+    """Returns whether to keep an unknown slot that is not in use for its consumer, which the server can still afford."""
+    if not unknown_slots.has_had_consumer(view, slot):
+        return unknown_slots.awaits_first_use(view, slot)
+    ids = view.server.wraparound
+    uses_up_ids = ids is not None and ids.age >= CRITICAL_AGE and (ids.holder, ids.holder_name) == (Holder.SLOT, slot.name)
+    return not uses_up_ids and not _exceeds_free_space(view, slot.restart_lsn)
+
+
 def _is_unwanted(view: ReadView, slot: Slot, definition: WantedSlot | None) -> bool:
     """Returns whether nothing but its client or maintenance mode keeps the slot as it is."""
     if definition is not None and not differs_from_definition(slot, definition):
         return False
     if droppable.lasting_reason_to_keep(view, slot) or _is_managed_by_postgresql(view, slot):
+        return False
+    if lost_slots.is_placeholder(view, slot):
         return False
     may_be_meant_to_stay = wanted_slots.has_malformed_settings(view) or slot.name in wanted_slots.invalid_definitions(view)
     return definition is not None or not may_be_meant_to_stay
@@ -153,14 +163,15 @@ def _fills_disk(view: ReadView, slot: Slot) -> bool:
 
     A synchronous standby's slot is never given up, because its position is the evidence of what that standby has confirmed.
     """
+    if slot.restart_lsn is None or not _exceeds_free_space(view, max(slot.restart_lsn, owner_position(view, slot.name))):
+        return False
+    is_synchronous = slot.name in map(slot_name, view.cluster.sync.standbys)
+    return slot.name in wanted_slots.member_slot_names(view) and not is_synchronous
+
+
+def _exceeds_free_space(view: View, retained_from: Lsn | None) -> bool:
     disk = view.server.disk
-    sync = view.cluster.sync
-    if disk is None or slot.restart_lsn is None:
-        return False
-    retained_bytes = local_position(view) - max(slot.restart_lsn, owner_position(view, slot.name))
-    if retained_bytes <= max(disk.wal_free, LITTLE_WAL):
-        return False
-    return slot.name in wanted_slots.member_slot_names(view) and slot.name not in map(slot_name, sync.standbys)
+    return bool(disk and retained_from and local_position(view) - retained_from > max(disk.wal_free, LITTLE_WAL))
 
 
 def differs_from_definition(slot: Slot, definition: WantedSlot) -> bool:
@@ -254,11 +265,16 @@ def _notes(view: ReadView, wanted: dict[str, WantedSlot], dropped: tuple[str, ..
     yield from _configuration_notes(view, members_by_slot)
     for slot in view.server.slots:
         if (slot.name in dropped or slot.active) and _is_undeclared(view, slot, wanted.get(slot.name)):
-            fate = "it is dropped once its client disconnects" if slot.active else "it is dropped"
-            yield (
-                f"replication slot {slot.name} belongs to no member and no setting: {fate}; "
-                "to keep such a slot, name it in slots or ignore_slots"
-            )
+            yield f"replication slot {slot.name} belongs to no member and no setting: {_describe_fate(view, slot)}"
+
+
+def _describe_fate(view: ReadView, slot: Slot) -> str:
+    if not unknown_slots.has_had_consumer(view, slot):
+        fate = "it is dropped once its client disconnects" if slot.active else "it is dropped"
+        return f"{fate}; to keep such a slot, name it in slots or ignore_slots"
+    if slot.active:
+        return "a failover would lose it, unless slots names it"
+    return "its consumer is gone, and it is given up before the disk fills or transaction IDs run out"
 
 
 def _configuration_notes(view: ReadView, members_by_slot: dict[str, list[str]]) -> Iterator[str]:
@@ -274,7 +290,7 @@ def _configuration_notes(view: ReadView, members_by_slot: dict[str, list[str]]) 
 
 
 def undeclared(view: View) -> tuple[UndeclaredSlot, ...] | None:
-    """Returns the slots of outside clients that are dropped once unused, outside maintenance mode; None if unknown."""
+    """Returns the slots of outside clients that no setting keeps, or None if they are unknown."""
     read_view = as_last_read(view)
     if read_view is None or read_view.cluster.config is None or not view.server.queried:
         return None
@@ -284,7 +300,9 @@ def undeclared(view: View) -> tuple[UndeclaredSlot, ...] | None:
         return ()
     wanted = wanted_slots.wanted(read_view, leading=read_view.cluster.leader_name == view.me)
     return tuple(
-        UndeclaredSlot(slot.name, slot.type, slot.database, slot.plugin, slot.active)
+        UndeclaredSlot(
+            slot.name, slot.type, slot.database, slot.plugin, slot.active, unknown_slots.has_had_consumer(read_view, slot)
+        )
         for slot in others
         if _is_undeclared(read_view, slot, wanted.get(slot.name))
     )
@@ -301,8 +319,6 @@ def _is_undeclared(view: ReadView, slot: Slot, definition: WantedSlot | None) ->
 def _is_of_outside_client(view: ReadView, slot: Slot) -> bool:
     """Returns False for the slots that the agents have made, and for one that a base backup is using."""
     is_unused_copy = not slot.active and slot.name in wanted_slots.permanent(view)
-    is_made_by_agent = (
-        is_unused_copy or slot.name in strays.own_slot_names(view.cluster) or slot.name.startswith(SLOT_PREFIX)
-    )
+    is_made_by_agent = is_unused_copy or unknown_slots.is_made_by_agent(view, slot)
     clients = (sender.application_name for sender in view.server.senders if sender.slot == slot.name)
     return not is_made_by_agent and strays.BASE_BACKUP not in clients

@@ -280,7 +280,7 @@ def unmanaged_names(view: View) -> tuple[str, ...] | None:
             return False
         if slot.type == LOGICAL:
             return view.server.phase is Phase.PRIMARY or slot.synced
-        return is_ignored(last_read_view, slot)  # the agent drops any other physical slot once its client is gone
+        return is_ignored(last_read_view, slot)  # the standbys report any other physical slot as not ready
 
     return tuple(slot.name for slot in view.server.slots if slot.name not in managed and is_for_client(slot))
 

@@ -13,7 +13,7 @@ from pgctl.model.event_history.events import EventKind
 from pgctl.model.failover.holdups import CHECKPOINT_WITHIN, LONGEST_REPLAY
 from pgctl.model.members.member import State
 from pgctl.model.server.permissions import Permission
-from pgctl.model.server.server_config import ServerConfig, StopMode, Upstream
+from pgctl.model.server.server_config import ServerConfig, StopMode, StreamsToStop, Upstream
 from pgctl.model.server.server_state import WalEnd
 from pgctl.model.settings.pair_setting import Pair
 from pgctl.model.wal.lsns import Lsn
@@ -263,5 +263,8 @@ class Promote(Job, name="promote", owns=Owns.SERVER, event=EventKind.PROMOTION):
     """The local WAL is known to reach this position."""
     former_lsn: Lsn | None = None
     """The former leader had written up to here. This is given if acknowledged commits may be missing on this member."""
+    stop_streams: StreamsToStop = StreamsToStop()
+    stop_streams_after_shutdown: StreamsToStop = StreamsToStop()
+    """These are stopped instead if the local WAL ends with a shutdown checkpoint (`ha.slots.gaps`)."""
     restart_conf: ServerConfig = field(default=ServerConfig(), compare=False)
     """The standby is started again with this first, if it waits for a timeline that it has no WAL of."""

@@ -12,7 +12,7 @@ from pgctl.model.documents.member_document import write_member as write_member
 from pgctl.model.features.upgrade import UpgradePlan
 from pgctl.model.members.member import MemberName
 from pgctl.model.settings import settings_document
-from pgctl.model.stored.cluster import Status
+from pgctl.model.stored.cluster import Consumers, Status
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.values import json_codec, json_values
@@ -59,6 +59,17 @@ def read_status(text: str) -> Status:
         retain_members=json_values.texts(document.get("retain_members")),
         failsafe_ttl=json_values.seconds(document.get("failsafe_ttl")) or 0.0,
         confirmed=_read_positions(document.get("confirmed")),
+        consumers=_read_consumers(json_values.fields(json_values.nested(document.get("consumers")))),
+    )
+
+
+def _read_consumers(document: Mapping[str, object]) -> Consumers:
+    return Consumers(
+        primary=json_values.text(document.get("primary")) or "",
+        timeline=json_values.integer(document.get("timeline")) or 0,
+        awaited=json_values.texts(document.get("awaited")),
+        logical=json_values.texts(document.get("logical")),
+        physical=json_values.texts(document.get("physical")),
     )
 
 
@@ -83,6 +94,8 @@ def write_status(status: Status) -> str:
         document["retain_members"] = list(status.retain_members)
     if status.lost_slots:
         document["lost_slots"] = list(status.lost_slots)
+    if any(status.consumers):
+        document["consumers"] = {name: value for name, value in status.consumers._asdict().items() if value}
     if status.local_commits:
         document["local_commits"] = status.local_commits
     if status.current_site:

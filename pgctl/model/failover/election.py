@@ -470,7 +470,9 @@ def _switchover_harm_blockers(election: Election, member: PeerStatus) -> Iterato
         yield Blocker(Reason.HAZARD, f"{hazard}: see `pgctl doctor`, or use `pgctl switchover --allow-hazard`")
     if member.unready_slots and not request.allow_slot_loss:
         names = ", ".join(member.unready_slots)
-        text = f"has logical slots that are not ready ({names}): let their consumers catch up, or use --allow-slot-loss"
+        text = (
+            f"has slots that are not ready ({names}): list them in `slots` and let them catch up, or use --allow-slot-loss"
+        )
         yield Blocker(Reason.SLOT_NOT_READY, text)
     if why_no_standby := sync_eligibility.why_sites_leave_no_standby(election.cluster, member.name):
         yield Blocker(Reason.NO_STANDBY, why_no_standby)

@@ -15,7 +15,8 @@ class Kind(Enum):
 
     COMMITS = auto()
     SUBSCRIBED_ROWS = auto()  # rows that a logical subscription applied without waiting for a standby
-    UNREADY_SLOTS = auto()  # logical slots whose consumers could not continue on the candidate
+    UNREADY_SLOTS = auto()  # slots whose consumers could not continue on the candidate
+    UNGUARDED_SLOTS = auto()  # logical slots whose consumers may be ahead of the candidate
     UNMANAGED_SLOTS = auto()  # slots that the agents do not copy to the standbys
     UNLOGGED_ROWS = auto()  # unlogged tables are not replicated
 
@@ -50,7 +51,11 @@ def find(primary: MemberReport | None, candidate: PeerStatus | None, wal: Wal) -
     if candidate is not None:
         unready_slots = candidate.unready_slots or ()
         if unready := ", ".join(unready_slots):
-            losses.append(Loss(Kind.UNREADY_SLOTS, f"the logical slots that are not ready on {candidate.name} ({unready})"))
+            losses.append(Loss(Kind.UNREADY_SLOTS, f"the slots that are not ready on {candidate.name} ({unready})"))
+        if wal is not Wal.ALL and (unguarded := ", ".join(candidate.report.unguarded_slots or ())):
+            losses.append(Loss(Kind.UNGUARDED_SLOTS, f"the slots whose consumers wait for no standby ({unguarded})"))
+        if wal is not Wal.ALL and (skipping := ", ".join(candidate.report.skipping_slots or ())):
+            losses.append(Loss(Kind.UNGUARDED_SLOTS, f"changes for the consumers that allow gaps ({skipping})"))
         on_candidate = (*unready_slots, *(candidate.report.unmanaged_slots or ()))
         if missing := ", ".join(name for name in primary.unmanaged_slots or () if name not in on_candidate):
             losses.append(Loss(Kind.UNMANAGED_SLOTS, f"the slots that are not copied to {candidate.name} ({missing})"))

@@ -316,7 +316,7 @@ class Member(NamedTuple):
     warnings: tuple[str, ...] = ()
     """Weaknesses that break nothing: `pgctl list --check` shows them."""
     unready_slots: tuple[str, ...] = ()
-    """Logical slots whose consumers could not continue if this standby were promoted now."""
+    """The slots whose consumers could not continue if this standby were promoted now."""
     hazard: str = ""
     """The `hazards.Hazard` that says why this standby would be a bad primary even with all WAL."""
     backend_crashes: BackendCrashes = BackendCrashes()

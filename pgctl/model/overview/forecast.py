@@ -368,7 +368,7 @@ def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
         return f"  {name}: {status.why_unreachable}"
     lag = lsns.lag(cluster.status.optime, status.lsn)
     synchronous = ", synchronous" if cluster.sync.active and cluster.sync.is_standby(name) else ""
-    slots = f", logical slots not ready: {', '.join(status.unready_slots)}" if status.unready_slots else ""
+    slots = f", slots not ready: {', '.join(status.unready_slots)}" if status.unready_slots else ""
     return f"  {name}: {status.state}, {show_bytes(lag)} behind, timeline {status.timeline or 'unknown'}{synchronous}{slots}"
 
 

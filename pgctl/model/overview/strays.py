@@ -118,7 +118,13 @@ def slots(cluster: Cluster, answer: PeerStatus) -> tuple[UndeclaredSlot, ...]:
 
     Patroni drops such slots too, but shows them neither in its answer nor in `/status`.
     """
-    return tuple(slot for slot in answer.report.undeclared_slots or () if slot.active or cluster.settings.pause)
+    undeclared = answer.report.undeclared_slots or ()
+    return tuple(slot for slot in undeclared if not slot.kept and (slot.active or cluster.settings.pause))
+
+
+def kept_slots(answer: PeerStatus) -> tuple[UndeclaredSlot, ...]:
+    """Returns the slots of outside clients that only this leader keeps, because they have had a consumer."""
+    return tuple(slot for slot in answer.report.undeclared_slots or () if slot.kept)
 
 
 def command_to_keep(cluster: Cluster, answer: PeerStatus, slot: UndeclaredSlot) -> str:
@@ -133,7 +139,7 @@ def command_to_keep(cluster: Cluster, answer: PeerStatus, slot: UndeclaredSlot) 
         definition = {"type": slot.type, "database": slot.database, "plugin": slot.plugin}
         changes = [f"{section}.{slot.name}.{key}={_as_yaml(value)}" for key, value in definition.items() if value]
     else:  # the list is replaced as a whole, so the command for one slot must not undo that for another
-        added = ({"name": each.name} for each in slots(cluster, answer))
+        added = ({"name": each.name} for each in (*slots(cluster, answer), *kept_slots(answer)))
         changes = [f"ignore_slots={json.dumps([*map(dict, settings.ignore_slots), *added])}"]
     options = " ".join(f"-s {shlex.quote(change)}" for change in changes)
     return f"pgctl edit-config {shlex.quote(cluster.scope)} {options}"

@@ -122,7 +122,13 @@ class MemberReport(NamedTuple):
     unmanaged_slots: tuple[str, ...] | None = None
     """Its replication slots that no agent copies to another member, such as those in `ignore_slots`."""
     undeclared_slots: tuple[UndeclaredSlot, ...] | None = None
-    """The slots of outside clients that no setting keeps, and that the agent drops once they are not `active`."""
+    """The slots of outside clients that no setting keeps. The agent drops those that are neither `active` nor `kept`."""
+    unguarded_slots: tuple[str, ...] | None = None
+    """The logical slots that a failover to this standby gives up, because their consumers may be ahead of it."""
+    skipping_slots: tuple[str, ...] | None = None
+    """Such slots that continue all the same, because `allow_gaps` names them."""
+    final_wal_end: WalEnd | None = None
+    """The end of its WAL, if it was the last primary and had logical slots or subscriptions. No consumer has got more."""
     wraparound: Wraparound | None = None
     """The ages of the oldest transaction ID and multixact ID. From 1 billion on, also what holds back VACUUM."""
     probe: ProbeTrouble | None = None
@@ -172,7 +178,7 @@ class MemberReport(NamedTuple):
     withdrawn: str | None = None
     """Why this member is no candidate in an election. It then also reports the tag `nofailover`."""
     unready_slots: tuple[str, ...] | None = None
-    """The logical slots whose consumers could not continue if it were promoted now."""
+    """The slots whose consumers could not continue if it were promoted now."""
     restored_to: str | None = None
     """The recovery target to which its data was restored, or is being restored."""
     may_lead_in_s: float | None = None

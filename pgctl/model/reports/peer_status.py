@@ -58,7 +58,7 @@ class PeerStatus:
     withdrawn: str | None = None
     """Why the member keeps itself out of elections, as the end of a sentence. It then also reports the tag nofailover."""
     unready_slots: tuple[str, ...] | None = None
-    """The logical slots whose consumers could not continue if the member were promoted now."""
+    """The slots whose consumers could not continue if the member were promoted now."""
     hazard: str | None = None
     """A `hazards.Hazard` that says why the member would be a bad primary even if it had all WAL."""
     probe_failure: str = ""

@@ -48,6 +48,8 @@ class UndeclaredSlot(NamedTuple):
     database: str | None = None
     plugin: str | None = None
     active: bool = False
+    kept: bool = False
+    """It has had a consumer, so this member keeps it while it is the leader."""
 
 
 class Lag(NamedTuple):

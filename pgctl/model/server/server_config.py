@@ -176,6 +176,25 @@ class SlotPlan:
     """The slots whose xmin is cleared, so that they no longer hold back VACUUM."""
     give_up: tuple[str, ...] = ()
     """Those slots in `advance` whose members still need the WAL that is released."""
+    placeholders: tuple[str, ...] = ()
+    """Physical slots without WAL are created under the names of these lost logical slots."""
+
+
+class Subscriptions(StrEnum):
+    """A choice among a server's subscriptions."""
+
+    NONE = "none"
+    ASYNCHRONOUS = "asynchronous"  # those whose commits wait for no standby
+    ALL = "all"
+
+
+class StreamsToStop(NamedTuple):
+    """The change streams that could continue after a gap, unless they are stopped."""
+
+    slots: tuple[str, ...] = ()
+    subscriptions: Subscriptions = Subscriptions.NONE
+    spared: tuple[str, ...] = ()
+    """The subscriptions with these names continue all the same."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,7 +204,7 @@ class LogicalPlan:
     create: tuple[WantedSlot, ...] = ()
     advance: tuple[tuple[WantedSlot, Lsn], ...] = ()
     make_failover: tuple[str, ...] = ()
-    """These are to become failover slots (PostgreSQL 17)."""
+    """These are to become failover slots (PostgreSQL 17). A consumer that streams from one is disconnected for that."""
     read_xmins: tuple[str, ...] = ()
     """The catalog_xmin of these slots is read on `leader`."""
     check_copyable: tuple[str, ...] = ()

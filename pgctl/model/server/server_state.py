@@ -256,6 +256,10 @@ class ServerState:
     """For a standby: the end of its upstream's WAL, as the upstream last reported it."""
     senders: tuple[WalSender, ...] = ()
     slots: tuple[Slot, ...] = ()
+    awaited_slots: tuple[str, ...] = ()
+    """The slots in synchronized_standby_slots."""
+    may_subscribe: bool = False
+    """The data have a replication origin, as each subscription does."""
     sync_names: str = ""
     """The value of synchronous_standby_names."""
     sync_bypassed: bool = False

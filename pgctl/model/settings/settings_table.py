@@ -60,6 +60,7 @@ class Settings(NamedTuple):
     restore_test_interval: float = 7 * 86400
     slots: Mapping[str, object] = empty_mapping()
     ignore_slots: tuple[Mapping[str, object], ...] = ()
+    allow_gaps: tuple[str, ...] = ()
     postgresql: Mapping[str, object] = empty_mapping()
     proxy: Proxy | None = None
     pooler_reset: Consent = Consent.ON
@@ -320,6 +321,7 @@ TABLE: tuple[Setting, ...] = (
         older_wins=True,
     ),
     Setting("ignore_slots", Kind.MATCHERS, "the replication slots that the agents must not drop"),
+    Setting("allow_gaps", Kind.NAMES, "the logical slots and subscriptions that continue after a failover even with a gap"),
     Setting("proxy", Kind.PROXY, "the proxies that `pgctl setup --proxy` runs, with their hosts and the virtual address"),
     Setting("pooler_reset", Kind.CONSENT, "let the pooler of `pgctl setup` reset a session after each transaction"),
     Setting("pooler_refusal", Kind.CONSENT, "let the pooler of `pgctl setup` refuse connections while it has no primary"),

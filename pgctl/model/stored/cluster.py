@@ -20,6 +20,18 @@ Revision = NewType("Revision", int)
 """The version of one key, as its DCS counts; 0 means that the key is absent."""
 
 
+class Consumers(NamedTuple):
+    """What the next leader must know of the change streams of the member that was the `primary` on `timeline`."""
+
+    primary: str = ""
+    timeline: int = 0
+    awaited: tuple[str, ...] = ()
+    """The slots of the standbys that have every change that a consumer has got through a failover slot."""
+    logical: tuple[str, ...] = ()
+    """The logical slots that have had a consumer, and that no setting names. `physical` has the other such slots."""
+    physical: tuple[str, ...] = ()
+
+
 class Status(NamedTuple):
     """`/status`: the leader's last position, slot positions, member slots to retain, and lost logical slots."""
 
@@ -40,6 +52,7 @@ class Status(NamedTuple):
     """The seconds for which the last leader asks for promises in failsafe mode. It may have missed a change of `/config`."""
     confirmed: Mapping[str, int] = MappingProxyType({})
     """What synchronous standbys had confirmed, by slot name, unless `slots` shows as much."""
+    consumers: Consumers = Consumers()
 
 
 class Leader(NamedTuple):

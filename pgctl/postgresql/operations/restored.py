@@ -24,6 +24,7 @@ from pgctl.model.settings.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.postgresql import files, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, parameter_check, postmasters, start
+from pgctl.postgresql.slots import gaps
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import reserved_timelines
 from pgctl.primitives.errors import ServerError, explained
@@ -69,6 +70,7 @@ def running_privately(
         if pauses:
             _await_resume(instance, str(directory))
         yield str(directory)
+        gaps.stop_after_restore(instance, str(directory))
         postmasters.stop(instance)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
@@ -133,6 +135,7 @@ def server_arguments(instance: Instance, directory: Path, *, pauses: bool = Fals
     settings = {name: standby_parameters[name] for name in sorted(NOT_BELOW_PRIMARY)} | {
         "hot_standby": "on" if pauses else "off",
         "recovery_target_action": "pause" if pauses else "promote",
+        "max_logical_replication_workers": "0",  # a subscription would continue after a gap
         "hba_file": str(directory / "pg_hba.conf"),
         "unix_socket_directories": str(directory),
         "unix_socket_permissions": "0700",

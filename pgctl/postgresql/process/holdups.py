@@ -49,7 +49,7 @@ _REPLAY_BLOCKERS = f"""
 SELECT a.pid, 'a query (' || {_CLIENT_DESCRIPTION} || ')' AS who
 FROM pg_stat_activity a, pg_stat_activity replay
 WHERE replay.backend_type = 'startup' AND a.backend_type = 'client backend'
-  AND a.pid <> pg_backend_pid() AND a.application_name <> 'pgctl heartbeat'
+  AND a.pid <> pg_backend_pid() AND a.application_name NOT IN ('pgctl heartbeat', 'pgctl promotion')
   AND CASE WHEN replay.wait_event_type = 'Lock' THEN a.pid IN (
                SELECT held.pid FROM pg_locks held JOIN pg_locks wanted USING (database, relation)
                WHERE held.granted AND wanted.pid = replay.pid AND NOT wanted.granted)

@@ -265,7 +265,8 @@ class Probe:
         conn = self.connection(self._instance, deadline)
         row = queries.read_state(conn, self._last_row, deadline)
         ages = wraparound.read(conn, row["ages"], int(row["version"]), deadline)
-        subscriptions = observations.async_subscriptions(conn, deadline) if row["may_subscribe"] else ()
+        subscribes = row["may_subscribe"] and not row["recovery"]
+        subscriptions = observations.async_subscriptions(conn, deadline) if subscribes else ()
         state = replace(self._state_from_row(postmaster, row), wraparound=ages, async_subscriptions=subscriptions)
         state = holdups.with_replay_wait(state, row, conn, deadline)
         self._last_state = self._with_end_of_files(state, deadline)
@@ -359,6 +360,8 @@ class Probe:
             apply_delay=float(row["apply_delay"]) if in_recovery else 0.0,
             upstream_lsn=queries.parse_lsn(upstream_lsn),
             senders=queries.senders(row["senders"]),
+            awaited_slots=queries.awaited_slots(row),
+            may_subscribe=row["may_subscribe"],
             slots=queries.slots(row["slots"]),
             sync_names=settings.get("synchronous_standby_names") or "",
             synchronous_commit=settings.get("synchronous_commit") or "on",

@@ -24,6 +24,7 @@ from pgctl.model.server.server_config import (
     ServerConfig,
     SlotPlan,
     StopMode,
+    StreamsToStop,
     Upstream,
 )
 from pgctl.model.server.server_state import ControlData, LastBackup, Phase, Positions, Postmaster, ServerState
@@ -74,11 +75,11 @@ from pgctl.postgresql.server.configuration import Configuration
 from pgctl.postgresql.server.state import Completion, StateReader
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.postgresql.slots import copy as slot_copy
-from pgctl.postgresql.slots import full_disk, physical_slots
+from pgctl.postgresql.slots import full_disk, gaps, physical_slots
 from pgctl.postgresql.slots import logical as logical_slots
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.postgresql.wal import archive, cluster_timelines, padding, segments
+from pgctl.postgresql.wal import archive, cluster_timelines, padding, segments, waldump
 from pgctl.postgresql.wal import timeline_history as timeline_histories
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
@@ -601,11 +602,17 @@ class Server:
         """
         return promotion.history_to_restart_with(self.configured(), lsn)
 
+    def ends_with_shutdown(self, lsn: Lsn | None) -> bool:
+        """Returns whether the WAL, which is known to go as far as `lsn`, ends with a primary's shutdown checkpoint."""
+        deadline = self._instance.after(Seconds(10.0))
+        return lsn is not None and waldump.ends_with_shutdown(self.configured(), lsn, deadline)
+
     def promote(
         self,
         *,
         timeline: int = 0,
         lsn: Lsn | None = None,
+        stop_streams: StreamsToStop = StreamsToStop(),
         deadline: Instant,
         point_of_no_return: Callable[[], bool],
         held_up: Callable[[], None] = run.ignore,
@@ -636,16 +643,17 @@ class Server:
             return True
 
         log_in_to_poolers = partial(self._pooler_consoles.log_in, self._instance, self.poolers)
-        return promotion.promote(
-            self.configured(),
-            timeline,
-            lsn,
-            deadline,
-            may_promote=commit_to_promotion,
-            on_slow_replay=held_up,
-            on_signal=log_in_to_poolers,
-            on_open=on_open,
-        )
+        with gaps.stopping_at_promotion(self.configured(), stop_streams):
+            return promotion.promote(
+                self.configured(),
+                timeline,
+                lsn,
+                deadline,
+                may_promote=commit_to_promotion,
+                on_slow_replay=held_up,
+                on_signal=log_in_to_poolers,
+                on_open=on_open,
+            )
 
     def bootstrap(
         self, section: BootstrapSection, conf: ServerConfig, *, on_state: Callable[[State], object] = run.ignore

@@ -41,6 +41,10 @@ _RESTART_LSNS = """
 SELECT slot_name, restart_lsn FROM pg_replication_slots
 WHERE slot_type = 'logical' AND restart_lsn IS NOT NULL AND slot_name = ANY(%s)
 """
+_DISCONNECT_CONSUMER = """
+SELECT pg_terminate_backend(pid) FROM pg_replication_slots JOIN pg_stat_replication ON pid = active_pid
+WHERE slot_name = %s AND pid <> %s
+"""
 _LOG_RUNNING_TRANSACTIONS = "SELECT pg_log_standby_snapshot()"
 _CREATE_TIMEOUT_S = 60.0
 _ADVANCE_TIMEOUT_S = 20.0
@@ -199,10 +203,15 @@ def _confirmed_lsn(conn: Connection, name: str, deadline: Instant) -> Lsn:
 
 
 def _enable_failover(instance: Instance, name: str) -> None:
-    """Makes the slot a failover slot. Only a replication connection can do that."""
-    deadline = instance.after(_QUERY_TIMEOUT_S)
-    with connection.local_replication(instance, deadline) as conn:
-        conn.rows(f"ALTER_REPLICATION_SLOT {quoted(name)} (FAILOVER true)", None, deadline)
+    """Makes the slot a failover slot. Only a replication connection can do that.
+
+    The command waits until the slot is free, so a consumer that streams from it is disconnected meanwhile.
+    """
+    session, deadline = _connect_local(instance, database=None, timeout_s=_QUERY_TIMEOUT_S)
+    with session, connection.local_replication(instance, deadline) as conn:
+        disconnect = partial(session.rows, _DISCONNECT_CONSUMER, [name, conn.backend_pid], deadline)
+        command = f"ALTER_REPLICATION_SLOT {quoted(name)} (FAILOVER true)"
+        conn.rows(command, None, deadline, every=_REQUEST_EVERY, meanwhile=disconnect)
 
 
 def _create(instance: Instance, slot: WantedSlot, leader: Upstream | None) -> None:

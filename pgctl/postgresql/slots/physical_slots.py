@@ -25,7 +25,7 @@ Step = tuple[str, Callable[[], object]]
 
 _DROP = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s AND NOT active"
 _CREATE = (
-    "SELECT pg_create_physical_replication_slot(%s, true)"
+    "SELECT pg_create_physical_replication_slot(%s, %s)"
     " WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = %s)"
 )
 ADVANCE = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
@@ -41,7 +41,7 @@ def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan,
 
     Raises ServerError, which names the steps that have failed.
     """
-    if not (plan.drop or plan.create or plan.advance or plan.clear_xmin):
+    if not (plan.drop or plan.create or plan.advance or plan.clear_xmin or plan.placeholders):
         return
     # If the disk is full, this removes the WAL that is retained by the slots to drop, and by those whose WAL the plan gives
     # up. That must happen before the drop, because a dropped slot no longer shows which WAL it has retained.
@@ -50,6 +50,7 @@ def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan,
     changes: list[Step] = [
         *((f"drop {name}", partial(conn.rows, _DROP, [name], deadline)) for name in plan.drop),
         *((f"create {slot.name}", partial(_create, conn, slot.name, deadline)) for slot in plan.create),
+        *((f"reserve {name}", partial(_create, conn, name, deadline, reserve_wal=False)) for name in plan.placeholders),
         *((f"clear the xmin of {name}", partial(_clear_xmin, instance, name, deadline)) for name in plan.clear_xmin),
     ]
     advances: list[Step] = [
@@ -106,9 +107,9 @@ def try_create_on_upstream(instance: Instance, upstream: Upstream | None) -> Non
         log.info("could not create slot %s on %s, whose agent creates it next: %s", upstream.slot, upstream.name, error)
 
 
-def _create(conn: Connection, name: str, deadline: Instant) -> None:
+def _create(conn: Connection, name: str, deadline: Instant, *, reserve_wal: bool = True) -> None:
     with connection.ignoring_sqlstates(DUPLICATE):  # the standby created it first, see `create_on_upstream`
-        conn.rows(_CREATE, [name, name], deadline)
+        conn.rows(_CREATE, [name, reserve_wal, name], deadline)
 
 
 def _clear_xmin(instance: Instance, name: str, deadline: Instant) -> None:

@@ -11,9 +11,14 @@ from pgctl.model.server.observations import ChecksumFailures, Limit, Subscriptio
 from pgctl.postgresql.sql.connection import Connection, QueryFailed
 from pgctl.primitives.units import Instant
 
-_ASYNC_SUBSCRIPTIONS = """
+WAITS_FOR_NO_STANDBY = "lower(subsynccommit) IN ('off', 'false', 'no', '0', 'local')"
+STOPPED_MARK = "pgctl_stopped_"
+IS_STOPPED = f"EXISTS (SELECT FROM pg_replication_origin o WHERE roname = '{STOPPED_MARK}' || s.oid AND o.xmin = s.xmin)"
+"""The agent has disabled the subscription `s` because it may have a gap, and nobody has altered it since (`slots.gaps`)."""
+
+_ASYNC_SUBSCRIPTIONS = f"""
 SELECT datname, subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
-WHERE subenabled AND lower(subsynccommit) IN ('off', 'false', 'no', '0', 'local') AND NOT starts_with(subname, 'pgctl_')
+WHERE subenabled AND {WAITS_FOR_NO_STANDBY} AND NOT starts_with(subname, 'pgctl_')
 ORDER BY 1, 2 LIMIT 20"""
 """This lists the subscriptions whose synchronous_commit waits for no standby, so that a failover may lose applied changes.
 
@@ -68,15 +73,16 @@ The agents' own replication connections are not counted, as they last only a mom
 
 
 _WORKERS = """
-SELECT format('"%s" of the database "%s"', s.subname, d.datname), subenabled, w.pid, e.errors, a.backend_xid::text
+SELECT format('"%s" of the database "%s"', s.subname, d.datname), subenabled, w.pid, e.errors, a.backend_xid::text, {stopped}
 FROM pg_subscription s JOIN pg_database d ON d.oid = subdbid
 CROSS JOIN LATERAL (SELECT coalesce({errors}, 0)) e (errors)
 LEFT JOIN pg_stat_subscription w ON subid = s.oid AND relid IS NULL AND to_jsonb(w) ->> 'leader_pid' IS NULL
      AND (received_lsn IS NOT NULL OR last_msg_receipt_time > now() - interval '1 min')
 LEFT JOIN pg_stat_activity a ON a.pid = w.pid
-WHERE (subenabled OR (to_jsonb(s) ->> 'subdisableonerr')::bool AND errors > 0) AND NOT starts_with(s.subname, 'pgctl_')
-  AND NOT pg_is_in_recovery() AND current_setting('max_logical_replication_workers') <> '0'"""
-"""This lists a primary's subscriptions that are enabled, or that an error has disabled, each with the fields of `Worker`.
+WHERE (subenabled OR (to_jsonb(s) ->> 'subdisableonerr')::bool AND errors > 0 OR {stopped})
+  AND NOT starts_with(s.subname, 'pgctl_') AND NOT pg_is_in_recovery()
+  AND current_setting('max_logical_replication_workers') <> '0'"""
+"""This lists a primary's subscriptions that are enabled, or that an error or the agent has disabled, each as a `Worker`.
 
 Only the main apply worker is joined, not those that copy a table (`relid`) or apply in parallel (`leader_pid`). It counts
 only if it has received WAL, or has begun or heard from the publisher within a minute. `to_jsonb` reads the columns that
@@ -98,11 +104,13 @@ class Worker(NamedTuple):
     """How often the subscription's workers have failed. It is 0 before PostgreSQL 15."""
     transaction: str | None
     """The id of the local transaction that the worker is applying, if any."""
+    is_stopped: bool = False
+    """The agent has disabled the subscription, because it may have a gap."""
 
 
 def subscription_workers(conn: Connection, deadline: Instant) -> dict[str, Worker]:
     """Returns the subscriptions that should be running on this server. Raises ServerError."""
-    sql = _WORKERS.format(errors=_WORKER_ERRORS if conn.server_version >= 150000 else "0")
+    sql = _WORKERS.format(errors=_WORKER_ERRORS if conn.server_version >= 150000 else "0", stopped=IS_STOPPED)
     return {name: Worker(*row) for name, *row in conn.rows(sql, None, deadline)}
 
 

@@ -90,7 +90,7 @@ SELECT json_build_object(
               AND NOT EXISTS (SELECT FROM pg_stat_get_wal_receiver() WHERE pid IS NOT NULL),
   {_POSITION_FIELDS},
   {_REPLICATION_FIELDS},
-  'may_subscribe', NOT r.recovery AND EXISTS (SELECT FROM pg_replication_origin),
+  'may_subscribe', EXISTS (SELECT FROM pg_replication_origin),
   'version', current_setting('server_version_num'),
   'system_identifier', (SELECT system_identifier::text FROM pg_control_system()),
   'redo', c.redo_lsn,
@@ -113,7 +113,7 @@ SELECT json_build_object(
   'settings', (SELECT json_object_agg(name, setting) FROM (
                  SELECT n AS name, current_setting(n, true) AS setting FROM unnest(ARRAY[
                    'synchronous_standby_names', 'synchronous_commit', 'restore_command', 'wal_log_hints',
-                   'data_checksums']) n) named),
+                   'data_checksums', 'synchronized_standby_slots']) n) named),
   'limits', CASE WHEN r.recovery AND pg_is_wal_replay_paused()
                  THEN (SELECT json_object_agg(name, setting) FROM pg_settings WHERE context = 'postmaster'
                                                                                 AND vartype = 'integer') END,
@@ -128,7 +128,7 @@ SELECT json_build_object(
 
 - `detached`: the standby has neither a primary_conninfo nor a WAL receiver. It is read before the positions, so that they
   are final if it holds. `pg_stat_get_wal_receiver` has a row even without a receiver, hence the test of its pid.
-- `may_subscribe`: the primary may have subscriptions. Each has a replication origin, which can be read without waiting for a
+- `may_subscribe`: the data may have subscriptions. Each has a replication origin, which can be read without waiting for a
   lock on pg_subscription.
 - `replay_wait`: the type and name of the startup process's wait event.
 - `ages`: the ages of the oldest transaction ID and multixact ID.
@@ -225,6 +225,12 @@ def local_commits(state: Mapping[str, Any]) -> str:
         if not sync.waits_for_standby(level):
             return str(scope or "every role")  # ALTER ROLE ALL names neither a role nor a database
     return ""
+
+
+def awaited_slots(state: Mapping[str, Any]) -> tuple[str, ...]:
+    """Returns the slots in synchronized_standby_slots, which exists from PostgreSQL 17 on."""
+    names = (state["settings"].get("synchronized_standby_slots") or "").split(",")
+    return tuple(name.strip(' "').lower() for name in names if name.strip())
 
 
 def senders(rows: list[list[Any]] | None) -> tuple[WalSender, ...]:

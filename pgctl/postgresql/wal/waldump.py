@@ -46,6 +46,8 @@ _SHORTEST_RECORD = 24
 """The size in bytes of a record that has only its header."""
 _PAGE_ADDRESS_OFFSET = 8
 """A page's address is the 8 bytes at this offset."""
+_LONGEST_CHECKPOINT = 256
+"""A checkpoint record takes fewer bytes than this, even if a segment's header interrupts it."""
 _PAGES_BEFORE = 16
 """pg_waldump starts this many pages before the end, because the last record may span several pages."""
 
@@ -124,6 +126,23 @@ def find_end(instance: Instance, timeline: int, since: Lsn, deadline: Instant) -
 
         dump(instance, timeline, since, deadline, on_line=note_record)
     return max(end, since)
+
+
+def ends_with_shutdown(instance: Instance, lsn: Lsn, deadline: Instant) -> bool:
+    """Returns whether the last record of the WAL, which reaches at least to `lsn`, is known to be a shutdown checkpoint."""
+    size = segments.size(instance)
+    timeline = segments.timeline_at(instance, Lsn(lsn - 1))
+    if not size or not timeline:
+        return False
+    # The record is usually the first of its segment, after a switch. It may also begin in the segment before.
+    earliest = lsn - _LONGEST_CHECKPOINT
+    for begin in dict.fromkeys((max(earliest, (lsn - 1) // size * size), earliest)):
+        lines: list[str] = []
+        with suppress(ServerError, OSError):
+            dump(instance, timeline, Lsn(begin), deadline, on_line=lines.append)
+        if last_record := next(filter(_RECORD.match, reversed(lines)), None):
+            return "desc: CHECKPOINT_SHUTDOWN" in last_record and instance.clock.now() < deadline
+    return False
 
 
 class Record(NamedTuple):

@@ -1,10 +1,14 @@
 """Invariants of replication slots: the log is kept for whoever will want it."""
 
+from math import inf
+
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.modes import GONE, KEPT, STRAY, Mode
-from tests.sim.record import Record
-from tests.sim.record_agents import SlotChanged, SlotMoved
+from tests.sim.record import Record, WritesBegan
+from tests.sim.record_agents import AgentBegan, ConsumerContinued, SlotChanged, SlotMoved
 
+FIRST_CYCLE = 1.0
+"""Seconds until a new agent, or that of a new primary, has read the slots."""
 LONG_AGO = 800
 """Records of some 40 s: a slot that nobody streams through is moved once a cycle, to what the leader told in its last."""
 
@@ -32,13 +36,33 @@ def ignored_kept(record: Record) -> Seen:
 
 
 def strays_dropped(record: Record) -> Seen:
-    """In the end no slot is left of nobody, or of a member that has been gone for longer than its slot is retained."""
+    """In the end no slot is left of nobody, or of a member that has been gone for longer than its slot is retained.
+
+    A primary keeps an unknown slot that its agent has not seen appear, because that may have had a consumer.
+    """
     assert record.end is not None
     made = {event.slot for event in record.events if isinstance(event, SlotChanged) and event.there}
     for server in record.end.servers:
         for name in sorted(made & {STRAY, GONE}):
             left = name in dict(server.slots)
-            yield f"{server.member} still has the slot {name}" if left else HELD
+            if not (left and name == STRAY and _was_found_by_leader(record, server.member)):
+                yield f"{server.member} still has the slot {name}" if left else HELD
+
+
+def _was_found_by_leader(record: Record, member: str) -> bool:
+    """Returns whether the last primary already had the stray slot when its agent or its time as the primary began."""
+    changes = (each for each in record.events if isinstance(each, SlotChanged) and each.there)
+    made = [each.at for each in changes if (each.member, each.slot) == (member, STRAY)]
+    primaries = [each.member for each in record.events if isinstance(each, WritesBegan)]
+    began = [each.at for each in record.events if isinstance(each, AgentBegan | WritesBegan) and each.member == member]
+    return primaries[-1:] == [member] and any(at + FIRST_CYCLE > min(made, default=inf) for at in began)
+
+
+def no_gap(record: Record) -> Seen:
+    """A logical consumer continues on a promoted server only if that has all it has got, and gives it all the rest."""
+    for event in record.events:
+        if isinstance(event, ConsumerContinued):
+            yield f"at {event.at:.3f} the consumer continues on {event.member}: {event.gap}" if event.gap else HELD
 
 
 def moved_no_further(record: Record) -> Seen:
@@ -52,6 +76,7 @@ def moved_no_further(record: Record) -> Seen:
 
 INVARIANTS = (
     Invariant("slot never ahead of replay", moved_no_further, modes=frozenset({Mode.LOGICAL})),
+    Invariant("every change or an error", no_gap, modes=frozenset({Mode.LOGICAL})),
     Invariant("WAL kept for every member", log_kept, end=True, modes=PRIMARIES),
     Invariant("ignored slots kept", ignored_kept, modes=PRIMARIES),
     Invariant("unused slots dropped", strays_dropped, end=True, modes=PRIMARIES),

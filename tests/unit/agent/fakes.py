@@ -429,6 +429,7 @@ class FakeServer(Server):
         *,
         timeline: int = 0,
         lsn: int | None = None,
+        stop_streams: object = None,
         deadline: Instant,
         point_of_no_return: Callable[[], bool],
         held_up: Callable[[], None],

@@ -107,11 +107,10 @@ def test_a_strict_leader_waits_no_more_for_a_synchronous_standby_that_is_forgott
 def test_settings_that_cannot_be_read_drop_nothing() -> None:
     view, cluster = _view(), _view().cluster
     assert cluster is not None
-    barman = Slot("backup_barman", "physical", False, Lsn(0x5000000))
+    barman = Slot("backup_barman", "physical", False)
 
     def gone(config: dict[str, object]) -> tuple[str, ...]:
-        there = replace(view.server, slots=(barman,))
-        return slot_changes.plan(replace(view, cluster=cluster._replace(config=config), server=there), leading=True).drop
+        return slot_changes.plan(_next(replace(view, cluster=cluster._replace(config=config)), barman), leading=True).drop
 
     assert gone({}) == gone({"ignore_slots": [{"name": "other"}], "slots": {"a": None}}) == ("backup_barman",)
     assert gone({"ignore_slots": {"backup_barman": {"type": "physical"}}}) == gone({"ignore_slots": ["backup_barman"]}) == ()
@@ -162,7 +161,7 @@ def test_a_slot_that_a_new_primary_lacks_stays_lost_until_an_operator_creates_it
     view = _next(_of_feed("a", feed=0x5000000))
     status = member_key.status(view)
     assert (_created(view), status.lost_slots, "feed" in status.slots) == ([], ("feed",), False)
-    assert "pg_create_logical_replication_slot('feed', 'pgoutput') in app" in member_key.problems(view)[0]
+    assert "pg_drop_replication_slot('feed')" in member_key.problems(view)[0]
     new_agent = _next(replace(_of_feed("a"), cluster=view.cluster._replace(status=status)))
     emptied_dcs = _next(replace(view, cluster=view.cluster._replace(status=Status())))
     assert _created(new_agent) == _created(emptied_dcs) == []
@@ -231,13 +230,12 @@ def test_a_logical_slot_that_is_still_being_created_is_not_published() -> None:
         (Slot("b_1", "physical", True), Settings(), False),
     ],
 )
-def test_a_slot_in_use_is_undeclared_if_it_would_be_dropped_without_its_client(slot, settings, is_dropped) -> None:
+def test_a_slot_is_undeclared_if_a_standby_would_drop_it_without_its_client(slot, settings, is_dropped) -> None:
     def with_slot(*, active, pause=False):
         view = _view()
         server = replace(view.server, slots=(replace(slot, active=active, restart_lsn=Lsn(1)),))
-        return replace(
-            view, cluster=view.cluster._replace(config={}, settings=settings._replace(pause=pause)), server=server
-        )
+        cluster = view.cluster._replace(config={}, settings=settings._replace(pause=pause))
+        return replace(view, cluster=cluster._replace(leader=cluster.leader._replace(name="c")), server=server)
 
     assert bool(slot_changes.plan(with_slot(active=False), leading=True).drop) is is_dropped
     assert bool(slot_changes.undeclared(with_slot(active=True))) is is_dropped

@@ -9,7 +9,7 @@ from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.ha.types.jobs import CopySlots, Promote, Restart, StartPrimary, StartStandby, Stop
 from pgctl.model.event_history.events import LostWal
 from pgctl.model.failover import holdups
-from pgctl.model.server.server_config import KnownTimelines, StopMode
+from pgctl.model.server.server_config import KnownTimelines, StopMode, StreamsToStop
 from pgctl.model.wal import lsns
 
 log = logging.getLogger(__name__)
@@ -146,6 +146,7 @@ def promote(steps: Steps, job: Promote) -> str:
     timeline = steps.server.promote(
         timeline=job.timeline,
         lsn=job.lsn,
+        stop_streams=_streams_to_stop(steps, job),
         deadline=steps.after(PROMOTE_WITHIN),
         point_of_no_return=lambda: _commit_to_promotion(steps),
         held_up=steps.end_replay_blockers,
@@ -153,6 +154,14 @@ def promote(steps: Steps, job: Promote) -> str:
     )
     _note_lost_wal(steps, job, timeline)
     return f"timeline={timeline}"
+
+
+def _streams_to_stop(steps: Steps, job: Promote) -> StreamsToStop:
+    """Returns the change streams that may have a gap. The WAL is read only if that makes a difference."""
+    may_be_spared = job.stop_streams != job.stop_streams_after_shutdown
+    if may_be_spared and steps.server.ends_with_shutdown(job.lsn):
+        return job.stop_streams_after_shutdown
+    return job.stop_streams
 
 
 def _give_up_unreached_timeline(steps: Steps, job: Promote) -> None:

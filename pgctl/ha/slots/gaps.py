@@ -1,0 +1,174 @@
+"""This module decides which change streams a promotion must stop, because they could continue after a gap.
+
+A logical consumer gets a change as soon as the primary has flushed it, so it can be ahead of every standby. It then has
+changes that the next primary never had, and skips those that this one writes at the same WAL positions. Likewise a
+subscription of this cluster confirms rows to its publisher, which does not send them to the next primary again.
+
+Invariant. A stream continues after a promotion only with evidence that it has no gap, or if `allow_gaps` names it.
+
+Each of these shows that the promoted server has *all WAL* of the last primary:
+
+* Its WAL ends with that primary's shutdown checkpoint, as in a switchover. The job that promotes it reads that.
+* It was that primary itself.
+* That primary has stopped, and its agent reports a WAL that ends no later.
+
+None of them counts if the DCS shows more WAL or a later timeline. The first is wrong if the primary has started again, and
+was lost before this standby or the DCS heard of that.
+
+Without all WAL, a failover slot continues on a standby that its consumer has waited for (`awaited_standbys`). A subscription
+continues on a synchronous standby, if its own commits have waited for that.
+"""
+
+from typing import NamedTuple
+
+from pgctl.ha.slots import awaited_standbys, logical_slots, lost_slots, unknown_slots, wanted_slots
+from pgctl.ha.types.view import ReadView, View, as_last_read, was_read
+from pgctl.ha.vacancy import Vacancy
+from pgctl.model.members.member import State, slot_name
+from pgctl.model.server.server_config import StreamsToStop, Subscriptions
+from pgctl.model.server.server_state import UNKNOWN_END, Phase, Slot, WalEnd
+from pgctl.model.stored.cluster import Consumers
+from pgctl.model.wal.lsns import Lsn
+
+
+class ElectionEvidence(NamedTuple):
+    """Remembers what the election has shown. The promotion may come cycles later, when `/sync` is this member's own."""
+
+    former_wal_end: WalEnd | None = None
+    """The last primary has stopped, and its WAL ends here."""
+    has_acknowledged_commits: bool = False
+    """This member was a synchronous standby."""
+    was_restarting: bool = False
+    """The last primary was about to start again, so its shutdown checkpoint may not be its last record."""
+
+
+def observe(view: View) -> ElectionEvidence:
+    last = view.recall(ElectionEvidence)
+    if view.another_leads or view.server.phase is Phase.PRIMARY:
+        return ElectionEvidence()
+    if not was_read(view) or view.leads:
+        return last
+    cluster = view.cluster
+    vacancy = view.recall(Vacancy)
+    # In quorum mode only the votes show that a listed standby has every commit, and an operator can overrule those.
+    may_lack_votes = cluster.sync.quorum > 0 and cluster.failover_request is not None
+    last_states = {member.state for member in vacancy.known_members if member.name == vacancy.former_leader}
+    reported_ends = (peer.report.final_wal_end for peer in view.peers or () if peer.name == _last_primary(view))
+    return ElectionEvidence(
+        former_wal_end=next(filter(None, reported_ends), last.former_wal_end),
+        has_acknowledged_commits=cluster.synchronous and cluster.sync.lists(view.me) and not may_lack_votes,
+        was_restarting=bool(last_states & {State.RESTARTING, State.STARTING}),
+    )
+
+
+def final_wal_end(view: View) -> WalEnd | None:
+    """Returns where the WAL ends, if this member was the last primary, had consumers, and its server no longer writes."""
+    server = view.server
+    last_read = view.last_read
+    if last_read is None or last_read.status.consumers.primary != view.me or view.lease.held:
+        return None
+    if server.wal_end is not None:  # it is down, or has not replayed all its WAL
+        return server.wal_end if server.wal_end != UNKNOWN_END else None
+    has_replayed_all = server.phase is Phase.STANDBY and server.queried and (server.awaits_wal or server.receive_lsn)
+    return WalEnd(server.timeline, server.lsn) if has_replayed_all and server.timeline and server.lsn else None
+
+
+def _last_primary(view: ReadView) -> str | None:
+    """Returns the member that was the primary on this server's timeline, if `/status` says so."""
+    consumers = view.cluster.status.consumers
+    return consumers.primary if consumers.timeline == view.server.timeline else None
+
+
+def for_status(view: ReadView) -> Consumers:
+    """Returns what the next leader must know of this one's consumers. It is empty in a cluster without any."""
+    server = view.server
+    if not server.queried:
+        return view.cluster.status.consumers
+    unknown = [
+        slot
+        for slot in server.slots
+        if unknown_slots.has_had_consumer(view, slot)
+        and slot.wal_status != "lost"
+        and not slot.name.startswith("pg_")  # PostgreSQL makes these again
+        and not wanted_slots.is_ignored(view, slot)
+    ]
+    has_streams = unknown or server.may_subscribe or any(slot.type == wanted_slots.LOGICAL for slot in server.slots)
+    if server.phase is not Phase.PRIMARY or not has_streams:
+        return Consumers()
+    return Consumers(
+        primary=view.me,
+        timeline=server.timeline or 0,
+        awaited=awaited_standbys.for_status(view),
+        logical=tuple(slot.name for slot in unknown if slot.type == wanted_slots.LOGICAL),
+        physical=tuple(slot.name for slot in unknown if slot.type == wanted_slots.PHYSICAL),
+    )
+
+
+def streams_to_stop(view: ReadView, *, ends_with_shutdown: bool) -> StreamsToStop:
+    """Returns what the promotion of this standby must stop. `ends_with_shutdown` says how its WAL ends."""
+    server = view.server
+    has_all_wal = _has_all_wal(view, ends_with_shutdown=ends_with_shutdown)
+    existing = {slot.name: slot for slot in server.slots if not slot.temporary}
+
+    def may_have_gap(name: str) -> bool:
+        if not server.queried:  # a slot that turns out to be missing is found by `lost_slots`
+            return not has_all_wal
+        slot = existing.get(name)
+        return slot is None or logical_slots.leaves_gap(view, slot) or not (has_all_wal or _is_guarded(view, slot))
+
+    allowed = view.settings.allow_gaps
+    slots = tuple(name for name in _logical_slots_of_cluster(view) if name not in allowed and may_have_gap(name))
+    if has_all_wal or (server.queried and not server.may_subscribe):
+        return StreamsToStop(slots)
+    is_synchronous = view.recall(ElectionEvidence).has_acknowledged_commits and _is_on_last_timeline(view)
+    return StreamsToStop(slots, Subscriptions.ASYNCHRONOUS if is_synchronous else Subscriptions.ALL, spared=allowed)
+
+
+def _logical_slots_of_cluster(view: ReadView) -> list[str]:
+    """Returns the logical slots that a consumer may have used on the last primary, but for those in `ignore_slots`."""
+    status = view.cluster.status
+    existing = {slot.name: slot for slot in view.server.slots}
+    defined = wanted_slots.permanent_logical(view)
+    had_before = {*status.slots, *existing, *view.recall(lost_slots.KnownSlots).of_cluster}
+    synchronized = (name for name, slot in existing.items() if slot.synced)
+    names = {*(defined.keys() & had_before), *status.consumers.logical, *lost_slots.names(view), *synchronized}
+    return sorted(name for name in names if not (name in existing and wanted_slots.is_ignored(view, existing[name])))
+
+
+def _has_all_wal(view: ReadView, *, ends_with_shutdown: bool) -> bool:
+    server = view.server
+    evidence = view.recall(ElectionEvidence)
+    end = max(server.lsn or Lsn(0), server.wal_end.lsn if server.wal_end else Lsn(0))
+    # A published position may lie inside a record that was never completed, and that no consumer has got.
+    if not _is_on_last_timeline(view) or view.cluster.status.optime > max(end, server.next_record_end or 0):
+        return False
+    former_end = evidence.former_wal_end
+    return (
+        (ends_with_shutdown and not evidence.was_restarting)
+        or _last_primary(view) == view.me
+        or (former_end is not None and former_end.timeline == server.timeline and former_end.lsn <= end)
+    )
+
+
+def _is_on_last_timeline(view: ReadView) -> bool:
+    """Returns whether no other server may have been a primary on a later timeline than this one's."""
+    claim = view.cluster.timeline_claim
+    claimed_by_another = claim.timeline if claim.member != view.me else 0
+    last_timeline = max(view.cluster.history.timeline, claimed_by_another)
+    return last_timeline <= (view.server.timeline or last_timeline) and not view.server.restored_to
+
+
+def _is_guarded(view: ReadView, slot: Slot) -> bool:
+    """Returns whether the slot's consumer has got no change before this standby had it."""
+    return slot.failover and slot_name(view.me) in awaited_standbys.published(view) and _is_on_last_timeline(view)
+
+
+def unguarded_names(view: View, *, allowed: bool) -> tuple[str, ...]:
+    """Returns the ready slots whose consumers may be ahead of this standby: those in `allow_gaps`, or the others."""
+    read_view = as_last_read(view)
+    slots = [slot for slot in view.server.slots if slot.type == wanted_slots.LOGICAL]
+    if read_view is None or view.server.phase is not Phase.STANDBY or not slots:
+        return ()
+    ready = set(_logical_slots_of_cluster(read_view)) - set(logical_slots.unready_names(view))
+    unguarded = (slot.name for slot in slots if slot.name in ready and not _is_guarded(read_view, slot))
+    return tuple(name for name in unguarded if (name in view.settings.allow_gaps) is allowed)

@@ -1,0 +1,192 @@
+"""A consumer gets every change or an error: unknown slots stay, and a promotion stops what may have a gap."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.ha import update_memory
+from pgctl.ha.reporting import member_key
+from pgctl.ha.slots import gaps, logical_slots, lost_slots, slot_changes
+from pgctl.ha.types.jobs import Bootstrap
+from pgctl.ha.types.view import JobState, View
+from pgctl.model.documents import cluster_documents
+from pgctl.model.failover import promotion_losses
+from pgctl.model.failover.promotion_losses import Wal
+from pgctl.model.members.member import Member, State
+from pgctl.model.reports.member_report import MemberReport
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.server_config import ServerConfig, Subscriptions
+from pgctl.model.server.server_state import DiskSpace, Phase, ServerState, Slot, WalEnd, WalSender
+from pgctl.model.server.serving import CRITICAL_AGE, Wraparound
+from pgctl.model.settings.settings_table import Settings, SyncMode
+from pgctl.model.stored.cluster import Cluster, Consumers, Leader, Status
+from pgctl.model.stored.sync import SyncState
+from pgctl.model.wal.history import TimelineClaim
+from tests.unit.agent import snapshots
+
+END = 0x9000000
+SLOTS = {"feed": {"database": "app", "plugin": "pgoutput"}}
+FEED = Slot("feed", "logical", False, 0x5000000, 0x5000000, "app", "pgoutput")
+BARMAN = Slot("barman", "physical", False, 0x5000000)
+PLACEHOLDER = Slot("feed", "physical", False)
+
+
+def member_a(phase, leader, status=Status(END), **settings):
+    members = (Member("a"), Member("b", replication_state="streaming"))
+    cluster = Cluster("c", leader and Leader(leader, 1), members, settings=Settings(**settings), config={}, status=status)
+    server = ServerState(phase, version=160000, timeline=1, lsn=END, receive_lsn=END, replay_lsn=END)
+    return View(100.0, 0.0, snapshots.host(), server, cluster)
+
+
+def cycle(view, *slots, after=1.0, **of_server):
+    """The next cycle finds these slots. A leader has written `/status` in the last one."""
+    if view.leads and view.memory.cluster is not None:
+        written = cluster_documents.read_status(cluster_documents.write_status(member_key.status(view)))
+        view = replace(view, cluster=view.cluster._replace(status=written))
+    view = replace(view, now=view.now + after, server=replace(view.server, slots=slots, **of_server))
+    return replace(view, memory=update_memory.update(view))
+
+
+def in_cluster(view, **fields):
+    return replace(view, cluster=view.cluster._replace(**fields))
+
+
+def plan(view):
+    return slot_changes.plan(view, leading=view.leads)
+
+
+# --- unknown slots ----------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("slot", [FEED, BARMAN])
+def test_a_primary_drops_an_unknown_slot_only_if_it_was_never_used(slot):
+    started = member_a(Phase.PRIMARY, "a")
+    new = cycle(cycle(started), slot)
+    assert plan(cycle(new, slot, after=60)).drop == (slot.name,)
+    moved = replace(slot, restart_lsn=END, confirmed_flush_lsn=slot.confirmed_flush_lsn and END)
+    for before, now in (cycle(new, replace(slot, active=True)), slot), (new, moved), (cycle(started, slot), slot):
+        later = cycle(cycle(before, now), now, after=3600)
+        assert plan(later).drop == () and slot_changes.undeclared(later)[0].kept
+
+
+def test_a_new_logical_slot_waits_for_a_consumer_that_connects_or_copies_its_tables():
+    new = cycle(cycle(member_a(Phase.PRIMARY, "a")), FEED)
+    copying = cycle(new, FEED, after=3600, senders=(WalSender("cdc", "cdc", None, "startup", "async", 0),))
+    assert plan(new).drop == plan(copying).drop == plan(cycle(copying, FEED, senders=())).drop == ()
+
+
+def test_a_slot_that_is_removed_from_the_settings_is_dropped_although_it_was_used():
+    used = cycle(member_a(Phase.PRIMARY, "a", slots=SLOTS), replace(FEED, active=True))
+    assert plan(cycle(in_cluster(used, settings=Settings()), FEED)).drop == ("feed",)
+
+
+@pytest.mark.parametrize(
+    "shortage",
+    [{"disk": DiskSpace(1, 9, 1, 9)}, {"wraparound": Wraparound(CRITICAL_AGE, holder="slot", holder_name="feed")}],
+)
+def test_an_abandoned_slot_is_given_up_before_writes_stop_and_is_then_lost(shortage):
+    short = cycle(cycle(member_a(Phase.PRIMARY, "a"), FEED), FEED, **shortage)
+    assert (plan(short).drop, plan(short).placeholders) == (("feed",), ("feed",))
+    later = cycle(cycle(short, PLACEHOLDER), PLACEHOLDER)
+    assert (plan(later).drop, lost_slots.names(later)) == ((), ("feed",))
+    assert lost_slots.names(cycle(later)) == ()
+
+
+def test_the_leaders_unknown_slots_are_not_ready_on_a_standby():
+    status = member_key.status(cycle(member_a(Phase.PRIMARY, "a"), BARMAN, FEED))
+    standby = cycle(member_a(Phase.STANDBY, "b", status))
+    assert logical_slots.unready_names(standby) == ("barman", "feed") and logical_slots.problems(standby) == ()
+    assert gaps.streams_to_stop(standby, ends_with_shutdown=True).slots == ("feed",)
+
+
+# --- promotions -------------------------------------------------------------------------------------------------------
+
+
+def candidate(slot=FEED, *, primary="b", awaited=(), optime=END, **settings):
+    status = Status(optime, {"feed": 0x5000000}, consumers=Consumers(primary, 1, awaited))
+    return cycle(member_a(Phase.STANDBY, None, status, slots=SLOTS, **settings), slot, may_subscribe=True)
+
+
+def stopped(view, *, ends_with_shutdown=False):
+    return gaps.streams_to_stop(view, ends_with_shutdown=ends_with_shutdown)[:2]
+
+
+NOTHING = ((), Subscriptions.NONE)
+EVERYTHING = (("feed",), Subscriptions.ALL)
+
+
+def test_streams_continue_only_on_a_server_that_has_all_wal():
+    assert stopped(candidate()) == EVERYTHING
+    assert stopped(candidate(), ends_with_shutdown=True) == stopped(candidate(primary="a")) == NOTHING
+    for end, expected in (END, NOTHING), (END + 8, EVERYTHING):
+        answer = PeerStatus("b", False, report=MemberReport(final_wal_end=WalEnd(1, end)))
+        elected = cycle(replace(candidate(), peers=(answer,)), FEED)
+        assert stopped(cycle(replace(elected, peers=None), FEED)) == expected
+
+
+def test_a_shutdown_checkpoint_proves_nothing_if_a_primary_may_have_run_since():
+    later_promotion = in_cluster(candidate(), timeline_claim=TimelineClaim(2, "b"))
+    restarting = cycle(in_cluster(candidate(), leader=Leader("b", 1), members=(Member("b", state=State.RESTARTING),)), FEED)
+    for view in candidate(optime=END + 8), later_promotion, cycle(in_cluster(restarting, leader=None), FEED):
+        assert stopped(view, ends_with_shutdown=True) == EVERYTHING
+
+
+def test_a_failover_slot_continues_on_a_standby_that_its_consumer_has_waited_for():
+    synchronized = replace(FEED, failover=True, synced=True)
+    assert stopped(candidate(synchronized, awaited=("a",)))[0] == ()
+    assert stopped(candidate(synchronized, awaited=("c",)))[0] == stopped(candidate(awaited=("a",)))[0] == ("feed",)
+
+
+def test_a_subscription_that_has_waited_for_this_standby_continues():
+    view = candidate(synchronous_mode=SyncMode.ON)
+    for standby, expected in ("a", Subscriptions.ASYNCHRONOUS), ("c", Subscriptions.ALL):
+        elected = cycle(in_cluster(view, sync=SyncState("b", (standby,))), FEED)
+        assert stopped(cycle(in_cluster(elected, leader=Leader("a", 2), sync=SyncState("a")), FEED))[1] is expected
+
+
+def test_the_forecast_names_each_slot_by_what_a_failover_does_to_it():
+    strict, tolerant = candidate(), candidate(allow_gaps=("feed",))
+    assert gaps.unguarded_names(strict, allowed=False) == gaps.unguarded_names(tolerant, allowed=True) == ("feed",)
+    assert gaps.unguarded_names(tolerant, allowed=False) == stopped(tolerant)[0] == ()
+    standby = PeerStatus("a", True, report=MemberReport(unguarded_slots=("feed",)))
+    (loss,) = promotion_losses.find(None, standby, Wal.ACKNOWLEDGED)
+    assert loss.survives_crash_recovery and not promotion_losses.find(None, standby, Wal.ALL)
+
+
+def test_a_standby_is_named_as_awaited_only_while_the_server_waits_for_it():
+    def awaited(view):
+        conf = logical_slots.with_slot_settings(view, ServerConfig(standby=False), None)
+        return conf.confirm_slots, member_key.status(view).consumers.awaited
+
+    feed, behind = replace(FEED, failover=True), Slot("b", "physical", True, END - 8)
+    view = cycle(member_a(Phase.PRIMARY, "a", slots=SLOTS), feed, behind, version=170000)
+    assert awaited(view) == awaited(view := cycle(view, feed, behind, awaited_slots=("b",))) == (("b",), ())
+    assert awaited(view := cycle(view, feed, replace(behind, restart_lsn=END))) == (("b",), ("b",))
+    assert awaited(view := cycle(view, feed, replace(behind, active=False))) == (("b",), ())
+    assert awaited(cycle(view, feed, replace(behind, active=False))) == ((), ())
+
+
+# --- lost slots -------------------------------------------------------------------------------------------------------
+
+
+def created(view):
+    return [slot.name for slot in logical_slots.plan(view, None).create]
+
+
+def test_a_placeholder_stays_until_an_operator_drops_it_or_allows_the_gap():
+    lost = cycle(member_a(Phase.PRIMARY, "a", slots=SLOTS), PLACEHOLDER)
+    assert (plan(lost).drop, created(lost), lost_slots.names(lost)) == ((), [], ("feed",))
+    allowed = cycle(in_cluster(lost, settings=Settings(slots=SLOTS, allow_gaps=("feed",))), PLACEHOLDER)
+    assert plan(allowed).drop == ("feed",) and created(cycle(allowed)) == created(cycle(lost)) == ["feed"]
+
+
+@pytest.mark.parametrize("slots", [SLOTS, {}])
+def test_a_primary_that_goes_back_in_time_has_lost_its_slots(slots):
+    restored = cycle(cycle(member_a(Phase.PRIMARY, "a", slots=slots), FEED), timeline=2)
+    assert (created(restored), plan(restored).placeholders) == ([], ("feed",))
+
+
+@pytest.mark.parametrize(("timeline", "lost"), [(1, ()), (2, ("feed",))])
+def test_a_new_cluster_from_a_backup_has_lost_its_slots(timeline, lost):
+    view = replace(member_a(Phase.PRIMARY, "a", Status(), slots=SLOTS), job=JobState(Bootstrap(), 0.0))
+    assert plan(cycle(view, timeline=timeline)).placeholders == lost
