@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping
 
+from pgctl.model.failover import hazards
 from pgctl.model.settings import memory_limits
 from pgctl.model.values import json_values
 from pgctl.primitives import quoting
@@ -22,6 +23,19 @@ def exceeding_memory(reading: Reading) -> Iterator[Finding]:
                 problem = f"{answer.name} has too little memory for {parameter.name} = {parameter.value}"
                 remedy = reading.command("edit-config", "-p", f"{parameter.name}=SIZE")
                 yield Finding(problem, parameter.reason, remedy, answer.name)
+
+
+def changing_results(reading: Reading) -> Iterator[Finding]:
+    """Reports standbys that differ from the leader in a parameter that changes the results of queries."""
+    for answer in reading.answers:
+        # The standby's own comparison has ruled out a change that has reached only one of the two so far.
+        if answer.report.answers_differ and (difference := hazards.parameter_difference(answer, reading.leader_answer)):
+            remedy = (
+                f"set one value with `{reading.command('edit-config', '-p', 'NAME=VALUE')}`, and remove the others "
+                "with ALTER SYSTEM RESET, or from the hosts' own files"
+            )
+            problem = f"{answer.name} would give other results than the leader, and gets no readers"
+            yield Finding(problem, f"{answer.name} {difference}", remedy, answer.name)
 
 
 def differing_between_members(reading: Reading) -> Iterator[Finding]:

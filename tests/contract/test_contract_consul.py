@@ -455,7 +455,7 @@ def test_a_member_is_registered_as_a_service_with_its_role_and_taken_away_when_i
     assert replica is not None and primary is not None
     assert (replica["Service"], replica["Address"], replica["Port"]) == ("prod", "10.0.0.1", 5433)
     assert (replica["Tags"], primary["Tags"]) == (["blue", "replica"], ["blue", "primary", "master"])
-    assert primary["EnableTagOverride"] is True
+    assert primary["EnableTagOverride"] is False
     checks = server.ask("GET", "/v1/agent/checks")
     assert isinstance(checks, dict) and any(check["ServiceID"] == "prod/Node.1" for check in checks.values())
     assert write(document("primary", "stopped")) is None

@@ -366,7 +366,15 @@ EXAMPLES: dict[str, tuple[Reading, ...]] = {
             own={"db3": {"memory": 16 * GB}},
         ),
     ),
-    "parameters": (host(server_parameters={"db1": {"work_mem": ("64MB", True)}, "db2": {"work_mem": ("4MB", False)}}),),
+    "parameters": (
+        read(
+            own={
+                "db1": {"result_parameters": {"timezone": "asia/tokyo"}},
+                "db3": {"result_parameters": {}, "answers_differ": True},
+            }
+        ),
+        host(server_parameters={"db1": {"work_mem": ("64MB", True)}, "db2": {"work_mem": ("4MB", False)}}),
+    ),
     "alter-system": (failed("db1", "parameter", "max_connections", "a restart would not change max_connections to 80"),),
     "server-bugs": (read(body={name: {"server_version": 170002} for name in NAMES}),),
     "server-version": (read(body={name: {"server_version": 170006 if name == "db3" else 170005} for name in NAMES}),),

@@ -11,7 +11,7 @@ from greenlet import getcurrent
 
 import pgctl
 from pgctl.agent import wiring
-from pgctl.agent.collectors import databases, host, logins, proxies, server_log
+from pgctl.agent.collectors import databases, host, logins, parameters, proxies, server_log
 from pgctl.agent.workers import analyzer
 from pgctl.backup.agent import scheduler as backup_tasks
 from pgctl.model.reports.etcd_status import EtcdHost
@@ -57,7 +57,13 @@ SUBSTITUTES = (
     (analyzer, "Analysis", lambda timeline: SimpleNamespace(proceed=_work, analyzed=0)),
     *(
         (kind, "collect", nothing)
-        for kind in (databases.Databases, host.ConfigurationFiles, logins.Logins, server_log.ServerLog)
+        for kind in (
+            databases.Databases,
+            host.ConfigurationFiles,
+            logins.Logins,
+            server_log.ServerLog,
+            parameters.ResultParameters,
+        )
     ),
     (on_server, "report", _report_host),
     (own_restart, "updates", SimpleNamespace(installed_version=lambda: pgctl.__version__)),

@@ -2,8 +2,9 @@
 
 A load balancer must never be sent to a server in another role than it asks for. So, unlike in Patroni, `primary` and
 `standby_leader` need both the lease and a server that was *seen* in that role, by a cycle or by the job that promoted it. An
-observation does not count if it is older than two TTLs, or if the process has ended since. A standby with diverged data, or
-whose replay hangs, is no replica. A server that fails the *probe*, a test login and a test write, passes no check.
+observation does not count if it is older than two TTLs, or if the process has ended since. A standby is no replica if its
+data have diverged, its replay hangs, or its answers would differ from the leader's.
+A server that fails the *probe*, a test login and a test write, passes no check.
 One that has stopped for wraparound is only good for reading. `/leader` needs only the lease.
 """
 
@@ -147,7 +148,7 @@ def _can_serve_reads(query: Mapping[str, str], snapshot: AgentSnapshot, report: 
     """Whether this is a standby that may serve reads, and that meets the query's demands. Raises BadQuery."""
     view = snapshot.view
     is_standby = report.role == Role.REPLICA and not snapshot.promoted
-    if not is_standby or view.host.tags.noloadbalance or _has_diverged_data(snapshot):
+    if not is_standby or view.host.tags.noloadbalance or report.answers_differ or _has_diverged_data(snapshot):
         return False
     if _exceeds_lag(query, snapshot, now) or _exceeds_lag_time(query, snapshot, now):
         return False

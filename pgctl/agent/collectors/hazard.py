@@ -6,6 +6,8 @@ be known in advance, because the leader can no longer be asked when an election 
 Most hazards show in *trials*, which test in each database what a change of primary needs (`database_trials`).
 """
 
+from typing import NamedTuple
+
 from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.shared.observations import Part
 from pgctl.agent.shared.services import SharedServices
@@ -14,12 +16,18 @@ from pgctl.model.failover import hazards
 from pgctl.model.reports.member_report import NO_REPORT, MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.units import Seconds
+from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
 
 _SHORT_INTERVAL = 15.0
 """Seconds between two comparisons if there are proxies, or if this member or the leader has not run its trials."""
 _ANSWER_WITHIN = Seconds(2.0)
+
+
+class _Comparison(NamedTuple):
+    hazard: str = ""
+    answers_differ: bool = False
+    """Only the first hazard is published, so this says whether any of them makes the member unfit for readers."""
 
 
 class OwnHazard(Collector):
@@ -28,12 +36,13 @@ class OwnHazard(Collector):
     name = "hazard"
     every = 60.0
 
-    def __init__(self, services: SharedServices) -> None:
+    def __init__(self, services: SharedServices, parameters: Collector) -> None:
         super().__init__(services)
-        self._published_hazard = ""
-        """The hazard that was last published, or "" for none."""
+        self._parameters = parameters
+        self._published = _Comparison()
         self._were_trials_missing = False
         """At the last comparison, this member or the leader had not run its trials yet."""
+        self._parameters_differ_since: Instant | None = None
         self._last_compared_fields = _compared_fields(NO_REPORT)
 
     def condition(self, view: View) -> object:
@@ -51,37 +60,59 @@ class OwnHazard(Collector):
 
     def collect(self, view: View, trigger: Trigger) -> float | None:
         """Publishes the hazard if it has changed. While no leader answers, the last one stays: an election needs it."""
-        own_report = self._services.published_state.observations
-        self._last_compared_fields = _compared_fields(own_report)
-        hazard = self._compare_with_leader(view.last_read, own_report, trigger) if view.last_read else None
-        if hazard is not None and hazard != self._published_hazard:
-            self._published_hazard = hazard
-            self._services.published_state.collected.put(self.name, Part(MemberReport(hazard=hazard)))
+        self._last_compared_fields = _compared_fields(self._services.published_state.observations)
+        comparison = self._compare_with_leader(view.last_read, trigger) if view.last_read else None
+        if comparison is not None and comparison != self._published:
+            self._published = comparison
+            fields = MemberReport(hazard=comparison.hazard, answers_differ=comparison.answers_differ or None)
+            self._services.published_state.collected.put(self.name, Part(fields))
             self._services.wakeup.set()
-        is_known_to_be_safe = hazard == ""  # it is None if the comparison was not possible
+        is_known_to_be_safe = comparison == _Comparison()  # it is None if the comparison was not possible
         if not is_known_to_be_safe:
             return SOON
         return _SHORT_INTERVAL if view.settings.proxy or self._were_trials_missing else None
 
-    def _compare_with_leader(self, cluster: Cluster, own_report: MemberReport, trigger: Trigger) -> str | None:
-        """Returns the hazard, "" if there is none, or None if it is unknown."""
+    def _compare_with_leader(self, cluster: Cluster, trigger: Trigger) -> _Comparison | None:
+        """Returns what a comparison with the leader shows, or None if that is unknown."""
         leader = cluster.leader_member
         if leader is None or not leader.api_url:
             return None
         if leader.name == self._services.name:
-            return ""
+            return _Comparison()
         (leader_status,) = self._services.client.status([leader], budget=_ANSWER_WITHIN, path=_status_path(trigger))
         if not leader_status.reachable:
             return None
-        own_status = PeerStatus(self._services.name, reachable=True, report=own_report)
-        if hazard := hazards.find(cluster, own_status, leader_status):
-            return hazard
+        if hazards.parameter_difference(self._own_status(), leader_status):
+            self._parameters.run_for_request()  # both servers may have got a new value, which only the leader has observed
+        own_status = self._own_status()
         # A server that has just started has had no trials yet. A leader that runs Patroni never has any.
         leader_lacks_trials = not leader_status.patroni and leader_status.report.failed_trials is None
-        self._were_trials_missing = own_report.failed_trials is None or leader_lacks_trials
+        self._were_trials_missing = own_status.report.failed_trials is None or leader_lacks_trials
+        if not self._is_confirmed(hazards.parameter_difference(own_status, leader_status), trigger):
+            return None
+        if hazard := hazards.find(cluster, own_status, leader_status):
+            still_differs = self._were_trials_missing and self._published.answers_differ
+            return _Comparison(hazard, still_differs or hazards.answers_differ(own_status, leader_status))
         # No hazard was found. If trials were missing, that says nothing about an earlier hazard that only trials can show.
-        last_hazard_needs_trials = self._published_hazard not in ("", hazards.Hazard.PROXY)
-        return None if self._were_trials_missing and last_hazard_needs_trials else ""
+        needs_trials = self._published.answers_differ or self._published.hazard not in ("", hazards.Hazard.PROXY)
+        return None if self._were_trials_missing and needs_trials else _Comparison()
+
+    def _own_status(self) -> PeerStatus:
+        return PeerStatus(self._services.name, reachable=True, report=self._services.published_state.observations)
+
+    def _is_confirmed(self, difference: str | None, trigger: Trigger) -> bool:
+        """Returns False while a difference in parameters is so new that the leader may only not have observed a change yet.
+
+        Otherwise each change of such a parameter for the whole cluster could end the sessions of readers.
+        """
+        now = self._services.clock.now()
+        if difference is None:
+            self._parameters_differ_since = None
+            return True
+        if self._parameters_differ_since is None:
+            self._parameters_differ_since = now
+        # For a request the leader has observed its parameters anew.
+        return trigger is not Trigger.SCHEDULE or now - self._parameters_differ_since > self._parameters.every
 
 
 def _status_path(trigger: Trigger) -> str:
@@ -96,4 +127,4 @@ def _status_path(trigger: Trigger) -> str:
 
 def _compared_fields(report: MemberReport) -> object:
     """Returns those of a member's observations on which its hazard depends."""
-    return report.proxy, report.failed_trials, report.collations
+    return report.proxy, report.failed_trials, report.collations, report.result_parameters

@@ -9,6 +9,7 @@ from pgctl.agent.collectors.hazard import OwnHazard
 from pgctl.agent.collectors.host import ConfigurationFiles, OwnFile, Updates
 from pgctl.agent.collectors.logins import Logins
 from pgctl.agent.collectors.other_agents import OtherAgents
+from pgctl.agent.collectors.parameters import ResultParameters
 from pgctl.agent.collectors.proxies import Proxies
 from pgctl.agent.collectors.server_log import ServerLog
 from pgctl.agent.collectors.subscriptions import Subscriptions
@@ -32,16 +33,18 @@ def tasks(services: SharedServices) -> list[Task]:
     files = ConfigurationFiles(services)
     subscriptions = Subscriptions(services)
     databases = Databases(services, files, subscriptions)
-    hazard = OwnHazard(services)
+    parameters = ResultParameters(services)
+    hazard = OwnHazard(services, parameters)
     other_agents = OtherAgents(services)
     server_log = ServerLog(services, databases, subscriptions)
     # Each of these may use what those before it have observed.
-    trial_collectors = (OwnFile(services), server_log, databases, files, Logins(services), hazard)
+    trial_collectors = (OwnFile(services), parameters, server_log, databases, files, Logins(services), hazard)
     # When each kind of request last repeated the trials. The initial value lets the first request through.
     repeated_at = dict.fromkeys(Trigger, -_TRIALS_GOOD_FOR)
 
     def renew_observations() -> None:
         updates.run_for_request()
+        parameters.run_for_request()
         proxies.confirm_address(published.last_view)
         databases.renew_catalogs(published.last_view)
 

@@ -164,7 +164,7 @@ def registration(section: StoreSection, member: Member, ttl: Seconds) -> Mapping
         "address": host,
         "port": port,
         "tags": [*json_values.listed(section.options.get("service_tags")), *tags],
-        "enable_tag_override": True,
+        "enable_tag_override": False,  # otherwise a restored snapshot of the catalog would bring back the former roles
         "check": check,
     }
 

@@ -13,6 +13,7 @@ from enum import StrEnum
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.observations import FailedTrial, Trial
+from pgctl.model.settings import result_parameters
 from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -24,6 +25,7 @@ class Hazard(StrEnum):
 
     PROXY = "proxy"
     COLLATION = "collation"
+    PARAMETERS = "parameters"
     DATABASE = "database"
     LIBRARY = "library"
     REPLICATION = "replication-login"
@@ -33,6 +35,7 @@ class Hazard(StrEnum):
 _TEXTS: dict[str, str] = {
     Hazard.PROXY: "is reached by no proxy, so clients could not write",
     Hazard.COLLATION: "may sort text differently, so indexes on text could be corrupted",
+    Hazard.PARAMETERS: "has other parameters than the primary, so queries would give other results",
     Hazard.DATABASE: "cannot use a database that the primary can",
     Hazard.LIBRARY: "lacks a library that the primary has",
     Hazard.REPLICATION: "accepts no replication connection, so no standby could follow it",
@@ -53,7 +56,14 @@ def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Haz
         return Hazard(failures[0].trial)  # a trial and its hazard have the same value
     if _failed_replication_trial(member, leader):
         return Hazard.REPLICATION
-    return Hazard.COLLATION if collation_difference(member, leader) else None
+    if collation_difference(member, leader):
+        return Hazard.COLLATION
+    return Hazard.PARAMETERS if parameter_difference(member, leader) else None
+
+
+def answers_differ(member: PeerStatus, leader: PeerStatus | None) -> bool:
+    """Returns whether the same query on the same data may give another result on the member, without an error."""
+    return bool(collation_difference(member, leader) or parameter_difference(member, leader))
 
 
 def of_standby_cluster(cluster: Cluster) -> Hazard | None:
@@ -98,6 +108,15 @@ def collation_difference(member: PeerStatus, leader: PeerStatus | None) -> str |
     return None
 
 
+def parameter_difference(member: PeerStatus, leader: PeerStatus | None) -> str | None:
+    """Returns the parameters that change results and differ from the leader's, in words that follow the member's name."""
+    if leader is None or leader.report.result_parameters is None or member.report.result_parameters is None:
+        return None
+    differences = result_parameters.differences(member.report.result_parameters, leader.report.result_parameters)
+    texts = (f"{name} '{own}' where {leader.name} has '{leaders}'" for name, own, leaders in differences)
+    return f"has {', and '.join(texts)}" if differences else None
+
+
 def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> str | None:
     """Describes the hazard of promoting the member, with its evidence, in words that follow the member's name.
 
@@ -109,6 +128,8 @@ def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None
         return None
     if hazard == Hazard.COLLATION and (difference := collation_difference(member, leader)):
         return f"{difference}, so indexes on text could be corrupted"
+    if hazard == Hazard.PARAMETERS and (difference := parameter_difference(member, leader)):
+        return f"{difference}, so queries would give other results"
     failures = (*_trials_failing_only_on_member(member, leader), _failed_replication_trial(member, leader))
     for failure in failures:
         if failure is not None and failure.trial == hazard:

@@ -208,7 +208,11 @@ class MemberReport(NamedTuple):
     unlogged_tables: tuple[str, ...] | None = None
     """Some of the unlogged tables, which a promotion empties."""
     hazard: str | None = None
-    """Why it would be a bad primary: `proxy`, `collation`, `database`, `library` or `replication-login`."""
+    """Why it would be a bad primary: `proxy`, `collation`, `parameters`, `database`, `library` or `replication-login`."""
+    result_parameters: Mapping[str, str] | None = None
+    """The parameters that change the results of queries, if they do not have their default. One set by role is empty."""
+    answers_differ: bool | None = None
+    """A collation or a parameter would give its readers other results than the leader's, so it fails `/replica`."""
     damaged_pages: tuple[Page, ...] | None = None
     """The pages that the server has complained of, and that still fail their checksum."""
     holds_address: bool | None = None

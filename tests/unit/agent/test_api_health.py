@@ -13,6 +13,7 @@ from pgctl.ha.types.jobs import Promote, Rebuild, Rewind
 from pgctl.ha.types.view import Decision, View
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Role
+from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.wal.lsns import Lsn
@@ -68,6 +69,8 @@ MATRIX: list[tuple[str, AgentSnapshot, str]] = [
     ("replica, synchronous standby", snapshot(standby(), synchronous(SyncMode.ON)), "R RO S ROS H"),
     ("replica, quorum voter", snapshot(standby(), synchronous(SyncMode.QUORUM)), "R RO Q ROQ H"),
     ("replica with noloadbalance", snapshot(standby(), cluster(), me=host(noloadbalance=True)), "H"),
+    ("replica that sorts differently",
+     replace(snapshot(standby(), cluster()), observations=MemberReport(answers_differ=True)), "H"),
     ("replica, starting", snapshot(STARTING, cluster()), ""),
     ("replica, stopped", snapshot(STOPPED, cluster()), ""),
     ("replica, a query without answer", snapshot(standby(phase=Phase.HUNG), cluster()), ""),

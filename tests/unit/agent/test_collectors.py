@@ -60,6 +60,25 @@ def test_a_hazard_outlasts_the_leader_and_ends_with_its_cause():
     assert standby.hazard("c", "2.41") == ""
 
 
+def test_a_standby_that_sorts_differently_gets_no_readers_whatever_its_first_hazard():
+    standby = Standby()
+    refused = [{"trial": "replication-login", "message": "FATAL: no pg_hba.conf entry", "target": "b"}]
+    for version, answers_differ in (("2.36", True), (None, True), ("2.41", None)):
+        assert standby.hazard("a", version, failed_trials=refused) == "replication-login"
+        assert standby.services.published_state.observations.answers_differ is answers_differ
+
+
+def test_a_parameter_is_a_hazard_unless_the_leader_only_lags_behind_a_change():
+    standby = Standby()
+    tokyo = {"timezone": "asia/tokyo"}
+    standby.observe(failed_trials=(), result_parameters=tokyo)
+    assert standby.hazard("a", "2.41", result_parameters={}) == standby.hazard("a", "2.41", result_parameters=tokyo) == ""
+    standby.observe(failed_trials=(), result_parameters={})
+    assert [standby.hazard("a", "2.41", result_parameters=tokyo) for _ in range(3)][-1] == "parameters"
+    assert standby.services.published_state.observations.answers_differ
+    assert standby.hazard("a", "2.41", result_parameters={}) == ""
+
+
 def test_the_leader_has_no_hazard():
     standby = Standby()
     assert (standby.hazard("a", "2.36"), standby.hazard("b")) == ("collation", "")

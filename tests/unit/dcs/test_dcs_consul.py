@@ -151,7 +151,7 @@ def test_what_a_member_is_registered_as() -> None:
         "address": "::1",
         "port": 5433,
         "tags": ["blue", "standby-leader"],
-        "enable_tag_override": True,
+        "enable_tag_override": False,
         "check": {
             "HTTP": "https://10.0.0.1:8008/standby-leader",
             "Interval": "5s",
