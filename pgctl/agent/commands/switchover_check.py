@@ -32,9 +32,10 @@ def fetch_statuses(
     """
     to_ask = [member for member in cluster.members if member.api_url and member.name != view.me]
     if request.candidate and not cluster.sync.quorum:
-        # A leader's answer says whether it makes the candidate synchronous, and whether it reaches the DCS.
+        # A leader's answer says whether it makes the candidate synchronous, and whether it reaches the DCS. If it gives
+        # none, the candidate of a failover may lag by any amount.
         may_lack_dcs = cluster.settings.pause or failsafe.is_any_member_bound(view)
-        leader_matters = sync_candidate.is_pending(cluster, request) or may_lack_dcs
+        leader_matters = sync_candidate.is_pending(cluster, request) or may_lack_dcs or not request.switchover
         names = (request.candidate, cluster.leader_name if leader_matters else None)
         to_ask = [member for member in to_ask if member.name in names]
     # In failsafe mode and in a pause a leader may still serve although its key has expired.

@@ -44,6 +44,8 @@ def step_aside(view: ReadView) -> Plan:
     if request.by == BY_AGENT_EXIT:
         # A long replay is no reason to refuse. The agent ends anyway, and the failover would need the same replay.
         stop = replace(stop, longest_replay=math.inf)
+    if takeover.is_failover_by_key(view, request):  # the stop must not wait for a candidate that confirms no WAL
+        stop = replace(stop, candidate="", dispensable=tuple(member.name for member in view.cluster.members))
     effects = (*reconcile.arm_fence(view), *reconcile.write_history(view), StartJob(stop))
     # Without a candidate the next leader is known only after the shutdown, so the event names none.
     reason = f"for {request.candidate or 'the most advanced standby'}"

@@ -189,10 +189,23 @@ def _why_no_candidate(view: ReadView, request: FailoverRequest) -> str | None:
     """Returns why no member can take over on the request. Returns None if one can, may soon, or none was asked yet."""
     if view.peers is None or eligible_members(view, request) or is_candidate_catching_up(view, request):
         return None
+    if is_failover_by_key(view, request):
+        return None
     if _is_being_made_synchronous(view, request):
         waited = view.since(view.recall(DueRequest).since)
         return f"{request.candidate} has not caught up with the primary's WAL within {show_duration(waited)}"
     return f"no candidate is eligible: {explain_blockers(view, request)}"
+
+
+def is_failover_by_key(view: ReadView, request: FailoverRequest) -> bool:
+    """Returns whether this leader reaches no member, and the candidate of a manual failover is eligible by its key.
+
+    Clients may not reach such a leader either, and only it can release the lock. The candidate gets no more WAL from it.
+    """
+    key = view.cluster.member(request.candidate or "")
+    if key is None or request.switchover or request.restored_to or not view.peers or any(peer.state for peer in view.peers):
+        return False
+    return election.blocker(_election(view, request), election.stored_status(key), Assume.ENOUGH_WAL) is None
 
 
 def _why_stop_was_refused(view: View, request: FailoverRequest) -> str | None:

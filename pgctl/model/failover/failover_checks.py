@@ -117,6 +117,7 @@ def rejections(
         *_rejections_of_immediate_request(facts),
         *_rejections_of_stopped_leader(facts, leader),
         *_rejections_of_pause_without_dcs(facts, leader),
+        *(_rejections_of_unreachable_leader(facts, leader) if final else ()),
     )
     return basic_rejections or tuple(_rejections_by_trial_election(facts, statuses, final=final))
 
@@ -360,6 +361,25 @@ def _rejections_of_stopped_leader(facts: _RequestFacts, leader: PeerStatus | Non
         yield Rejection(
             412, f"switchover is not possible: {text}", "Wait until it is, or until a standby has taken over.", text
         )
+
+
+def _rejections_of_unreachable_leader(facts: _RequestFacts, leader: PeerStatus | None) -> Iterator[Rejection]:
+    """Refuses a switchover from a leader that does not answer, if no standby streams and so could get its last WAL."""
+    cluster = facts.cluster
+    if (
+        not facts.request.switchover
+        or leader is None
+        or leader.reachable
+        or leader.state
+        or cluster.settings.standby_cluster
+    ):
+        return
+    standbys = facts.standbys_with_api
+    if standbys and not any(membership.is_streaming(member) or membership.omits_stream(member) for member in standbys):
+        text = f"the leader {leader.name} does not answer, and no standby streams from it"
+        way = ways_out.command(cluster.scope, "failover", *filter(None, [facts.request.candidate]))
+        hint = f"Restore its network. Or `{way}` replaces it, and may lose commits."
+        yield Rejection(412, f"switchover is not possible: {text}", hint, text)
 
 
 def _rejections_of_pause_without_dcs(facts: _RequestFacts, leader: PeerStatus | None) -> Iterator[Rejection]:

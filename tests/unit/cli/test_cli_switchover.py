@@ -144,6 +144,26 @@ def test_an_order_that_the_leader_closes_failed(prod: FakeCluster, while_waiting
     assert "failed" in result.stderr
 
 
+def test_the_reason_comes_from_the_events_if_the_agent_has_none(prod: FakeCluster, while_waiting) -> None:
+    """The request went to another agent than the leader's."""
+    is_followed = threading.Event()
+    while_waiting(is_followed.set)
+
+    def close(_: object) -> Reply:
+        prod.put("failover", {"member": "b"})
+        is_followed.wait(BUDGET)
+        event = {"at": "2030-01-01T10:00:00+00:00", "what": "unfulfilled", "member": "a", "why": "b is unreachable"}
+        prod.put("events", {"seen": {"leader": "a"}, "events": [event]})
+        prod.put("failover", {})
+        return 503, "Failover failed"
+
+    prod.agent("a").answers["POST", "/failover"] = close
+    prod.slow.add("a/failover")
+    result = prod.run("failover", "--candidate", "b", "--force")
+    assert result.exit_code == 1
+    assert "failed: b is unreachable" in result.stderr
+
+
 def test_an_agent_that_waits_no_longer_has_not_given_the_request_up(prod: FakeCluster, while_waiting) -> None:
     """A checkpoint before the stop takes longer than the agent's answer may."""
 

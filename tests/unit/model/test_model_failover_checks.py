@@ -241,3 +241,14 @@ def test_a_refusal_names_the_standby_that_could_be_made_synchronous(cluster, pat
     (refusal,) = failover_checks.rejections(cluster, FailoverRequest("a"), now=NOW, statuses=statuses)
     assert ("Name c as the candidate" in refusal.hint) == is_named
     assert (failover_checks.rejections(cluster, FailoverRequest("a", "c"), now=NOW, statuses=statuses) == ()) == is_named
+
+
+@pytest.mark.parametrize(
+    ("leader", "stream", "is_refused"), [("a", None, True), ("a", "streaming", False), (None, None, False)]
+)
+def test_no_switchover_from_a_leader_that_neither_answers_nor_streams(leader, stream, is_refused):
+    standby = member("b")._replace(state="running", replication_state=stream)
+    statuses = {"a": PeerStatus("a", reachable=False), "b": answered(state="running")}
+    cluster = THREE._replace(members=(member("a"), standby))
+    found = failover_checks.rejections(cluster, FailoverRequest(leader, "b"), now=NOW, statuses=statuses, final=True)
+    assert ["`pgctl failover prod b`" in each.hint for each in found] == [True] * is_refused

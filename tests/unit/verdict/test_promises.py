@@ -8,12 +8,13 @@ import pytest
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.views import fleet_status
 from pgctl.model.reports.dcs_servers import DcsServer, DcsServers, Health
+from pgctl.model.server.observations import UnreachedAgent
 from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored.cluster import Alarm, Status
 from pgctl.model.stored.sync import SyncState
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.rest import schema
-from pgctl.verdict import judge, promises, reboot
+from pgctl.verdict import failover_forecast, judge, promises, reboot
 from pgctl.verdict.judge import Level
 from pgctl.verdict.observation import Seen
 from tests.unit.agent import site
@@ -249,3 +250,16 @@ def test_an_empty_dcs_does_not_make_a_cluster_asynchronous_or_ready(initialize):
     verdict = judge.judge(read(cluster._replace(members=cluster.members[1:])))
     assert verdict.failover.text == "unknown: the DCS does not have the cluster's settings"
     assert not any("asynchronous" in result.why for result in verdict.conditions)
+
+
+@pytest.mark.parametrize(
+    ("stream", "for_s", "forecast"),
+    [(None, 100, "held up: a keeps the leader lock"), (None, 5, "ready"), ("streaming", 100, "ready")],
+)
+def test_no_failover_follows_while_a_leader_that_nobody_reaches_renews_its_lock(stream, for_s, forecast):
+    cluster = healthy()
+    standbys = tuple(each._replace(replication_state=stream) for each in cluster.members[1:])
+    reading = read(cluster._replace(members=(cluster.members[0], *standbys)), lost=("a",))
+    report = reading.answers[1].report._replace(unreached_agents=(UnreachedAgent("a", "a:8008", "timed out", for_s),))
+    answers = (reading.answers[0], replace(reading.answers[1], report=report), reading.answers[2])
+    assert failover_forecast.failover(replace(reading, answers=answers)).text.startswith(forecast)

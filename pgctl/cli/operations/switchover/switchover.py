@@ -25,7 +25,7 @@ from pgctl.model.failover import election, failover_checks, sync_candidate
 from pgctl.model.members.member import Member
 from pgctl.model.overview import forecast
 from pgctl.model.overview import switchover_phases as phases
-from pgctl.model.reports import api_answers
+from pgctl.model.reports import agent_links, api_answers
 from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -256,6 +256,9 @@ def _members_to_ask(cluster: Cluster, request: FailoverRequest, statuses: Mappin
     """Returns the members whose agents can take the request: the leader, then the candidate, then the others by name."""
     recipients = {name for name, status in statuses.items() if status.answered}
     recipients -= {course.leader_without_dcs(cluster, statuses)}  # it could not store the request
+    unreached = {agent.name for agent in agent_links.unreached_by(cluster.leader_name or "", cluster, statuses)}
+    if not request.switchover and request.candidate in unreached:
+        recipients.discard(cluster.leader_name or "")  # it could not check the candidate
     if request.restored_to:
         recipients = {cluster.leader_name or ""}  # only the leader's agent accepts a point-in-time recovery
 

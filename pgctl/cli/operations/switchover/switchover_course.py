@@ -36,6 +36,7 @@ _WAIT_TEXT_BY_RULE = {
 """For each rule by which a leader delays a switchover, by its id, what the leader is waiting for."""
 _REASON_TIMEOUT = 3.0
 """Seconds for the leader to say why it has given a request up."""
+_WITHOUT_REASON = (ApiAnswer.SWITCHOVER_FAILED, ApiAnswer.FAILOVER_FAILED)
 _ARRIVAL_TIMEOUT = 10.0
 """Seconds for a request whose answer was lost to show in the DCS."""
 _BRIEF_REPLAY_S = 2.0
@@ -316,6 +317,7 @@ def _await_failure_reason(seen: Observation, sent: SentRequest) -> Wait | Switch
 
     1. The agent's refusal. The leader answers one cycle after the request has left the DCS.
     2. A new event. That has the reason if the leader has answered earlier, because a step took long.
+       Or the request went to another agent, which knows only that it has failed.
     3. Any other answer of the agent, except "status unknown", or else a general sentence.
     """
     wait_reason = "the leader has not said why it gave the request up"
@@ -324,7 +326,7 @@ def _await_failure_reason(seen: Observation, sent: SentRequest) -> Wait | Switch
     informative = (result for result in sent.answers if result.text and result.answer is not ApiAnswer.STATUS_UNKNOWN)
     answer = next(informative, None)
     reason: str | None
-    if answer is not None and is_refusal(answer):
+    if answer is not None and is_refusal(answer) and answer.text not in _WITHOUT_REASON:
         reason = describe_refusal(answer)
     else:
         reason = _recorded_failure_reason(sent.keys, seen.keys)
