@@ -231,6 +231,7 @@ class Draft:
     hazard: str = ""
     memory: Memory = Memory()
     silent: frozenset[str] = frozenset()
+    without_agent: frozenset[str] = frozenset()
     contact: Contact = Contact()
 
 
@@ -278,6 +279,7 @@ def read(lines: list[str]) -> View:
         logical=draft.logical,
         hazard=draft.hazard,
         silent=draft.silent,
+        without_agent=draft.without_agent,
         contact=draft.contact,
     )
     return view if any(line.startswith("names ") for line in lines) else with_enforcing_names(view)

@@ -5,7 +5,8 @@ a host that is overloaded or runs no agent answers. The handshake is reset in pl
 sees a connection, or logs one.
 
 A host is *silent* once it has missed too many probes in a row. One that has never answered is not silent, because a firewall
-may drop all probes. This member is *isolated* if neither any host nor the DCS answers.
+may drop all probes. This member is *isolated* if neither any host nor the DCS answers. A host *lacks its agent* from when it
+refuses a probe at an address that used to accept them, until a new agent has listened there for a while.
 """
 
 import errno
@@ -32,6 +33,8 @@ log = logging.getLogger(__name__)
 _PROBE_TIMEOUT_S = 0.9
 """Seconds for which a probe stays open. The kernel would repeat it after one."""
 _RESOLVE_INTERVAL_S = 30.0
+_PROBES_FOR_NEW_AGENT = 12
+"""A new agent listens before it has read the DCS and sent its own probes. It gets the time of so many probes for that."""
 _ERRNOS_OF_AN_ANSWER = (0, errno.ECONNREFUSED, errno.ECONNRESET)
 _NONBLOCKING_STREAM = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
@@ -55,6 +58,10 @@ class _Host:
     """Probes sent since its last answer."""
     silent: bool = False
     next_probe_at: float = 0.0
+    listening: set[Place] = field(default_factory=set)
+    """These addresses have accepted a probe. A refusal at any other may come from a firewall."""
+    lacks_agent_for: int = 0
+    """It counts as lacking its agent until it has accepted so many more probes."""
 
 
 class _Probe(NamedTuple):
@@ -65,7 +72,7 @@ class _Probe(NamedTuple):
 
 
 class HostWatch:
-    """Probes the hosts in a task. The loop names them through `follow`, and reads the result from `silent`.
+    """Probes the hosts in a task. The loop names them through `follow`, and reads `silent` and `without_agent`.
 
     `wake` is called when `silent` changes. `read_dcs` raises StoreUnreachable. `isolated` is called once each time that this
     member becomes isolated.
@@ -79,6 +86,7 @@ class HostWatch:
         self._read_dcs = read_dcs
         self._on_isolated = isolated
         self.silent: frozenset[str] = frozenset()
+        self.without_agent: frozenset[str] = frozenset()
         self._watch = Watch()
         self._hosts: dict[str, _Host] = {}
         self._probes: dict[int, _Probe] = {}
@@ -107,6 +115,7 @@ class HostWatch:
         unchanged_hosts = {name: host for name, host in self._hosts.items() if host.places == watch.hosts.get(name)}
         self._hosts = {name: unchanged_hosts.get(name) or _Host(places) for name, places in watch.hosts.items()}
         self._send_due_probes(watch, now)
+        self.without_agent = frozenset(name for name, host in self._hosts.items() if host.lacks_agent_for)
         self._note_silence(watch)
         self._note_isolation(watch)
         self._wait_for_next_turn(now)
@@ -115,10 +124,10 @@ class HostWatch:
         for host in self._hosts.values():
             if now >= host.next_probe_at:
                 self._refresh_addresses(host, now)
-                # Quick retries serve to detect a loss soon. A host that never answered, or is long silent, gets the usual
-                # interval.
-                is_long_silent = host.unanswered > 2 * watch.silent_after
-                self._send_probe(host, now, retry_soon=host.answered and not is_long_silent)
+                # Quick retries serve to detect a loss or an isolation soon. Otherwise the usual interval is enough.
+                may_show_loss = host.answered and host.unanswered <= 2 * watch.silent_after
+                may_show_isolation = 0 < host.unanswered <= watch.isolated_after
+                self._send_probe(host, now, retry_soon=may_show_loss or may_show_isolation)
 
     def _wait_for_next_turn(self, turn_began_at: Instant) -> None:
         """Collects the probes' results until the next probe is due.
@@ -185,6 +194,11 @@ class HostWatch:
             host.silent = False
             host.next_probe_at = probe.sent_at + PROBE_INTERVAL
             host.addresses.sort(key=lambda candidate: candidate != probe.address)  # moves this address to the front
+        if error == 0:
+            host.listening.add(probe.address)
+            host.lacks_agent_for = max(0, host.lacks_agent_for - 1)
+        elif error == errno.ECONNREFUSED and probe.address in host.listening:
+            host.lacks_agent_for = _PROBES_FOR_NEW_AGENT
 
     def _close(self, descriptor: int) -> _Probe:
         self._poll.unregister(descriptor)
@@ -204,11 +218,11 @@ class HostWatch:
             self._wake()
 
     def _note_isolation(self, watch: Watch) -> None:
-        """Begins to read the DCS once all hosts are silent, and reports isolation if that has not succeeded in time.
+        """Begins to read the DCS once no host answers, and reports isolation if that has not succeeded in time.
 
         There are three states. While some host answers, or `watch.isolated_after` is 0 for "never", there is nothing to
-        judge. When all hosts have become silent, the reading of the DCS begins. When all have missed `watch.isolated_after`
-        probes, its time is up, and isolation is judged once.
+        judge. When all hosts have missed `watch.silent_after` probes, the reading of the DCS begins. At
+        `watch.isolated_after` probes its time is up, and isolation is judged once.
         """
         if not watch.isolated_after or not self._hosts or not self._have_all_hosts_missed(watch.silent_after):
             self._dcs_check = None
@@ -222,8 +236,11 @@ class HostWatch:
                 self._on_isolated()
 
     def _have_all_hosts_missed(self, probes: int) -> bool:
-        """Returns whether every host has missed more than so many probes in a row, and at least one counts as silent."""
-        return bool(self.silent) and all(host.unanswered > probes for host in self._hosts.values())
+        """Returns whether every host has missed more than so many probes in a row.
+
+        One that has never answered counts too, because the isolation may have begun before this agent's first probe.
+        """
+        return all(host.unanswered > probes for host in self._hosts.values())
 
     def _is_dcs_reachable(self, watch: Watch) -> bool:
         """Reads the DCS, within the time that the probes take from silence to isolation."""

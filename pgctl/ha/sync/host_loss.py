@@ -25,8 +25,8 @@ Proof. P is the primary, and S a standby that `/sync` lists at revision r, with 
 This proof needs neither the lease nor the probes. The lease proves something else: that only one server is writable. Beside
 its successor, P could still serve reads, and commits that do not wait for a standby. So P stops itself in time. If it can
 read the DCS, it sees that its key is gone. If it reaches neither the DCS nor another member's host, its fence stops it
-before S may delete the key. In three cases P runs until its lease ends: it was frozen, its agent is dead, or it reaches some
-host but not the DCS.
+before S may delete the key. Both need its agent, so S leaves the key alone if it has seen that agent end. P runs until its
+lease ends if it was frozen, if its agent has failed unseen, or if it reaches some host but not the DCS.
 
 Premises. The proof has those of `sync.planner`, and the DCS must refuse a write whose revision is outdated.
 
@@ -228,4 +228,6 @@ def may_depose(view: ReadView) -> bool:
     cluster = view.cluster
     is_synchronous = cluster.sync.leads(cluster.leader_name or "") and cluster.sync.is_standby(view.me)
     fast_failover_applies = cluster.leader_member is not None and fast_failover.obstacle(cluster) is None
-    return cluster.leader_name in lost(view) and is_synchronous and fast_failover_applies
+    # A server that had ended with its agent would have closed the stream.
+    cannot_stop_itself = cluster.leader_name in view.without_agent and view.server.replication_state == "streaming"
+    return cluster.leader_name in lost(view) and is_synchronous and fast_failover_applies and not cannot_stop_itself

@@ -120,3 +120,33 @@ def test_a_leader_is_isolated_only_if_nothing_answers(stack, prober, lost, dcs_a
     for name in lost:
         prober.send(name, 7)
     assert (prober.watch.silent, prober.isolations, prober.dcs_reads) == (set(lost), isolations, len(lost) - 1)
+
+
+@pytest.mark.parametrize(("dcs_answers", "isolations"), [(False, 1), (True, 0)])
+def test_a_leader_is_isolated_although_no_host_has_ever_answered_its_agent(stack, prober, dcs_answers, isolations):
+    peer, prober.dcs_answers = Peer(stack), dcs_answers
+    peer.fall_silent()
+    prober.watch.follow(Watch({"b": (peer.place,)}, 3, 5))
+    prober.watch.turn()
+    prober.send("b", 6)
+    assert (prober.isolations, prober.dcs_reads) == (isolations, 1)
+
+
+def test_a_host_lacks_its_agent_from_a_refusal_until_a_new_one_has_listened_for_a_while(stack, prober):
+    peer = Peer(stack)
+    prober.follow(b=(peer.place,))
+    assert not prober.watch.without_agent
+    peer.listener.close()
+    prober.turn_until(lambda: prober.watch.without_agent == {"b"})
+    stack.enter_context(socket.create_server(peer.place))
+    prober.turn_until(lambda: prober.watch._hosts["b"].lacks_agent_for < 10)
+    assert prober.watch.without_agent == {"b"}
+    prober.turn_until(lambda: not prober.watch.without_agent)
+
+
+def test_a_port_that_has_always_refused_says_nothing_of_the_agent(stack, prober):
+    closed = stack.enter_context(socket.socket())
+    closed.bind(("127.0.0.1", 0))
+    prober.follow(b=(closed.getsockname(),))
+    prober.watch.turn()
+    assert not prober.watch.without_agent
