@@ -231,6 +231,7 @@ class Loop:
             forgotten=self._executor.forgotten,
             hazard=services.published_state.observations.hazard or "",
             silent=services.hosts.silent,
+            unreported=services.published_state.unreported,
             without_agent=services.hosts.without_agent,
             contact=services.published_state.contact,
         )

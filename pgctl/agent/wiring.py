@@ -49,7 +49,7 @@ from pgctl.agent.shared.services import OwnConfiguration
 from pgctl.agent.shared.tasks import Task, Tasks
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.agent.system import data_dir_lock, run_directory, systemd
-from pgctl.agent.workers import analyzer, dcs_servers, prewarm, reconnect, removed_members
+from pgctl.agent.workers import analyzer, dcs_servers, prewarm, reconnect, removed_members, unreported_members
 from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.job_kinds.table import TABLE
@@ -300,6 +300,7 @@ class Agent:
             analyzer.Analyzer(services).task,
             refusal.task(services),
             *removed_members.tasks(services),
+            *unreported_members.tasks(services),
         ]
         for feature_tasks in self._extensions.tasks:
             tasks.extend(feature_tasks(services))

@@ -146,6 +146,8 @@ class PublishedState:
         """Polls the servers of the DCS now, for a client that waits for the result, unless that has just been done."""
         self.alerts: Mapping[str, object] | None = None
         """Which alerts have been sent, for the other members. None while alerts are off."""
+        self.unreported: frozenset[str] = frozenset()
+        """See `View.unreported`."""
         self.contact = Contact()
         """What has been heard of the other cluster of a pair."""
         self.collected = Observations()

@@ -10,6 +10,9 @@ The result is the *goal*: the standbys to publish in `/sync` (the *voters*), and
 `planner` finds safe steps to any goal. A *neighbour* is a standby that is not known to be in another site than the primary.
 A standby is *proven* once it has flushed every commit that was acknowledged before it became synchronous.
 
+Only its walsender shows whether a standby confirms commits. One that does not report to the DCS could not take over, so it
+is the last choice: it gives way to any other standby, and without one it keeps the second copy.
+
 Names are compared without regard to case here, and are spelt as their members spell them.
 """
 
@@ -24,6 +27,7 @@ from pgctl.model.failover import cross_site, election, sites, sync_candidate, sy
 from pgctl.model.members.member import Member, State
 from pgctl.model.server.server_state import WalSender
 from pgctl.model.settings.settings_table import SyncMode
+from pgctl.model.stored.membership import SILENT
 from pgctl.model.stored.sync import PLACEHOLDER, parse_sync_names
 from pgctl.model.wal.lsns import Lsn, lag
 
@@ -119,7 +123,8 @@ def _is_remote(view: View, member: Member) -> bool:
 
 
 def _site_allows(view: View, member: Member) -> bool:
-    return cross_site.allows(view.settings.synchronous_cross_site, view.host.site, member.site)
+    """Returns whether the member's site lets it be synchronous. One without a key was chosen while its site was known."""
+    return member.state == SILENT or cross_site.allows(view.settings.synchronous_cross_site, view.host.site, member.site)
 
 
 def _goal_without_standby(view: ReadView, published: PublishedVoters) -> Goal:
@@ -137,19 +142,20 @@ def _goal_without_standby(view: ReadView, published: PublishedVoters) -> Goal:
 
 
 def returning(view: ReadView, published: PublishedVoters) -> Names:
-    """Returns the published standbys that run, and still have time to connect to a primary that has just started."""
+    """Returns the published standbys that may run, and still have time to connect to a primary that has just started."""
     started_at = view.recall(SyncEvidence).run_since
     if started_at is None or view.now - started_at >= RECONNECT_WITHIN:
         return planner.NONE
-    running = {member.name for member in view.cluster.members if _runs_and_may_be_synchronous(member)}
+    members = sync_eligibility.possible_standbys(view.cluster, view.forgotten)
+    running = {member.name for member in members if _may_run_as_synchronous(member)}
     # A walsender streams before its standby has sent a position, and without one that standby cannot be chosen.
     senders = evidence.streaming(view)
     connected = {name for name, sender in senders.items() if evidence.position(view, sender) is not None}
     return (published.voters & running) - connected
 
 
-def _runs_and_may_be_synchronous(member: Member) -> bool:
-    return member.state == State.RUNNING and sync_eligibility.may_be_synchronous(member)
+def _may_run_as_synchronous(member: Member) -> bool:
+    return member.state in (State.RUNNING, SILENT) and sync_eligibility.may_be_synchronous(member)
 
 
 def never_empty(names: RequiredStandbys) -> RequiredStandbys:
@@ -191,7 +197,7 @@ def expected(view: ReadView) -> bool:
     if view.cluster.sync.standbys or promoted_at is None or view.since(promoted_at) >= _EXPECTED_WITHIN:
         return False
     others = (member for member in view.cluster.members if member.name != view.me)
-    return any(_runs_and_may_be_synchronous(member) and _site_allows(view, member) for member in others)
+    return any(_may_run_as_synchronous(member) and _site_allows(view, member) for member in others)
 
 
 def _switchover_candidate(view: ReadView) -> tuple[str, ...]:
@@ -228,7 +234,7 @@ def _ranked_members(view: ReadView) -> list[Member]:
     if (mode := view.settings.synchronous_cross_site) is not None:
         site_ranks = cross_site.sort_keys(mode, view.host.site, [standby.member.site for standby in standbys])
         site_rank_by_name = {standby.member.name: rank for standby, rank in zip(standbys, site_ranks, strict=True)}
-        standbys.sort(key=lambda standby: (_slowness_rank(view, standby.member), site_rank_by_name[standby.member.name]))
+        standbys.sort(key=lambda standby: (_health_rank(view, standby.member), site_rank_by_name[standby.member.name]))
     return _within_allowed_lag(view, standbys)
 
 
@@ -238,7 +244,8 @@ def _choose_for_quorum(view: ReadView, ranked: Sequence[Member]) -> list[Member]
     The others are a reserve. They are taken only to reach `synchronous_node_count`, or to stand in for slow standbys.
     """
     node_count = view.settings.synchronous_node_count
-    promotable = [member for member in ranked if not (member.tags.nofailover or member.replay_hangs or member.hazard)]
+    reporting = (member for member in ranked if _reports(view, member))
+    promotable = [member for member in reporting if not (member.tags.nofailover or member.replay_hangs or member.hazard)]
     preferred = _in_right_sites(view, promotable)
     reserve = [member for member in ranked if member not in preferred]
     slow_names = slow.standbys(view)
@@ -267,7 +274,7 @@ def eligible(view: ReadView) -> list[Standby]:
     """Returns the standbys that could be synchronous now, the best first. `synchronous_cross_site` is not yet applied."""
     senders = evidence.streaming(view)
     standbys = []
-    for member in view.cluster.members:
+    for member in sync_eligibility.possible_standbys(view.cluster, view.forgotten):
         sender = senders.get(member.name)
         position = None if sender is None else evidence.position(view, sender)
         if sender is not None and position is not None and _can_confirm(view, member, position):
@@ -277,7 +284,7 @@ def eligible(view: ReadView) -> list[Standby]:
 
 def _can_confirm(view: ReadView, member: Member, position: Lsn) -> bool:
     """Returns whether commits may wait for this member, which has a walsender on the primary."""
-    if member.name == view.me or not _runs_and_may_be_synchronous(member):
+    if member.name == view.me or not _may_run_as_synchronous(member):
         return False
     # If the primary cannot be asked, the walsender may be long gone. Then the standby must say itself that it streams.
     if view.server.problem and member.replication_state != "streaming":
@@ -293,7 +300,7 @@ def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
     is_neighbour_by_default_rule = view.settings.synchronous_cross_site is None and not _is_remote(view, member)
     is_only_for_switchover = member.name == view.recall(AddedCandidate).name
     return (
-        *_slowness_rank(view, member),
+        *_health_rank(view, member),
         member.tags.nofailover,
         bool(member.hazard),  # something other than its WAL would make it a bad primary
         is_neighbour_by_default_rule,
@@ -307,9 +314,14 @@ def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
     )
 
 
-def _slowness_rank(view: ReadView, member: Member) -> tuple[bool, ...]:
-    """Returns whether the standby is slow now, whether its replay hangs, and whether it was slow lately, as a sort key."""
-    return member.name in slow.overdue(view), member.replay_hangs, member.name in slow.standbys(view)
+def _health_rank(view: ReadView, member: Member) -> tuple[bool, ...]:
+    """Returns a sort key: the standby does not report, it is slow now, its replay hangs, and it was slow lately."""
+    name = member.name
+    return not _reports(view, member), name in slow.overdue(view), member.replay_hangs, name in slow.standbys(view)
+
+
+def _reports(view: View, member: Member) -> bool:
+    return member.state != SILENT and member.name not in view.unreported
 
 
 def _would_hold_up_commits(view: View, member: Member, position: Lsn) -> bool:
@@ -317,7 +329,7 @@ def _would_hold_up_commits(view: View, member: Member, position: Lsn) -> bool:
 
     A standby that has all WAL delays no commit, and may only be slow to answer.
     """
-    does_not_answer = member.xlog_location is None
+    does_not_answer = member.state != SILENT and member.xlog_location is None
     never_applies = member.replay_hangs and view.server.synchronous_commit == "remote_apply"
     return (does_not_answer or never_applies) and position < (view.server.lsn or 0)
 

@@ -72,7 +72,7 @@ def observe(view: View) -> SyncEvidence:
 
 def _after_change(view: View, previous: SyncEvidence, server_run: _ServerRun | None) -> SyncEvidence:
     """Returns the evidence that is left after a restart, a promotion or a change of the names."""
-    same_process = _is_same_postmaster(server_run, previous.server_run)
+    same_process = server_run is not None and server_run[:2] == (previous.server_run or ())[:2]  # whatever its role
     commits_waited = previous.names != "" and (previous.switched_on or previous.wal_mark is not None)
     return SyncEvidence(
         server_run=server_run,
@@ -81,15 +81,6 @@ def _after_change(view: View, previous: SyncEvidence, server_run: _ServerRun | N
         run_since=previous.run_since if same_process else view.now,
         role_since=previous.role_since if server_run == previous.server_run else view.now,
     )
-
-
-def _is_same_postmaster(run: _ServerRun | None, earlier_run: _ServerRun | None) -> bool:
-    """Returns whether both runs have the same pid and start time. Their roles may differ, as after a promotion."""
-    if run is None or earlier_run is None:
-        return False
-    pid, started, _ = run
-    earlier_pid, earlier_started, _ = earlier_run
-    return (pid, started) == (earlier_pid, earlier_started)
 
 
 def provable(view: View) -> bool:

@@ -172,5 +172,6 @@ def _confirmed_positions(view: View) -> dict[str, Lsn]:
     cluster = view.last_read
     if cluster is None:
         return {}
+    members = {*(member.name for member in cluster.members), *cluster.sync.standbys}
     positions = {name: evidence.position(view, sender) for name, sender in evidence.streaming(view).items()}
-    return {name: position for name, position in positions.items() if position is not None and cluster.member(name)}
+    return {name: position for name, position in positions.items() if position is not None and name in members}

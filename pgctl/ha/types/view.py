@@ -270,6 +270,8 @@ class View:
     """An operator has asked this leader to forget these members, so it retains nothing for them."""
     silent: frozenset[str] = frozenset()
     """The members whose whole host seems to be lost, because it answers no network probe (`sync.host_loss`)."""
+    unreported: frozenset[str] = frozenset()
+    """On Kubernetes, where no key expires: the members that the leader has not seen use the DCS for a `ttl`."""
     without_agent: frozenset[str] = frozenset()
     """The last probes that these members' hosts have answered found no agent there, or one that had only just started."""
     hazard: str = ""

@@ -4,6 +4,7 @@ This is about what a member is configured to be. Whether it streams, and confirm
 (`ha.sync.candidates`).
 """
 
+from collections.abc import Collection
 from typing import Protocol
 
 from pgctl.model.failover import cross_site
@@ -25,6 +26,17 @@ class Configured(Protocol):
 def may_be_synchronous(member: Configured) -> bool:
     """Returns whether the member's tags and name let it be synchronous, once it streams from the primary."""
     return _obstacle_in_tags_or_name(member) is None
+
+
+def possible_standbys(cluster: Cluster, forgotten: Collection[str]) -> list[Member]:
+    """Returns the members that have a key, and the standbys in `/sync` that have none and are neither drained nor forgotten.
+
+    Any other member without a key is left out, because its tags and its site are unknown.
+    """
+    retired = {name.lower() for name in (*forgotten, *cluster.drains)}
+    without_key = (member for member in membership.with_silent(cluster) if member.state == membership.SILENT)
+    kept = (member for member in without_key if cluster.sync.is_standby(member.name) and member.name.lower() not in retired)
+    return [*cluster.members, *kept]
 
 
 def may_confirm(cluster: Cluster, member: Configured, primary: str | None = None) -> bool:
