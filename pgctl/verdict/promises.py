@@ -112,14 +112,13 @@ def _observe_candidate(reading: Reading) -> Observation:
         if blocker:
             reason = "is drained" if reading.picture.cluster.is_drained(name) else blocker.text
             reasons.append(f"{name} {reason}")
-    return fails("; ".join(reasons))
+    return fails("; ".join(filter(None, (*reasons, _describe_partitioned_leader(reading)))))
 
 
 def _observe_election(reading: Reading) -> Observation:
     """Observes whether an election that is under way waits for something that may take a person. Only its winner knows."""
-    if _is_leader_partitioned(reading):
-        way_out = f"if clients do not either, run `{reading.command('failover')}`"
-        return fails(f"{reading.last_leader} keeps the leader lock, although no standby reaches it; {way_out}")
+    if partition := _describe_partitioned_leader(reading):
+        return fails(partition)
     if reading.picture.cluster.leader is not None or (candidate := _best_candidate(reading)) is None:
         return HOLDS
     if waits.way_out(reading, candidate.name) is None:
@@ -127,14 +126,17 @@ def _observe_election(reading: Reading) -> Observation:
     return fails(f"{candidate.name} {waits.reason(reading, candidate.name)}")
 
 
-def _is_leader_partitioned(reading: Reading) -> bool:
-    """Returns whether the leader still has its lock, although nobody has reached it for longer than a lease lasts."""
+def _describe_partitioned_leader(reading: Reading) -> str | None:
+    """Returns a text with the way out if the leader has its lock, although nobody has reached it for longer than a lease."""
     cluster = reading.picture.cluster
     if cluster.leader is None or reading.has_answered(cluster.leader.name) or cluster.leader.name in reading.listening:
-        return False
+        return None
     unreached = (agent for answer in reading.answers for agent in answer.report.unreached_agents or ())
     has_renewed_lock = any(agent.name == cluster.leader.name and agent.for_s > cluster.settings.ttl for agent in unreached)
-    return has_renewed_lock and not any(map(membership.is_streaming, cluster.members))
+    if not has_renewed_lock or any(map(membership.is_streaming, cluster.members)):
+        return None
+    way_out = f"if clients do not either, run `{reading.command('failover')}`"
+    return f"{cluster.leader.name} keeps the leader lock, although no standby reaches it; {way_out}"
 
 
 def _observe_dcs_alarms(reading: Reading) -> Observation:

@@ -366,13 +366,8 @@ def _rejections_of_stopped_leader(facts: _RequestFacts, leader: PeerStatus | Non
 def _rejections_of_unreachable_leader(facts: _RequestFacts, leader: PeerStatus | None) -> Iterator[Rejection]:
     """Refuses a switchover from a leader that does not answer, if no standby streams and so could get its last WAL."""
     cluster = facts.cluster
-    if (
-        not facts.request.switchover
-        or leader is None
-        or leader.reachable
-        or leader.state
-        or cluster.settings.standby_cluster
-    ):
+    is_switchover_of_primary = facts.request.switchover and cluster.settings.standby_cluster is None
+    if not is_switchover_of_primary or leader is None or leader.reachable or leader.state:
         return
     standbys = facts.standbys_with_api
     if standbys and not any(membership.is_streaming(member) or membership.omits_stream(member) for member in standbys):

@@ -253,11 +253,16 @@ def test_an_empty_dcs_does_not_make_a_cluster_asynchronous_or_ready(initialize):
 
 
 @pytest.mark.parametrize(
-    ("stream", "for_s", "forecast"),
-    [(None, 100, "held up: a keeps the leader lock"), (None, 5, "ready"), ("streaming", 100, "ready")],
+    ("mode", "stream", "for_s", "forecast"),
+    [
+        ({}, None, 100, "held up: a keeps the leader lock"),
+        (SYNCHRONOUS | {"sync": SyncState("a")}, None, 100, "not possible: b is not synchronous; c is not synchronous; a k"),
+        ({}, None, 5, "ready"),
+        ({}, "streaming", 100, "ready"),
+    ],
 )
-def test_no_failover_follows_while_a_leader_that_nobody_reaches_renews_its_lock(stream, for_s, forecast):
-    cluster = healthy()
+def test_no_failover_follows_while_a_leader_that_nobody_reaches_renews_its_lock(mode, stream, for_s, forecast):
+    cluster = healthy(**mode)
     standbys = tuple(each._replace(replication_state=stream) for each in cluster.members[1:])
     reading = read(cluster._replace(members=(cluster.members[0], *standbys)), lost=("a",))
     report = reading.answers[1].report._replace(unreached_agents=(UnreachedAgent("a", "a:8008", "timed out", for_s),))
