@@ -60,7 +60,7 @@ def isolate(*, downloads: bool = False) -> None:
 
 
 def _users_variables(*, downloads: bool) -> set[str]:
-    named = {*load.CTL_VARIABLES, *load.DCS_VARIABLES, *load.environment(), *_OF_SYSTEMD, *_OF_TERMINALS}
+    named = {*load.CTL_VARIABLES, *load.DCS_VARIABLES, *load.environment(), *_OF_SYSTEMD, *_OF_TERMINALS, "SUDO_USER"}
     prefixes = (*variables.PREFIXES, *_OF_OTHER_PROGRAMS)
     proxies = () if downloads else _WEB_PROXIES
     found = {name for name in os.environ if name in named or name.startswith(prefixes) or name.lower() in proxies}

@@ -14,10 +14,11 @@ log = logging.getLogger(__name__)
 _ALL_IS_WELL = "lead.90"
 """This rule holds for a leader when no other does. Its sentence, "all is well", would contradict an alarm."""
 _NUMBER = r"[0-9.]+"
+_WORD = r"\w+(?:[-.]\w+)*"
 
 
 class CycleLog:
-    """Remembers the last line, in order to log a repetition at DEBUG. A line that differs only in numbers is one too."""
+    """Remembers the last line, in order to log a repetition at DEBUG. So is a line that differs only in quantities."""
 
     def __init__(self) -> None:
         self._last_summary = ""
@@ -25,8 +26,11 @@ class CycleLog:
     def write(self, view: View, decision: Decision, lease_left: float, failure: Answer | None) -> None:
         """Logs a cycle. `failure` is the answer to the effect that has cut the cycle short, if one has."""
         problem = member_key.server_problem(view)
-        without_numbers = re.sub(_NUMBER, "#", f"{decision.reason} {problem}")
-        summary = f"{decision.rule} {without_numbers} {failure is not None}"
+        text = f"{decision.reason} {problem}"
+        members = view.last_read.members if view.last_read else ()
+        names = {str(member.name) for member in members}  # these may differ only in a number, as db2 and db3 do
+        named = [word for word in re.findall(_WORD, text) if word in names]
+        summary = f"{decision.rule} {re.sub(_NUMBER, '#', text)} {named} {failure is not None}"
         if summary == self._last_summary:
             level = logging.DEBUG
         elif decision.alarm or problem:

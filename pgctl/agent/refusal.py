@@ -16,7 +16,7 @@ from pgctl.config import local
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.view import View
-from pgctl.model.event_history import events
+from pgctl.model.event_history import events, retention
 from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
@@ -94,7 +94,7 @@ def _record_start_outcome(store: ClusterStore, cluster: Cluster, clock: Clock, m
     if failure:
         earlier_events = [event for event in earlier_events if (event.what, event.member) != (EventKind.AGENT, member)]
     now = datetime.fromtimestamp(clock.wall(), UTC).isoformat(timespec="milliseconds")
-    new_events = events.trimmed([*earlier_events, Event(now, EventKind.AGENT, member, failed=failure)])
+    new_events = retention.trimmed([*earlier_events, Event(now, EventKind.AGENT, member, failed=failure)])
     store.write_event_history(
         event_history._replace(events=new_events), expect=cluster.revision("events"), budget=_CALL_WITHIN
     )

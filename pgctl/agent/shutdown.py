@@ -34,7 +34,7 @@ from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import WriteConf
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import JobState, as_last_read, with_reading
-from pgctl.model.event_history import events
+from pgctl.model.event_history import retention
 from pgctl.model.event_history.events import AT_AGENT_EXIT, Event, EventKind
 from pgctl.model.members.member import State
 from pgctl.model.server.server_config import StopMode
@@ -267,7 +267,7 @@ def _publish_stopped_member(
 def _record_in_history(services: Services, stop: Event) -> None:
     """Adds the primary's stop to the event history, because the member key may expire before there is another leader."""
     cluster = services.store.read(budget=_CALL_BUDGET)
-    event_history = events.with_event(cluster.event_history, stop)
+    event_history = retention.with_event(cluster.event_history, stop)
     if event_history != cluster.event_history:
         services.store.write_event_history(event_history, expect=cluster.revision("events"), budget=_CALL_BUDGET)
 

@@ -418,12 +418,14 @@ class CommandContext:
 
 
 def local_user() -> str:
-    """Returns the user and host for the cluster's event history, such as `alice@db1`."""
+    """Returns the user and host for the cluster's event history, such as `alice@db1` or `alice as root@db1`."""
     try:
         user = pwd.getpwuid(privileges.invoking_uid()).pw_name
     except KeyError:
         user = str(privileges.invoking_uid())
-    return f"{user}@{socket.gethostname()}"
+    person = privileges.sudo_user()
+    account = f"{user}@{socket.gethostname()}"
+    return account if person in ("", user) else f"{person} as {account}"
 
 
 def _end_watch_if_key_changed(awaited_key: str | None, changed_keys: frozenset[str]) -> None:

@@ -61,6 +61,12 @@ def invoking_uid() -> int:
     return 0 if _Process.root else os.getuid()
 
 
+def sudo_user() -> str:
+    """Returns the name of the person who has started the program through sudo, or "" if there is none."""
+    name = os.environ.get("SUDO_USER", "")
+    return name if name.isascii() and name.isprintable() else ""  # it is sent in an HTTP header
+
+
 def are_dropped() -> bool:
     """Returns whether root has become another user."""
     return bool(_Process.reason)

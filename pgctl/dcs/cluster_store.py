@@ -13,7 +13,7 @@ from pgctl.dcs import keys, namespace
 from pgctl.dcs.client_errors import Refusal
 from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Listener, Snapshot, Store, WriteResult
 from pgctl.model.documents import cluster_documents
-from pgctl.model.event_history import events
+from pgctl.model.event_history import events, retention
 from pgctl.model.event_history.events import Event, EventHistory, EventKind
 from pgctl.model.features import backups
 from pgctl.model.features.backups import BackupState
@@ -24,7 +24,7 @@ from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.model.settings import config_owners, settings_document
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.settings.settings_table import Settings
-from pgctl.model.stored import access_grants, drains, join_tokens, settings_events
+from pgctl.model.stored import access_grants, drains, join_tokens, membership, settings_events
 from pgctl.model.stored.access_grants import Grant
 from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.stored.drains import Drain
@@ -66,7 +66,8 @@ class ClusterStore:
         """Reads the cluster at one instant. A malformed document is read as far as possible, and is not an error.
 
         It also updates `revision` and `notes`. If the DCS may have raised an alarm, a second, short request fetches that.
-        With `event_history` False the event history, the longest document, is omitted. Raises StoreUnreachable.
+        With `event_history` False the event history, the longest document, is omitted unless a member is silent.
+        Raises StoreUnreachable.
         """
         cluster = self.parse_snapshot(self._store.snapshot(budget=budget), event_history=event_history)
         return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.may_have_alarms else cluster
@@ -315,7 +316,7 @@ class ClusterStore:
             kind = EventKind.UNDRAIN if drain is None else EventKind.DRAIN
             event = Event(timestamp, kind, target=name, by=by or self._author())
             with suppress(PgctlError):  # the mark is written, even if its event is lost
-                self._update_event_history(lambda event_history: events.with_event(event_history, event), deadline)
+                self._update_event_history(lambda event_history: retention.with_event(event_history, event), deadline)
         return outcome
 
     def write_upgrade(self, plan: UpgradePlan, *, expect: Revision, budget: Seconds) -> WriteResult:
@@ -371,7 +372,7 @@ def build_cluster(
     names_and_texts = ((keys.member_name(key), item.value) for key, item in sorted(items.items()))
     members = (cluster_documents.read_member(name, value) for name, value in names_and_texts if name is not None)
     legacy_status = read(keys.OPTIME, cluster_documents.read_optime, Status())  # written by Patroni before 2.1.0
-    return Cluster(
+    cluster = Cluster(
         scope,
         leader=_parse_leader(items.get(keys.LEADER)),
         members=tuple(member._replace(cluster=ClusterId(scope)) for member in members),
@@ -384,12 +385,14 @@ def build_cluster(
         timeline_claim=read(keys.PROMOTION, cluster_documents.read_timeline_claim, TimelineClaim()),
         history=read(keys.HISTORY, cluster_documents.read_history, History()),
         failsafe=read(keys.FAILSAFE, cluster_documents.read_failsafe, None),
-        event_history=read(keys.EVENTS, events.read, EventHistory()) if event_history else EventHistory(),
         upgrade=read(keys.UPGRADE, cluster_documents.read_upgrade, UpgradePlan()),
         backup=read(keys.BACKUP, backups.read, BackupState()),
         drains=read(keys.DRAINS, drains.read, {}),
         revisions={key: item.revision for key, item in items.items()},
     )
+    if event_history or membership.silent_members(cluster):  # only the event history has their names and addresses
+        return cluster._replace(event_history=read(keys.EVENTS, events.read, EventHistory()))
+    return cluster
 
 
 def read_clusters(store: Store, *, budget: Seconds, warn: Callable[[str], None] = lambda _: None) -> tuple[Cluster, ...]:

@@ -13,6 +13,8 @@ LONGEST_WAIT_OF_STANDBY = 30.0
 """A standby can wait longer, because clients have a primary meanwhile."""
 NOT_BEGUN_WAIT = 2.0
 """A clone or a rewind that could not begin is first tried again after this many seconds."""
+CRASHES_IN_A_ROW_WITHIN = 2 * LONGEST_WAIT_OF_STANDBY
+"""A standby that crashes within so many seconds of its last crash has not recovered."""
 MAX_LOCK_REFUSALS = 8
 """A primary stops after this many refusals, which take about 3 s. One or two only mean that a key changed meanwhile."""
 
@@ -41,6 +43,16 @@ class Retries(NamedTuple):
     cloned_at: Instant | None = None
 
 
+class StandbyCrashes(NamedTuple):
+    """The agent remembers how often in a row its standby has crashed after a successful start, the last time `at`."""
+
+    times: int = 0
+    at: Instant = Instant(0)
+    was_up: bool = False
+    is_down: bool = False
+    """The server has not run since that crash, and no job has touched it."""
+
+
 class LockRefusals(NamedTuple):
     """The agent remembers how often in a row its running primary was refused the leader lock, and the last reason."""
 
@@ -57,6 +69,38 @@ def observe_refusals(view: View) -> LockRefusals:
         view.server.phase is Phase.PRIMARY and view.lease.seconds_left(view.now) <= 0 and not view.settings.pause
     )
     return view.recall(LockRefusals) if is_primary_without_lease else LockRefusals()
+
+
+def observe_crashes(view: View) -> StandbyCrashes:
+    """Returns the memory of the standby's crashes. One may come so soon after a start that no cycle sees the server run."""
+    crashes = view.recall(StandbyCrashes)
+    job = view.job
+    has_started = job is not None and job.ended and job.ok and isinstance(job.job, StartStandby)
+    if job is not None and job.owns is not Owns.NOTHING and not has_started:
+        return crashes._replace(was_up=False, is_down=False)
+    was_up = crashes.was_up or has_started
+    if view.server.phase is not Phase.DOWN:
+        is_up = view.server.phase is Phase.STANDBY or (was_up and view.server.phase is not Phase.PRIMARY)
+        return crashes._replace(was_up=is_up, is_down=False)
+    if not was_up or view.server.control is None or view.server.control.cleanly_stopped:
+        return crashes._replace(was_up=False)
+    times = crashes.times + 1 if view.now - crashes.at <= CRASHES_IN_A_ROW_WITHIN else 1
+    return StandbyCrashes(times, view.now, is_down=True)
+
+
+def next_attempt_at(view: View) -> Instant:
+    """Returns when the next job may begin. From its third crash on a standby waits, unless an election may need it."""
+    crashes = view.recall(StandbyCrashes)
+    retry_at = view.recall(Retries).retry_at
+    if not crashes.is_down or not view.another_leads:
+        return retry_at
+    return Instant(max(retry_at, crashes.at + Backoff(1.0, LONGEST_WAIT_OF_STANDBY).after(crashes.times - 2)))
+
+
+def why_waiting(view: View) -> str:
+    """Returns the failure after which the next job waits. It is empty if that is not known."""
+    keeps_crashing = next_attempt_at(view) > max(view.now, view.recall(Retries).retry_at)
+    return "the server keeps crashing" if keeps_crashing else view.recall(Retries).last_failure
 
 
 def observe(view: View) -> Retries:

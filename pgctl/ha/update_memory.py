@@ -35,6 +35,7 @@ OBSERVERS: tuple[Observer, ...] = (
     early_loss.observe,
     superseded.observe,
     retries.observe,
+    retries.observe_crashes,
     retries.observe_refusals,
     progress.observe,
     confirmed_wal.observe,

@@ -113,8 +113,12 @@ def has_placeholder(text: str) -> bool:
 
 
 def clean(text: str, secrets: Iterable[str] = (), longest: int = MAX_LENGTH) -> str:
-    """Returns the text as one line without secrets. A long one loses its middle, because the reason often comes last."""
-    line = " ".join(without_secrets(text, secrets).split())
+    """Returns the text as one line without secrets, of at most `longest` characters."""
+    return shortened(" ".join(without_secrets(text, secrets).split()), longest)
+
+
+def shortened(line: str, longest: int) -> str:
+    """Returns the line without its middle if it is too long, because the reason often comes last."""
     if len(line) <= longest:
         return line
     head = f"{line[: longest // 2 - 2]}..."

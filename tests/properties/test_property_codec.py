@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from pgctl.model.documents import cluster_documents
 from pgctl.model.documents import tags as tags_documents
-from pgctl.model.event_history import events
+from pgctl.model.event_history import events, retention
 from pgctl.model.event_history.events import Event, EventHistory, Reported, WriteDowntime
 from pgctl.model.features.upgrade import UpgradeProgress
 from pgctl.model.members.identity import ClusterId
@@ -177,8 +177,17 @@ EVENTS = st.builds(
     WORDS,
     st.none() | REFUSED,
     waited=st.none() | REFUSED,
+    times=st.integers(1, 10**6),
 ).map(lambda event: event._replace(synchronous=False) if event.restored_to else event)  # a recovery is never lossless
-SEEN = st.builds(Reported, WORDS, st.integers(0, 2**32 - 1), st.booleans(), WORDS, st.dictionaries(NAMES, WORDS))
+SEEN = st.builds(
+    Reported,
+    WORDS,
+    st.integers(0, 2**32 - 1),
+    st.booleans(),
+    WORDS,
+    st.dictionaries(NAMES, WORDS),
+    addresses=st.dictionaries(NAMES, TEXTS),
+)
 
 
 @given(st.builds(EventHistory, st.lists(EVENTS).map(tuple), SEEN, st.just(True)))
@@ -188,7 +197,7 @@ def test_the_journal_reads_back(journal: EventHistory) -> None:
 
 @given(st.lists(EVENTS, max_size=30), st.integers(0, 30), st.integers(0, 3000))
 def test_a_trimmed_journal_fits_and_keeps_its_order(found: list[Event], most: int, size: int) -> None:
-    kept = events.trimmed(found, most, size)
+    kept = retention.trimmed(found, most, size)
     assert len(kept) <= most
     assert len(json.dumps([events.to_mapping(event) for event in kept], separators=(",", ":"))) <= size + 2
     rest = iter(found)

@@ -11,7 +11,7 @@ from pgctl.cli.program import cli
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import factory
 from pgctl.model.documents import cluster_documents
-from pgctl.model.event_history import events
+from pgctl.model.event_history import events, retention
 from pgctl.model.event_history.events import Event, EventHistory, Reported
 from pgctl.model.members.member import Member, MemberName, Role, State
 from pgctl.model.server.server_state import Phase, ServerState
@@ -76,7 +76,7 @@ def stored(size: Size) -> dict[str, str]:
         "initialize": "7000000000000000001",
         "config": cluster_documents.write_config(config),
         "history": cluster_documents.write_history(History(lines, True)),
-        "events": events.write(EventHistory(events.trimmed(told), Reported("a", size.changes + 1, members=names), True)),
+        "events": events.write(EventHistory(retention.trimmed(told), Reported("a", size.changes + 1, members=names), True)),
         **{f"members/{name_of(place)}": member(place, END) for place in range(size.members)},
     }
 

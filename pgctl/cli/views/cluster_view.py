@@ -14,6 +14,7 @@ from pgctl.model.features.upgrade import Step
 from pgctl.model.members.member import Member
 from pgctl.model.overview import pictures, restarts, upgrade_status
 from pgctl.model.overview.pictures import MemberPicture, Picture
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.drains import Drain
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -342,7 +343,7 @@ def _row(picture: Picture, member_picture: MemberPicture) -> MemberRow:
         member=member,
         role=role(cluster, member.name),
         state=picture.state(member.name),
-        address=addresses.host_port(member.conn_url or ""),
+        address=membership.server_address(cluster, member),
         receive=WalPosition() if is_leader else wal_position(receive_lsn, leader_lsn, member_picture.lag.receive),
         replay=WalPosition() if is_leader else wal_position(replay_lsn, leader_lsn, member_picture.lag.replay),
         leader=is_leader,

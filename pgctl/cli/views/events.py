@@ -35,7 +35,8 @@ COLUMNS = (
     "Lost Transactions",
     "Poolers",
 )
-SUMMARY = ("TL", "Began", "How", "Downtime", "Lost")
+SUMMARY = ("New TL", "Began", "How", "Downtime", "Lost")
+"""In a pipe, as in patronictl, `TL` is the timeline that has ended. So the one that has begun gets another heading."""
 SUMMARY_TSV = ("TL", "Began (UTC)", "How", "Downtime", "Lost")
 _WRAP_TIME_BELOW = 100
 _WRAP_LOSS_BELOW = 150

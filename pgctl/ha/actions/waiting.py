@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from pgctl.ha.actions import reconcile
-from pgctl.ha.retries import Retries
+from pgctl.ha.retries import Retries, next_attempt_at, why_waiting
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import View
 from pgctl.model.server.server_state import Phase
@@ -24,9 +24,8 @@ def wait_soon(view: View) -> Plan:
 
 def wait_for_retry(view: View) -> Plan:
     """Waits until the job that has failed may be tried again."""
-    retries = view.recall(Retries)
-    time_left = max(0.05, retries.retry_at - view.now)
-    failure = Failure.parse(retries.last_failure).message  # without its hint, which the member key shows
+    time_left = max(0.05, next_attempt_at(view) - view.now)
+    failure = Failure.parse(why_waiting(view)).message  # without its hint, which the member key shows
     reason = f"{failure}; next try in {show_duration(time_left)}"
     return replace(reconcile.publish_only(view), wake_in=time_left, reason=reason)
 

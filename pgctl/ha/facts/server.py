@@ -12,7 +12,7 @@ from pgctl.ha import superseded
 from pgctl.ha.failover import crash_recovery, failover_requests, giving_way, serving
 from pgctl.ha.replication import divergence, outdated_dcs, own_data
 from pgctl.ha.replication.progress import Progress
-from pgctl.ha.retries import Retries
+from pgctl.ha.retries import Retries, next_attempt_at, why_waiting
 from pgctl.ha.slots import logical_slots
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync import release as sync_release
@@ -99,7 +99,7 @@ def show_divergence(view: View) -> str:
 
 
 def _show_last_failure(view: View) -> str:
-    return view.recall(Retries).last_failure or "see the log"
+    return why_waiting(view) or "see the log"
 
 
 def _why_no_rewind(view: View) -> str | None:
@@ -236,7 +236,7 @@ def slots_need_restart(view: ReadView) -> bool:
 
 @fact("the last attempt just failed", "no attempt has just failed", why=_show_last_failure)
 def failed_recently(view: View) -> bool:
-    return view.now < view.recall(Retries).retry_at
+    return view.now < next_attempt_at(view)
 
 
 @fact(

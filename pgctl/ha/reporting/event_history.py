@@ -24,7 +24,7 @@ from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import WriteEventHistory
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.event_history import events
+from pgctl.model.event_history import events, retention
 from pgctl.model.event_history.events import (
     LEADER_CHANGES,
     STOPS,
@@ -37,7 +37,7 @@ from pgctl.model.event_history.events import (
 )
 from pgctl.model.event_history.leader_change import MAX_CLOCK_DRIFT_S
 from pgctl.model.server.server_state import Phase
-from pgctl.model.stored import settings_events
+from pgctl.model.stored import membership, settings_events
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.json_values import timestamp
 from pgctl.model.wal.history import History
@@ -75,7 +75,9 @@ def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteEventHistory, ...
     new_history = with_missing_events(view, cluster, settings_digest)
     if new_history == cluster.event_history:
         return (), memory
-    return (WriteEventHistory(new_history, cluster.revision("events")),), memory
+    # The addresses need no write of their own, because a member has an event whenever it gets a new one.
+    reported = new_history.reported._replace(addresses=membership.server_addresses(cluster))
+    return (WriteEventHistory(new_history._replace(reported=reported), cluster.revision("events")),), memory
 
 
 def with_missing_events(view: View, cluster: Cluster, settings_digest: str) -> EventHistory:
@@ -88,7 +90,7 @@ def with_missing_events(view: View, cluster: Cluster, settings_digest: str) -> E
         all_events = _with_former_primary_reports(all_events, cluster.history.skipped)
     all_events = tuple(_with_clean_handovers(all_events, cluster.history))  # `/history` may come later than the events
     if all_events != stored_events:  # the reports may have made the events equal to the stored ones again
-        all_events = events.trimmed(all_events)
+        all_events = retention.trimmed(retention.folded(all_events))
     return EventHistory(all_events, _present_state(view, cluster, settings_digest), known=True)
 
 
@@ -117,6 +119,7 @@ def _present_state(view: View, cluster: Cluster, settings_digest: str) -> Report
         config=settings_digest,
         members=last_event_times,
         unit=view.host.unit,
+        addresses=stored.reported.addresses,
     )
 
 

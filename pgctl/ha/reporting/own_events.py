@@ -24,18 +24,17 @@ from pgctl.ha.reporting import downtime, incidents, leader_loss
 from pgctl.ha.reporting.downtime import Outage
 from pgctl.ha.reporting.incidents import Incidents
 from pgctl.ha.reporting.leader_loss import LeaderLoss
+from pgctl.ha.retries import StandbyCrashes
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob, WriteConfig
 from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Restart, Rewind, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.view import JobState, ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history import events as event_model
-from pgctl.model.event_history import leader_change
+from pgctl.model.event_history import leader_change, retention
 from pgctl.model.event_history.events import (
     AFTER_LEASE,
     AT_AGENT_EXIT,
     LEADER_CHANGES,
-    MAX_RECENT_EVENTS,
-    MIN_RECENT_EVENTS,
     STOPS,
     Event,
     EventKind,
@@ -148,7 +147,8 @@ def _without_stored_events(view: View, events: OwnEvents) -> OwnEvents:
     times = [event.at for event in events.recent_events]
     last_stored_at = view.cluster.event_history.reported.members.get(view.me)
     stored_count = times.index(last_stored_at) + 1 if last_stored_at in times else 0
-    return events._replace(recent_events=events.recent_events[-max(MIN_RECENT_EVENTS, len(times) - stored_count) :])
+    kept_count = max(retention.MIN_RECENT_EVENTS, len(times) - stored_count)
+    return events._replace(recent_events=events.recent_events[-kept_count:])
 
 
 def _shutdown_timeline(view: View, events: OwnEvents) -> int | None:
@@ -418,7 +418,8 @@ def _event_at_job_start(view: View, job: Job, what: EventKind) -> Event:
             control = view.server.control
             return event._replace(crashed=control is not None and not control.cleanly_stopped)
         case StartStandby():
-            return event._replace(shutdown_checkpoint=_shutdown_checkpoint(view))
+            has_crashed = view.recall(StandbyCrashes).is_down
+            return event._replace(shutdown_checkpoint=_shutdown_checkpoint(view), crashed=has_crashed)
         case Clone(source=source) | Rebuild(source=source) | Rewind(source=source):
             return event._replace(source=source.name if source else "", restored_to=view.server.restored_to)
     return event
@@ -576,19 +577,4 @@ def _with_standby_wait(event: Event, waited: WriteDowntime) -> Event:
 
 
 def _with_event(events: OwnEvents, event: Event) -> OwnEvents:
-    """Returns the events with `event` as the newest. A repeated failure is left out, unless it ends another request."""
-    last = events.recent_events[-1] if events.recent_events else None
-    is_repeated = last is not None and (last.what, last.failed, last.why) == (event.what, event.failed, event.why)
-    # Each request of an operator gets an event of its own, even if it fails as the last one did.
-    ends_request = bool(event.by) and event.what in (EventKind.RESTART, EventKind.START, EventKind.UNFULFILLED)
-    is_failure = bool(event.failed) or event.what == EventKind.UNFULFILLED
-    if is_failure and is_repeated and not ends_request:
-        return events
-    is_same_day = last is not None and last.at[:10] == event.at[:10]
-    if event.what == EventKind.SLOT and is_repeated and is_same_day:
-        return events  # as when a client creates its slot again every minute
-    recent = [*events.recent_events, event]
-    if len(recent) > MAX_RECENT_EVENTS:  # the first stops and crashes explain an outage, so they are dropped last
-        older = recent[:-MIN_RECENT_EVENTS]
-        recent.remove(next((each for each in older if each.what not in (*STOPS, EventKind.CRASH)), older[-1]))
-    return events._replace(recent_events=tuple(recent))
+    return events._replace(recent_events=retention.with_recent_event(events.recent_events, event))

@@ -12,7 +12,7 @@ from pgctl.ha.facts import backup, cluster, creation, server
 from pgctl.ha.failover import awaited, candidates, failover_requests, failsafe, resumption, serving, switchover, takeover
 from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.replication import divergence, foreign_timeline
-from pgctl.ha.retries import Retries
+from pgctl.ha.retries import next_attempt_at
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.view import ReadView, View
@@ -52,7 +52,7 @@ def for_partner(_view: View) -> RuleWait:
 def for_retry(view: View) -> RuleWait | None:
     if not server.failed_recently(view):
         return None
-    return timed("waits for its next attempt", view.recall(Retries).retry_at - view.now)
+    return timed("waits for its next attempt", next_attempt_at(view) - view.now)
 
 
 def for_lease(view: View) -> RuleWait:

@@ -104,6 +104,7 @@ WORDINGS: Mapping[EventKind, Wording] = {
         by_rule={
             "lame.90 lame.60": "The server on {member} {outage} and was restarted.",
             "cut.16": "The server on {member} {outage} and was restarted, in failsafe mode.",
+            "down.70 lame.50": "The server on {member} {crashed} and was restarted as a standby.",
             "down.70 lame.50 resting.85": "The server on {member} was started as a standby.",
             "down.55": "The server on {member} was started to find out whether its data has diverged from the leader's.",
             "down.67": "The server on {member} was started as a standby, with the backup that was restored there.",
@@ -178,6 +179,7 @@ def describe(event_history: EventHistory, event: Event) -> str:
     """Returns what happened and why, what it cost, and who requested it."""
     sentences = (
         _what_happened(event_history, event),
+        _repetition_sentence(event),
         _downtime_sentence(event),
         _loss_sentence(event),
         *side_effects(event),
@@ -249,6 +251,7 @@ def _placeholder_values(event_history: EventHistory, event: Event) -> Mapping[st
         "stop_reason": leader_change.stop_reason(event),
         "cause": _failover_cause(event_history, event),
         "outage": "crashed" if event.crashed and not was_stopped else "was down",
+        "crashed": "crashed" if event.crashed and not was_stopped else None,
         "restarted": "started again" if was_stopped else "restarted",
     }
 
@@ -287,6 +290,12 @@ def _failover_cause(event_history: EventHistory, event: Event) -> str | None:
 def _can_fill(sentence: str, values: Mapping[str, str | None]) -> bool:
     placeholders = (name for _, name, _, _ in Formatter().parse(sentence) if name)
     return all(values[name] is not None for name in placeholders)
+
+
+def _repetition_sentence(event: Event) -> str | None:
+    if event.times < 2 or not event.since:
+        return None
+    return f"This happened {event.times} times since {show_time(event._replace(at=event.since))}."
 
 
 def _requester_sentence(event: Event) -> str | None:

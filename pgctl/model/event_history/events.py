@@ -5,10 +5,10 @@ timeline, pause, the settings, the members and the last event of each. Every dif
 becomes an event. So the next write makes up for a lost one, and a restarted agent neither loses an event nor reports it
 twice. Unknown values are omitted: an absent field means unknown, never no.
 
-Patroni ignores the key. The event history is limited in events and in bytes, because every read of the DCS includes it.
+Patroni ignores the key. Every read of the DCS includes it, so `retention` limits it in events and in bytes.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from enum import StrEnum
 from functools import lru_cache
@@ -16,14 +16,7 @@ from types import MappingProxyType
 from typing import Any, NamedTuple
 
 from pgctl.model.values import json_codec, json_values
-from pgctl.primitives import quoting, units
-
-MAX_EVENTS = 200
-MAX_BYTES = 32 * 1024
-MIN_RECENT_EVENTS = 3
-"""A member keeps this many events in its own key, even if the event history has them."""
-MAX_RECENT_EVENTS = 12
-"""It keeps up to this many until a leader has put them into the event history, which one that runs Patroni never does."""
+from pgctl.primitives import units
 
 
 class EventKind(StrEnum):
@@ -189,6 +182,9 @@ class Event(NamedTuple):
     """Of a promotion: the member was the last primary, and was shut down cleanly, so it has every commit."""
     shutdown_checkpoint: tuple[int, int] | None = None
     """Of a primary's clean stop, and of its next start as a standby: the timeline and the LSN of its last WAL record."""
+    times: int = 1
+    """The event stands for so many repetitions: the first one at `since`, and the last one at `at`."""
+    since: str = ""
 
 
 class Reported(NamedTuple):
@@ -202,6 +198,8 @@ class Reported(NamedTuple):
     members: Mapping[str, str] = MappingProxyType({})
     unit: str = ""
     """The systemd unit of the leader's agent. Advice on how to start an agent needs it when no member has a key any more."""
+    addresses: Mapping[str, str] = MappingProxyType({})
+    """The `host:port` of each member's server, for `pgctl list` to show once the member's key has expired."""
 
 
 class EventHistory(NamedTuple):
@@ -217,66 +215,12 @@ def stamp(wall: float) -> str:
     return datetime.fromtimestamp(wall, UTC).isoformat(timespec="milliseconds")
 
 
-def with_event(event_history: EventHistory, event: Event) -> EventHistory:
-    """Returns the event history with the event inserted by its time. A history that is not `known` stays as it is."""
-    if not event_history.known or event in event_history.events:
-        return event_history
-    events_by_time = sorted((*event_history.events, event), key=lambda event: event.at)
-    return event_history._replace(events=trimmed(events_by_time))
-
-
 def agent_start_failure(event_history: EventHistory, member: str) -> Event | None:
     """Returns the event that says why that member's agent does not start, unless it has started since."""
     for event in reversed(event_history.events):
         if event.what == EventKind.AGENT and event.member == member:
             return event if event.failed else None
     return None
-
-
-def changed_settings(before: Mapping[str, object], after: Mapping[str, object], path: str = "") -> tuple[str, ...]:
-    """Returns the dotted paths of the settings that differ. Values are shown only for numbers, so that no secret leaks."""
-    ignored_keys = set() if path else {"pause"}  # maintenance mode has events of its own
-    names: list[str] = []
-    for key in sorted({*before, *after} - ignored_keys):
-        old = before.get(key)
-        new = after.get(key)
-        name = f"{path}{key}"
-        if old == new:
-            continue
-        if isinstance(old, Mapping) or isinstance(new, Mapping):
-            old_section = old if isinstance(old, Mapping) else {}
-            new_section = new if isinstance(new, Mapping) else {}
-            # If no key inside differs, as when an empty section is added, the section itself is named.
-            names += changed_settings(old_section, new_section, f"{name}.") or (name,)
-        elif all(isinstance(value, int | float | None) for value in (old, new)) and not quoting.is_secret_name(key):
-            names.append(f"{name} {_show_setting(old)} -> {_show_setting(new)}")
-        else:
-            names.append(name)
-    return tuple(names)
-
-
-def _show_setting(value: object) -> str:
-    return "unset" if value is None else json_values.dump(value)
-
-
-def trimmed(events: Sequence[Event], max_events: int = MAX_EVENTS, max_bytes: int = MAX_BYTES) -> tuple[Event, ...]:
-    """Drops the oldest events until the others fit. While more than half are `MINOR`, the oldest of those goes first."""
-    remaining = list(events)
-    sizes = [len(json_values.dump(to_mapping(event))) + 1 for event in remaining]  # 1 for the comma
-    minor_count = sum(event.what in MINOR for event in remaining)
-    total_bytes = sum(sizes)
-    while remaining and (len(remaining) > max_events or total_bytes > max_bytes):
-        is_mostly_minor = 2 * minor_count > len(remaining)
-        index_to_drop = _index_of_oldest_minor(remaining) if is_mostly_minor else 0
-        dropped_event = remaining.pop(index_to_drop)
-        if dropped_event.what in MINOR:
-            minor_count -= 1
-        total_bytes -= sizes.pop(index_to_drop)
-    return tuple(remaining)
-
-
-def _index_of_oldest_minor(events: Sequence[Event]) -> int:
-    return next(index for index, event in enumerate(events) if event.what in MINOR)
 
 
 # --- documents ---
@@ -296,6 +240,7 @@ _TEXT_FIELDS = (
     "request",
     "scheduled_at",
     "ended_by",
+    "since",
 )
 _TEXT_KEYS = {"source": "from", "target": "to"} | {name: name for name in _TEXT_FIELDS}
 """The stored key of each field of an event that is a text."""
@@ -320,6 +265,7 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
         waited=_read_downtime(document.get("waited_s")),
         lost=_read_lost_wal(document),
         shutdown_checkpoint=_read_position(document.get("shutdown_checkpoint")),
+        times=max(1, json_values.integer(document.get("times")) or 1),
         request=EventKind(requested_kind) if requested_kind else None,
         **texts,
         **flags,
@@ -332,6 +278,8 @@ def to_mapping(event: Event) -> dict[str, object]:
     document |= {key: str(getattr(event, name)) for name, key in _TEXT_KEYS.items() if getattr(event, name)}
     if event.timeline is not None:
         document["timeline"] = event.timeline
+    if event.times > 1:
+        document["times"] = event.times
     for key, downtime in (("refused_s", event.refused), ("waited_s", event.waited)):
         if downtime is not None:
             document[key] = downtime.min_s if downtime.min_s == downtime.max_s else list(downtime)
@@ -386,6 +334,7 @@ def read(text: str) -> EventHistory:
 
 def write(event_history: EventHistory) -> str:
     reported = event_history.reported._asdict()
-    if not reported["unit"]:
-        del reported["unit"]
+    for optional in ("unit", "addresses"):
+        if not reported[optional]:
+            del reported[optional]
     return json_values.dump({"seen": reported, "events": [to_mapping(event) for event in event_history.events]})

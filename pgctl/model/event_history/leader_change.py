@@ -136,21 +136,29 @@ def _cause_reported_by_former_leader(event_history: EventHistory, failover: Even
     return f"the server on {former_leader} was stopped" + (f" because {reason}" if reason else "")
 
 
+def _first_report_on_return(event_history: EventHistory, failover: Event) -> Event | None:
+    later = (event for event in event_history.events if event.member == failover.source and event.at > failover.at)
+    return next((event for event in later if event.what not in _WITHOUT_EFFECT_ON_SERVER or event.rule == AFTER_BOOT), None)
+
+
 def _cause_found_on_return(event_history: EventHistory, failover: Event) -> str | None:
     """Returns what became of a former leader that fell silent, according to its first report after the failover."""
-    later = (event for event in event_history.events if event.member == failover.source and event.at > failover.at)
-    report = next(
-        (event for event in later if event.what not in _WITHOUT_EFFECT_ON_SERVER or event.rule == AFTER_BOOT), None
-    )
+    report = _first_report_on_return(event_history, failover)
     if report is None:
         return None
     if report.rule == AFTER_BOOT:
-        return f"{failover.source} went down without a shutdown ({report.why})"
+        return f"it went down without a shutdown ({report.why})"
     is_soon = (time_of(report) - time_of(failover)).total_seconds() <= _SAME_PRIMARY_WITHIN_S
     if report.what == EventKind.DEMOTION and is_soon and not (report.noticed or report.failed):
-        return f"{failover.source} stopped reporting (its server was stopped only at {show_moment(time_of(report))})"
+        return f"its server was stopped only at {show_moment(time_of(report))}"
     was_shut_down = report.what == EventKind.START and report.shutdown_checkpoint is not None
-    return f"{failover.source} stopped reporting (its server was shut down cleanly)" if was_shut_down else None
+    return "its server was shut down cleanly" if was_shut_down else None
+
+
+def account(event_history: EventHistory, failover: Event) -> list[Event]:
+    """Returns the former leader's events from which the cause of that failover is told."""
+    searches = (_stop_of_former_leader, _first_report_on_return, _crash_around_downtime)
+    return [event for search in searches if (event := search(event_history, failover))]
 
 
 def logged_crashes(events: Sequence[Event]) -> list[Event]:
@@ -165,22 +173,21 @@ def _longest_known_downtime_s(failover: Event) -> float:
     return failover.refused.max_s or failover.refused.min_s
 
 
-def _quoted_crash(event_history: EventHistory, failover: Event) -> str:
-    """Returns in parentheses the first crash that the former leader logged around the write downtime, or an empty text."""
+def _crash_around_downtime(event_history: EventHistory, failover: Event) -> Event | None:
+    """Returns the first crash that the former leader logged around the write downtime."""
     downtime_s = _longest_known_downtime_s(failover)
     for crash in logged_crashes(event_history.events):
         before_promotion_s = (time_of(failover) - time_of(crash)).total_seconds()
         is_close = -_CRASH_NOTICED_WITHIN_S <= before_promotion_s <= downtime_s + _CRASH_NOTICED_WITHIN_S
         if crash.member == failover.source and is_close:
-            return f" ({crash.member} logged: {crash.why})"
-    return ""
+            return crash
+    return None
 
 
 def cause(event_history: EventHistory, event: Event) -> str:
     """Returns who requested the change, or else what led to a failover. The text is empty if neither is known.
 
-    The former leader's own report counts first, because it knows best why it stopped. The field `why` of a promotion is
-    about the election, and so is no cause.
+    The field `why` of a promotion is about the election, and so is no cause.
     """
     if event.restored_to:
         requester = f", requested by {event.by}" if event.by else ""
@@ -195,11 +202,26 @@ def cause(event_history: EventHistory, event: Event) -> str:
         return "started again after a clean shutdown"
     if event.what != EventKind.FAILOVER or event.noticed:
         return event.why if event.what == EventKind.UPGRADE else ""
-    seen = event.cause or f"{event.source or 'the former leader'} lost the leader lock"
-    guess = lost_host_cause(event.source)
-    if seen in (guess, f"{event.source}'s host was lost"):  # an earlier release stored the guess as a fact
-        seen = _cause_found_on_return(event_history, event) or guess
-    return (_cause_reported_by_former_leader(event_history, event) or seen) + _quoted_crash(event_history, event)
+    crash = _crash_around_downtime(event_history, event)
+    return _cause_of_failover(event_history, event) + (f" ({crash.member} logged: {crash.why})" if crash else "")
+
+
+def _cause_of_failover(event_history: EventHistory, failover: Event) -> str:
+    """Returns what the new leader saw, and what the former one has reported.
+
+    Each knows only its own side: a member that has lost its network says that it could not reach the DCS.
+    """
+    guess = lost_host_cause(failover.source)
+    # An earlier release stored the guess as a fact.
+    seen = guess if failover.cause == f"{failover.source}'s host was lost" else failover.cause
+    reported = _cause_reported_by_former_leader(event_history, failover)
+    if not reported and seen == guess:
+        reported = _cause_found_on_return(event_history, failover)
+    # The state of its server is what the former leader has published itself, so its report only says that more exactly.
+    is_independent = seen and not seen.startswith(f"{failover.source}'s server ")
+    if reported and is_independent:
+        return f"{seen}; by its own account, {reported}"
+    return reported or seen or f"{failover.source or 'the former leader'} lost the leader lock"
 
 
 def show_downtime(downtime: WriteDowntime | None) -> str:

@@ -33,7 +33,7 @@ def for_accounts(document: Document) -> Document:
 
 def for_access_files(document: Document) -> Document:
     """Returns the settings for a client that has only an access file, with a placeholder for each secret."""
-    return json_values.fields(_hide(document, ()))
+    return json_values.fields(hide(document, ()))
 
 
 def restore(requested: Document, stored: Document) -> Document:
@@ -44,12 +44,12 @@ def restore(requested: Document, stored: Document) -> Document:
     return json_values.fields(_restore(requested, stored, ()))
 
 
-def _hide(value: object, path: KeyPath) -> object:
+def hide(value: object, path: KeyPath) -> object:
     """Returns the value that the settings have at `path`, with a placeholder for each secret in it."""
     if path == ("witness_sites",):  # its keys are the names of hosts, which must not be taken for names of secrets
         return value
     if isinstance(value, Mapping):
-        return {name: _hide(inner, (*path, str(name))) for name, inner in value.items()}
+        return {name: hide(inner, (*path, str(name))) for name, inner in value.items()}
     if value in (None, "") or isinstance(value, bool):  # such a value reveals nothing, whatever its name
         return value
     if isinstance(value, list | tuple) and path[-1].startswith("pg_hosts"):  # anything but a list would be read as faulty
@@ -57,7 +57,7 @@ def _hide(value: object, path: KeyPath) -> object:
     if quoting.is_secret_name(path[-1]):
         return HIDDEN
     if isinstance(value, list | tuple):
-        return [_hide(item, path) for item in value]
+        return [hide(item, path) for item in value]
     if not isinstance(value, str):
         return value
     if path[0] != "notify":
@@ -81,7 +81,7 @@ def _restore(requested: object, stored: object, path: KeyPath) -> object:
     if isinstance(requested, Mapping):
         stored_section = json_values.fields(stored)
         return {name: _restore(inner, stored_section.get(name), (*path, str(name))) for name, inner in requested.items()}
-    is_sent_back_unchanged = stored is not None and requested in (HIDDEN, _hide(stored, path))
+    is_sent_back_unchanged = stored is not None and requested in (HIDDEN, hide(stored, path))
     if is_sent_back_unchanged:
         return stored
     if isinstance(requested, list | tuple) and isinstance(stored, list | tuple):
@@ -97,7 +97,7 @@ def _restore_items(requested: Sequence[object], stored: Sequence[object], path: 
     stored_by_shown_text: dict[str, object] = {}  # an item's shown text has placeholders for its secrets
     ambiguous_texts = set()  # the shown texts that several stored items share, although their secrets differ
     for item in stored:
-        shown_text = repr(_hide(item, path))
+        shown_text = repr(hide(item, path))
         first_item_with_text = stored_by_shown_text.setdefault(shown_text, item)
         if first_item_with_text != item:
             ambiguous_texts.add(shown_text)

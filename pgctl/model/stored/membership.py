@@ -8,7 +8,7 @@ from collections.abc import Collection
 from pgctl.model.members.identity import ClusterId
 from pgctl.model.members.member import Member, MemberName, Role, State, is_failed_start, slot_name
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.values import json_values
+from pgctl.model.values import addresses, json_values
 
 SILENT = "silent"
 """The state of a member that is known, and whose key is not in the DCS."""
@@ -135,6 +135,20 @@ def with_silent(cluster: Cluster) -> tuple[Member, ...]:
         for name, url in silent_members(cluster).items()
     )
     return (*cluster.members, *members_without_key)
+
+
+def server_address(cluster: Cluster, member: Member) -> tuple[str, int] | None:
+    """Returns the host and port of a member's server, for display. A silent member's are the last that a leader has seen."""
+    if member.conn_url:
+        return addresses.host_port(member.conn_url)
+    last_seen = cluster.event_history.reported.addresses.get(member.name)
+    return addresses.split(last_seen, 5432) if last_seen else None
+
+
+def server_addresses(cluster: Cluster) -> dict[str, str]:
+    """Returns the `host:port` of each member's server, as far as it is known."""
+    known = ((member.name, server_address(cluster, member)) for member in with_silent(cluster))
+    return {name: addresses.join(*address) for name, address in known if address}
 
 
 def possible_failsafe_leaders(cluster: Cluster) -> tuple[Member, ...]:

@@ -9,15 +9,19 @@ notices a change by comparing the settings with that.
 
 import hashlib
 from collections.abc import Mapping
+from itertools import accumulate
 
-from pgctl.model.event_history import events
+from pgctl.model.event_history import retention
 from pgctl.model.event_history.events import Event, EventHistory, EventKind
-from pgctl.model.settings import settings_document
+from pgctl.model.settings import secret_settings, settings_document
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
+from pgctl.primitives import quoting
 
-_MAX_NAMES_LENGTH = 200
+_MAX_NAMES_LENGTH = 1000
 """Characters of the list of changed settings that are stored."""
+_MAX_VALUE_LENGTH = 120
+"""A longer value of a setting loses its middle."""
 
 
 def digest(config: Mapping[str, object] | None) -> str:
@@ -32,9 +36,45 @@ def _with_sorted_keys(value: object) -> object:
     return {key: _with_sorted_keys(value[key]) for key in sorted(value)} if isinstance(value, Mapping) else value
 
 
+def changed_settings(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[str, ...]:
+    """Returns the dotted paths of the settings that differ, each with both values unless these may hold a secret."""
+    without_pause = {"pause": None}  # maintenance mode has events of its own
+    return tuple(_changes({**before, **without_pause}, {**after, **without_pause}, ()))
+
+
+def _changes(old: object, new: object, path: tuple[str, ...]) -> list[str]:
+    if old == new:
+        return []
+    name = ".".join(path)
+    if isinstance(old, Mapping) or isinstance(new, Mapping):
+        old_section = json_values.fields(old)
+        new_section = json_values.fields(new)
+        keys = sorted({*old_section, *new_section})
+        inner = [change for key in keys for change in _changes(old_section.get(key), new_section.get(key), (*path, key))]
+        return inner or [name]  # if no key inside differs, as when an empty section is added, the section itself is named
+    if isinstance(old, list) and isinstance(new, list) and (only_old := [item for item in old if item not in new]) != old:
+        only_new = [item for item in new if item not in old]
+        if only_old or only_new:  # a long list, such as pg_hba, is told by its difference
+            parts = (("lost", only_old), ("gained", only_new))
+            return [f"{name} {' and '.join(f'{verb} {_show_setting(items, path)}' for verb, items in parts if items)}"]
+    if quoting.may_hold_secret(path[-1]):
+        return [name]
+    return [f"{name} {_show_setting(old, path)} -> {_show_setting(new, path)}"]
+
+
+def _show_setting(value: object, path: tuple[str, ...]) -> str:
+    if value is None:
+        return "unset"
+    shown = quoting.HIDDEN if quoting.may_hold_secret(path[-1]) else secret_settings.hide(value, path)
+    return quoting.shortened(json_values.dump(shown), _MAX_VALUE_LENGTH)
+
+
 def changed_names(before: Mapping[str, object], after: Mapping[str, object]) -> str:
-    """Returns the settings that differ, as an event stores them."""
-    return ", ".join(events.changed_settings(before, after))[:_MAX_NAMES_LENGTH]
+    """Returns the settings that differ, as an event stores them. Those that do not fit are counted."""
+    changes = changed_settings(before, after)
+    fitting = sum(length <= _MAX_NAMES_LENGTH for length in accumulate(len(change) + 2 for change in changes))
+    rest = (f"and {len(changes) - fitting} more",) if fitting < len(changes) else ()
+    return ", ".join((*changes[:fitting], *rest))
 
 
 def with_settings_change(
@@ -70,4 +110,4 @@ def _with_event(event_history: EventHistory, event: Event, *, is_unrecorded: boo
         is_leaders_event_for_this_change = not last_of_kind.by and last_of_kind.why in ("", event.why)
         if is_leaders_event_for_this_change:
             remaining.remove(last_of_kind)
-    return event_history._replace(events=events.trimmed(sorted((*remaining, event), key=lambda other: other.at)))
+    return event_history._replace(events=retention.trimmed(sorted((*remaining, event), key=lambda other: other.at)))

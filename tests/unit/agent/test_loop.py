@@ -3,6 +3,7 @@
 import select
 import threading
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 
@@ -12,8 +13,9 @@ from pgctl.ha.actions import reconcile
 from pgctl.ha.types.effects import Answer, EffectOutcome
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, Lease, MemberConfig, View
-from pgctl.model.members.member import MemberName
+from pgctl.model.members.member import Member, MemberName
 from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant, Seconds, Wall
 from pgctl.rest import operations
@@ -201,6 +203,9 @@ def test_a_line_is_info_when_rule_or_reason_changed(caplog: pytest.LogCaptureFix
     assert write("down.70", "the port is in use") == "INFO"
     assert write("down.70", "the port is in use", Answer(EffectOutcome.UNKNOWN, "no reply")) == "INFO"
     assert "ended=unknown (no reply)" in caplog.records[-1].message
+    view = replace(view, cluster=Cluster("c", members=tuple(Member(MemberName(name)) for name in ("db2", "db3"))))
+    reasons = ("synchronous with db2 for 1 s", "synchronous with db2 for 2 s", "synchronous with db3 for 2 s")
+    assert [write("lead.90", reason) for reason in reasons] == ["INFO", "DEBUG", "INFO"]
 
 
 def test_many_orders_take_as_many_cycles_and_none_is_forgotten(agent: LoopingAgent) -> None:

@@ -33,8 +33,11 @@ def test_the_cause_is_what_happened_and_never_the_election():
     stop = Event("2030-01-02T00:00:10+00:00", "demotion", "a", rule="lead.20", why="the sentence of the rule")
     assert leader_change.cause(EventHistory(), FAILOVER) == "a lost the leader lock"
     assert leader_change.cause(EventHistory((stop,)), HOST_LOST) == (
+        f"{GUESS}; by its own account, "
         "the server on a was stopped because its agent could not renew the leader lock in the DCS in time"
     )
+    stopping = FAILOVER._replace(cause="a's server was stopping")
+    assert leader_change.cause(EventHistory((stop,)), stopping).startswith("the server on a was stopped because")
     assert leader_change.cause(EventHistory((stop,)), HOST_LOST._replace(by="al")) == "requested by al"
 
 
@@ -135,3 +138,22 @@ def test_edit_config_names_its_user(failed_over):
     failed_over.run("edit-config", "--set", "ttl=77", "--force")
     (change,) = (row for row in failed_over.rows("history", "--events") if row["what"] == "settings")
     assert change["text"].endswith(f"-> 77. Requested by {local_user()}.")
+
+
+def test_the_timeline_that_has_begun_has_another_heading_than_the_one_that_has_ended(failed_over):
+    assert "| New TL |" in failed_over.run("history", "--summary").stdout
+    assert "| TL |" in failed_over.run("history").stdout
+
+
+def test_under_sudo_the_person_is_named_too(monkeypatch):
+    account = local_user()
+    for person, expected in (("alice", f"alice as {account}"), ("a\nb", account), (account.partition("@")[0], account)):
+        monkeypatch.setenv("SUDO_USER", person)
+        assert local_user() == expected
+
+
+def test_list_keeps_the_address_of_a_silent_member(prod):
+    prod.put("status", {"optime": 1, "retain_members": ["d"]})
+    prod.put("events", {"seen": {"leader": "a", "addresses": {"d": "192.0.2.4:5433"}}, "events": []})
+    (row,) = (row for row in prod.rows("list") if row["Member"] == "d")
+    assert (row["Host"], row["State"]) == ("192.0.2.4:5433", "silent")

@@ -10,7 +10,7 @@ from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import SetSlots
 from pgctl.ha.types.jobs import StartStandby
 from pgctl.ha.types.memory import Memory
-from pgctl.model.event_history import events, leader_change
+from pgctl.model.event_history import events, leader_change, retention
 from pgctl.model.event_history.events import Event, EventHistory, Reported, WriteDowntime
 from pgctl.model.server.error_messages import ErrorMessage
 from pgctl.model.server.server_config import ServerConfig, SlotPlan
@@ -77,7 +77,7 @@ def test_a_stop_is_kept_until_the_event_history_has_it():
     stop = event(45, "demotion", rule="cut.20")
     later = [event(second, "cancelled") for second in range(60, 90)]
     kept = recorded({"ended_requests": later}, memory=Memory().put(OwnEvents(recent_events=(stop,))))
-    assert kept == (stop, *later[1 - events.MAX_RECENT_EVENTS :])
+    assert kept == (stop, *later[1 - retention.MAX_RECENT_EVENTS :])
     stored = view(known=EventHistory(kept, Reported(members={"a": kept[-1].at}), True)).cluster
     assert recorded({"cluster": stored}, memory=Memory().put(OwnEvents(recent_events=kept))) == tuple(later[-3:])
 

@@ -17,7 +17,7 @@ from pgctl.ha.types.jobs import Bootstrap, Promote, Rebuild, Restart, StartPrima
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, Lease, RestartRequest
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.event_history import events
+from pgctl.model.event_history import events, retention
 from pgctl.model.event_history.events import Event, EventHistory, LostWal, Reported, WriteDowntime
 from pgctl.model.features.upgrade import Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName
@@ -306,21 +306,35 @@ def test_the_journal_comes_last_of_all_that_a_leader_does() -> None:
     ("before", "after_", "said"),
     [
         ({"ttl": 20}, {"ttl": 30}, ("ttl 20 -> 30",)),
-        ({}, {"postgresql": {"parameters": {"work_mem": "8MB"}}}, ("postgresql.parameters.work_mem",)),
+        ({}, {"postgresql": {"parameters": {"work_mem": "8MB"}}}, ('postgresql.parameters.work_mem unset -> "8MB"',)),
+        ({"synchronous_mode": "quorum"}, {"synchronous_mode": True}, ('synchronous_mode "quorum" -> true',)),
+        ({"hba": ["a", "b"]}, {"hba": ["a", "passwd=x y"]}, ('hba lost ["b"] and gained ["passwd=(hidden) y"]',)),
+        ({"hba": ["a"]}, {"hba": ["a", "passwd=x"]}, ('hba gained ["passwd=(hidden)"]',)),
+        ({"pg_hba": ["a", "b"]}, {"pg_hba": ["b", "a"]}, ('pg_hba ["a","b"] -> ["b","a"]',)),
+        ({"notify": {"url": "https://x/1"}}, {}, ('notify.url "https://hidden.invalid" -> unset',)),
+        ({"archive_command": "put -p x"}, {}, ("archive_command",)),
         ({"standby_cluster": {"password": "x"}}, {}, ("standby_cluster.password",)),
         ({"failsafe_mode": True}, {}, ("failsafe_mode true -> unset",)),
         ({"pause": True}, {"pause": False}, ()),
     ],
 )
-def test_changes_of_settings_name_no_text(
+def test_changes_of_settings_have_both_values_and_no_secret(
     before: Mapping[str, object], after_: Mapping[str, object], said: tuple[str, ...]
 ) -> None:
-    assert events.changed_settings(before, after_) == said
+    assert settings_events.changed_settings(before, after_) == said
 
 
 def test_a_full_journal_drops_the_oldest_and_minor_events_first() -> None:
-    kept = events.trimmed([Event(str(at), "joined" if at % 3 else "failover") for at in range(30)], 10)
+    kept = retention.trimmed([Event(str(at), "joined" if at % 3 else "failover") for at in range(30)], 10)
     assert len(kept) == 10 and [event.what for event in kept].count("failover") >= 5
+
+
+def test_the_address_of_a_member_outlasts_its_key() -> None:
+    members = (Member(MemberName("a"), conn_url="postgres://u:p@[fd00::1]:5433/db"), Member(MemberName("b")))
+    known = written(view(members=members))
+    alone = view(known=events.read(events.write(known)), members=members[1:])
+    alone = replace(alone, cluster=alone.cluster._replace(status=Status(retain_slots=("a", "b"))))
+    assert written(alone).reported.addresses == {"a": "[fd00::1]:5433"}
 
 
 def test_a_promotion_that_is_told_late_stands_where_it_belongs() -> None:

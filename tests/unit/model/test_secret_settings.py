@@ -2,11 +2,11 @@
 
 import pytest
 
-from pgctl.model.event_history import events
 from pgctl.model.members.member import RejectedParameter
 from pgctl.model.overview import restarts
 from pgctl.model.settings import config_owners, secret_settings, settings_document
 from pgctl.model.settings.config_owners import Change
+from pgctl.model.stored import settings_events
 from pgctl.model.stored.cluster import Cluster
 from pgctl.postgresql.config.last_run import LastRun
 from pgctl.primitives.errors import RequestRefused
@@ -88,7 +88,7 @@ def test_no_message_about_a_setting_has_its_secret(name, value):
 
 
 def test_an_event_has_no_secret_number():
-    assert events.changed_settings({}, parameter("app.password", 4711)) == ("postgresql.parameters.app.password",)
+    assert settings_events.changed_settings({}, parameter("app.password", 4711)) == ("postgresql.parameters.app.password",)
 
 
 def test_the_lines_of_pg_hosts_are_hidden_because_one_may_have_a_passphrase():

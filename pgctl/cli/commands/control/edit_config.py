@@ -20,12 +20,12 @@ from pgctl.cli.procedures import consent
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.config import load, typed_settings, yaml_text
 from pgctl.dcs.store import Rejected
-from pgctl.model.event_history import events
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.overview import acting_leader, agent_advice
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.settings import config_owners, parameter_names, postgresql_section, settings_document, settings_table
 from pgctl.model.settings.config_owners import Change
+from pgctl.model.stored import settings_events
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import merge
 from pgctl.primitives.errors import ConfigError, PgctlError, UsageError
@@ -308,7 +308,7 @@ def _ttl_warnings(context: CommandContext, cluster: Cluster, new_config: Mapping
 
 
 def _changed_names(before: Mapping[str, object], after: Mapping[str, object]) -> list[str]:
-    return [description.partition(" ")[0] for description in events.changed_settings(before, after)]
+    return [description.partition(" ")[0] for description in settings_events.changed_settings(before, after)]
 
 
 def _ask_to_store(context: CommandContext, announcement: Announcement) -> None:
