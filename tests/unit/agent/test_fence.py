@@ -1,6 +1,7 @@
 """The fence against stand-ins for a server: real processes that obey, ignore or outlive their signals."""
 
 import os
+import resource
 import shutil
 import signal
 import struct
@@ -8,6 +9,8 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -279,6 +282,18 @@ def test_orphans_of_a_killed_postmaster_are_found_and_killed(fenced: FencedServe
     fence.move(soon(LONG / 4), LONG)
     fenced.look()
     assert eventually(lambda: signals.start_ticks(fenced.child) == 0)
+
+
+def test_more_orphans_than_descriptors_are_all_killed(fenced: FencedServer, tmp_path: Path) -> None:
+    program = shutil.copy("/bin/sh", tmp_path / "postgres")
+    fence = fenced.fence()
+    limit = len(os.listdir(f"/proc/{fenced.fence_pid()}/fd")) + 6
+    resource.prlimit(fenced.fence_pid(), resource.RLIMIT_NOFILE, (limit, limit))
+    with ExitStack() as stack:
+        start = partial(subprocess.Popen, [program, "-c", "read line"], cwd=fenced.data, stdin=subprocess.PIPE)
+        orphans = [stack.enter_context(start()) for _ in range(2 * limit)]
+        fence.arm(soon(LONG / 4), LONG)
+        assert {orphan.wait(PATIENCE) for orphan in orphans} == {-signal.SIGKILL}
 
 
 def hang(path: Path) -> None:
