@@ -253,8 +253,8 @@ class Driver:
     def _end_orphans(self) -> str | None:
         """Kills the backends that a crashed server has left. Returns why one of them may still commit, or None.
 
-        Their end is not awaited, because a killed process that hangs on its disk commits nothing. If the search itself hangs
-        for a TTL, so does the data directory that they would need, and the failover waits no longer.
+        Their end is awaited only briefly, because a killed process that hangs on its disk commits nothing. If the search
+        itself hangs for a TTL, so does the data directory that they would need, and the failover waits no longer.
         """
         state = self._server_state
         if not state.may_have_orphans or self.settings.pause:  # in a pause, the server's processes belong to the operator
@@ -262,9 +262,9 @@ class Driver:
         clock = self._services.clock
         if not self._calls.busy(lanes.ORPHANS):
             self._orphan_search_began_at = clock.now()
-        kill = partial(self._services.server.end_orphans, wait=False)
+        kill = partial(self._services.server.end_orphans, must_end=False)
         try:
-            self._run_in_lane(lanes.ORPHANS, kill, self._budget(1.0), work_key=(state.control,))
+            self._run_in_lane(lanes.ORPHANS, kill, self._budget(2.0), work_key=(state.control,))
         except (StillRunning, ServerError) as error:
             self._warn_once(lanes.ORPHANS, f"backends of the crashed server may still commit: {error}")
             is_overdue = isinstance(error, StillRunning) and clock.now() >= self._orphan_search_began_at + self.settings.ttl

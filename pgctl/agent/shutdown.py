@@ -198,7 +198,7 @@ def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[flo
     server = services.server.probe(_CALL_BUDGET)
     if server.may_have_orphans:
         try:
-            driver.wait_for(lanes.ORPHANS, partial(services.server.end_orphans, wait=False))
+            driver.wait_for(lanes.ORPHANS, partial(services.server.end_orphans, must_end=False))
         except ServerError as error:
             log.warning("backends of the crashed server may still commit: %s", error)
             return None

@@ -51,11 +51,11 @@ def _lock_files(instance: Instance, socket_directories: Iterable[Path]) -> list[
     return [instance.pid_file, *(path / f".s.PGSQL.{instance.section.port}.lock" for path in socket_directories)]
 
 
-def end_orphans(instance: Instance, *, wait: bool = True) -> None:
+def end_orphans(instance: Instance, *, must_end: bool = True) -> None:
     """Sends SIGKILL to processes that outlived their postmaster: they may still commit, and prevent a new start.
 
     They are recognized by the inode of their working directory, because in another container the same path may be another
-    directory. Raises ServerError if one may have been missed, or with `wait` if one does not end.
+    directory. Raises ServerError if one may have been missed, or with `must_end` if one does not end.
     """
     if postmasters.find(instance) is not None:
         return
@@ -64,7 +64,7 @@ def end_orphans(instance: Instance, *, wait: bool = True) -> None:
     def is_orphan(process: Process) -> bool:
         return process.name in names and os_processes.works_in(process.pid, instance.data_dir)
 
-    if count := postmasters.kill_all(instance, is_orphan, wait=wait):
+    if count := postmasters.kill_all(instance, is_orphan, must_end=must_end):
         log.warning("killed %d server processes that outlived their postmaster", count)
 
 

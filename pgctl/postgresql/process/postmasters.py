@@ -9,7 +9,7 @@ import os
 import select
 import signal
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -38,7 +38,7 @@ _LOOK_FOR_RECOVERY_EVERY = Seconds(2.0)
 _POLL_INTERVAL_MS = 5
 """Milliseconds between two checks of pg_control and `cancelled` during a stop."""
 _EXITS_WITHIN_MS = 1000
-"""Milliseconds for which `has_died` waits for a postmaster that is exiting."""
+"""Milliseconds within which a process that is exiting is gone, unless it hangs."""
 _CLOCK_TOLERANCE_S = 3.0
 """Seconds by which the start time in postmaster.pid may differ from the kernel's."""
 _LOGIN_WITHIN = 1.0
@@ -425,11 +425,11 @@ def kill_at_once(postmaster: Postmaster) -> None:
             os.kill(postmaster.pid, signal.SIGKILL)
 
 
-def kill_all(instance: Instance, is_wanted: Callable[[Process], bool], *, wait: bool = True) -> int:
-    """Sends SIGKILL to all wanted processes, also to those that start meanwhile, and returns their number.
+def kill_all(instance: Instance, is_wanted: Callable[[Process], bool], *, must_end: bool = True) -> int:
+    """Sends SIGKILL to all wanted processes, also to those that start meanwhile, waits for them, and returns their number.
 
     It has only one pidfd open at a time, because a server may have more processes than the agent has descriptors. Raises
-    ServerError if one may have been missed, or with `wait` if one does not end.
+    ServerError if one may have been missed, or with `must_end` if one does not end.
     """
     killed: dict[tuple[int, float], Process] = {}
 
@@ -443,19 +443,18 @@ def kill_all(instance: Instance, is_wanted: Callable[[Process], bool], *, wait: 
                     if pidfd is not None:
                         os_processes.signal_pidfd(pidfd, signal.SIGKILL)
                 killed[process.pid, process.started] = process
-        if wait:
-            _await_killed(instance, killed.values())
+        until = instance.clock.now() + (_KILL_TIMEOUT_S if must_end else _EXITS_WITHIN_MS / 1000)
+        have_ended = all(_has_ended(process, until - instance.clock.now()) for process in killed.values())
+    if must_end and not have_ended:
+        raise ServerError(
+            "the server cannot be killed",
+            detail="one of its processes did not end after SIGKILL",
+            hint="It hangs in the kernel, mostly on a disk: read the kernel log, and restart this host.",
+        )
     return len(killed)
 
 
-def _await_killed(instance: Instance, processes: Iterable[Process]) -> None:
-    """Waits until the processes have ended. Raises ServerError if one does not, and OSError."""
-    until = instance.clock.now() + _KILL_TIMEOUT_S
-    for process in processes:
-        with os_processes.pidfd_of(process) as pidfd:
-            if pidfd is not None and not os_processes.exited(pidfd, (until - instance.clock.now()) * 1000):
-                raise ServerError(
-                    "the server cannot be killed",
-                    detail="one of its processes did not end after SIGKILL",
-                    hint="It hangs in the kernel, mostly on a disk: read the kernel log, and restart this host.",
-                )
+def _has_ended(process: Process, within_s: float) -> bool:
+    """Waits for the end of the process, and returns whether it came in time. Raises OSError."""
+    with os_processes.pidfd_of(process) as pidfd:
+        return pidfd is None or os_processes.exited(pidfd, within_s * 1000)

@@ -180,9 +180,9 @@ class Server:
         """Kills that postmaster and its children. Reads no file, and does not wait for them. Raises ServerError."""
         postmasters.kill_at_once(postmaster)
 
-    def end_orphans(self, *, wait: bool = True) -> None:
+    def end_orphans(self, *, must_end: bool = True) -> None:
         """Kills server processes that have no postmaster, or none that postmaster.pid names. Raises ServerError."""
-        leftovers.end_orphans(self._instance, wait=wait)
+        leftovers.end_orphans(self._instance, must_end=must_end)
 
     def upstream_history(self, upstream: Upstream, budget: Seconds, *, replayed: Lsn | None = None) -> TimelineHistory:
         """Returns another server's timeline history, and whether the local WAL has diverged from it. Raises ServerError.

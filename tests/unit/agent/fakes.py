@@ -252,7 +252,7 @@ class FakeServer(Server):
     def kill_at_once(self, postmaster) -> None:
         self.calls.append("kill_at_once")
 
-    def end_orphans(self, *, wait: bool = True) -> None:
+    def end_orphans(self, *, must_end: bool = True) -> None:
         self._do("end_orphans")
 
     def _do(self, verb: str) -> None:

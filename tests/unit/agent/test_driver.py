@@ -167,7 +167,7 @@ def test_the_leadership_and_the_fence_stay_while_an_orphan_may_be_left(agent: Fa
 def test_a_search_for_orphans_that_hangs_keeps_the_leader_lock_for_one_ttl(agent: FakeAgent) -> None:
     crash_as_leader(agent)
     disk = threading.Event()
-    agent.server.end_orphans = lambda wait: disk.wait(PATIENCE)
+    agent.server.end_orphans = lambda must_end: disk.wait(PATIENCE)
     release = ReleaseLease(leader_revision(agent))
     try:
         for _ in range(2):

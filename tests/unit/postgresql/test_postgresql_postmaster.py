@@ -169,13 +169,13 @@ def test_all_orphans_are_killed_with_few_descriptors_or_else_that_is_an_error(
         assert len(server_processes(instance)) == (0 if is_enough else 3)
 
 
-def test_an_orphan_that_outlasts_its_kill_is_an_error_only_if_its_end_is_awaited(instance: Instance, monkeypatch) -> None:
+def test_an_orphan_that_outlasts_its_kill_is_an_error_only_if_it_must_end(instance: Instance, monkeypatch) -> None:
     """It is as if it hung on its disk."""
     signals = []
     monkeypatch.setattr(os_processes, "signal_pidfd", lambda pidfd, number: signals.append(number))
-    monkeypatch.setattr(postmasters, "_KILL_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(os_processes, "exited", lambda pidfd, milliseconds: False)
     with program(instance.data_dir):
-        leftovers.end_orphans(instance, wait=False)
+        leftovers.end_orphans(instance, must_end=False)
         assert signals == [9]
         with pytest.raises(ServerError, match="cannot be killed"):
             leftovers.end_orphans(instance)
