@@ -57,6 +57,11 @@ TOOLS = {
 CORE: Commands = {**INSPECT, **CONTROL, **RARE_CONTROL, **TOOLS}
 
 
+def changes_something(name: str) -> bool:
+    """Returns whether the command, or the subcommand, of that name is one that changes a cluster or a host."""
+    return name not in INSPECT and name not in TOOLS
+
+
 def sections() -> dict[str, Commands]:
     """Returns the sections of --help by title, with the commands of the features."""
     setup_commands = features.command_rows("SET_UP")

@@ -72,6 +72,8 @@ class CommandContext:
     """If a subclass sets this function, `pgctl query` formats each value of its result with it."""
     is_report: bool = False
     """Whether the command shows what it has learned by --timeout. Any other must not decide by half a reading."""
+    is_change: bool = False
+    """Whether the command is one that changes something, even if this run does not."""
     is_patronictl: bool = False
     """Whether the program was called as `patronictl`. Tables, questions and checks are then as its scripts expect."""
     dsn_lists_all_servers: bool = True
@@ -83,12 +85,15 @@ class CommandContext:
         self.output_format = Format.PRETTY
         self.outbox = Outbox(self.seconds_until_timeout)
         self.output_error: OSError | None = None
-        """Why output was lost after a change had begun."""
+        """Why output was lost, if the command has gone on without it."""
+        self.result_fields: dict[str, object] = {}
+        """What the command has reported on its way, such as a new password, for its document in JSON or YAML."""
+        self.has_printed_result = False
         self.excluded_patterns: tuple[str, ...] = ()
         """The patterns of --exclude, which name the clusters that a command for several clusters leaves out."""
         self.relayed_store: RelayedStore | None = None
         """If an access file is in use, this is the store that was last opened to read the DCS through the agents."""
-        self._has_printed_result = False
+        self._needs_output = False
         self._progress_by_member: dict[str, str] = {}
         self._started_at = self.clock.now()
         self._configuration: CtlConfiguration | None = None
@@ -339,13 +344,28 @@ class CommandContext:
 
     @contextmanager
     def writing(self) -> Iterator[None]:
-        """Encloses output. Once a change has begun, output that cannot be written is lost, and the command goes on."""
+        """Encloses output. Once a change has begun, output that cannot be written is lost, and the command goes on.
+
+        A reader that has left never stops a command that changes something, except in `requiring_output`.
+        """
         try:
             yield
         except OSError as error:
-            if not self.outbox.has_sent:
+            has_reader_left = self.is_change and isinstance(error, BrokenPipeError)
+            if has_reader_left and self._needs_output:
+                raise PgctlError("nothing was changed, because nobody reads the output", detail=str(error)) from error
+            if not (has_reader_left or self.outbox.has_sent):
                 raise
             self.output_error = error
+
+    @contextmanager
+    def requiring_output(self) -> Iterator[None]:
+        """Encloses output that somebody must have read before the first change, such as a question or a new secret."""
+        self._needs_output = True
+        try:
+            yield
+        finally:
+            self._needs_output = False
 
     def print_message(self, *lines: str) -> None:
         """Prints progress and explanations, with their control characters escaped."""
@@ -378,13 +398,21 @@ class CommandContext:
     def print_text(self, text: str) -> None:
         """Prints a result that is already formatted."""
         if text:
-            self._has_printed_result = True
+            self.has_printed_result = True
         with self.writing():
             messages.write(sys.stdout, text)
 
+    def print_fields(self, text: str, **fields: object) -> None:
+        """Prints a part of the result for people. In the other formats the `fields` go into the final document instead."""
+        self.result_fields |= fields
+        if self.output_format is Format.PRETTY:
+            self.print_text(text)
+
     def print_failure(self, document: Mapping[str, object]) -> None:
         """Prints an error on stdout in JSON or YAML, unless a result was printed or the program's name is `patronictl`."""
-        if self.output_format in (Format.JSON, Format.YAML) and not (self.is_patronictl or self._has_printed_result):
+        if self.is_change:
+            document = {**self.result_fields, **document, "changed": self.outbox.has_changed}
+        if self.output_format in (Format.JSON, Format.YAML) and not (self.is_patronictl or self.has_printed_result):
             with suppress(OSError):  # stderr has the error, and a failed write must not replace its exit code
                 self.print_text(formats.format_output(CommandOutput(value=document), self.output_format))
 

@@ -6,11 +6,11 @@ from contextlib import suppress
 
 import click
 
-from pgctl.cli.changes import ending
+from pgctl.cli.changes import ending, result_document
 from pgctl.cli.changes.ending import Ending
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import messages
-from pgctl.cli.output.formats import CommandOutput
+from pgctl.cli.output.formats import CommandOutput, Format
 from pgctl.config import privileges
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives import signals
@@ -45,10 +45,10 @@ def end(result: Result, context: CommandContext, *, debug: bool) -> int:
     try:
         code = _print_ending(result, context)
     except OSError as error:  # nothing was changed, or else `context.writing` would have caught it
-        code = ExitCode.FAILED
-        context.output_error = error
+        _report_lost_output(error, has_failed=True)
+        return ExitCode.FAILED
     if context.output_error is not None:
-        _report_lost_output(context.output_error, has_failed=not context.outbox.has_sent)
+        _report_lost_output(context.output_error, has_failed=False)
     return code
 
 
@@ -65,6 +65,8 @@ def _print_ending(result: Result, context: CommandContext) -> int:
     decision = ending.decide(context.outbox, _as_error(result), _last_reading(context))
     if decision.error is not None:
         _print_error(decision.error, decision, context)
+    elif context.is_change and (result is None or isinstance(result, CommandOutput)):
+        result = _print_result_of_change(result, context)
     elif isinstance(result, CommandOutput):
         result = context.print_output(result)
     with context.writing():
@@ -72,6 +74,12 @@ def _print_ending(result: Result, context: CommandContext) -> int:
             messages.write_lines(sys.stderr, line)
     # A command that only looks, such as `status` or a dry run, gives its answer as an exit code.
     return decision.code or (result if isinstance(result, ExitCode) else ExitCode.DONE)
+
+
+def _print_result_of_change(output: CommandOutput | None, context: CommandContext) -> ExitCode:
+    if output is None and (context.has_printed_result or context.output_format is Format.PRETTY):
+        return ExitCode.DONE
+    return context.print_output(result_document.complete(output, context.outbox, context.result_fields))
 
 
 def _as_error(result: Result) -> PgctlError | None:
@@ -108,25 +116,27 @@ def _print_error(error: PgctlError, decision: Ending, context: CommandContext) -
         if isinstance(error, Interrupted):
             messages.end_line()
         messages.print_error(error.message, detail=error.detail, hint=privileges.hint(error))
-    if decision.results or decision.code is not ExitCode.DCS_UNREACHABLE:  # a poller knows an outage by the empty output
+    # A poller knows an outage by the empty output.
+    if context.is_change or decision.results or decision.code is not ExitCode.DCS_UNREACHABLE:
         context.print_failure(decision.document(error))
 
 
 def _report_click_error(error: click.ClickException, context: CommandContext) -> ExitCode:
     """Prints the usage line and click's error, in the style of pgctl's own errors."""
     click_context = getattr(error, "ctx", None)
-    if isinstance(click_context, click.Context):
-        messages.write(sys.stderr, click_context.get_usage() + "\n")
     message = error.format_message()
     hint = f"`{click_context.command_path} --help` shows how to use it." if isinstance(click_context, click.Context) else ""
     lowercase_phrase = message[:1].lower() + message[1:].rstrip(".")
-    messages.print_error(lowercase_phrase, hint=hint)
+    with suppress(OSError):  # the exit code still says it
+        if isinstance(click_context, click.Context):
+            messages.write(sys.stderr, click_context.get_usage() + "\n")
+        messages.print_error(lowercase_phrase, hint=hint)
     context.print_failure(Ending(ExitCode.USAGE).document(UsageError(message)))
     return ExitCode.USAGE if isinstance(error, click.UsageError) else ExitCode.FAILED
 
 
 def _report_lost_output(error: OSError, *, has_failed: bool) -> None:
-    """Says that output could not be written. That fails only a command which has changed nothing."""
+    """Says that output could not be written. `context.writing` decides whether that fails the command."""
     message = "the output could not be written"
     with suppress(OSError):
         if not has_failed:

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 import click
 
-from pgctl.cli import choices
+from pgctl.cli import choices, command_table
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import Format
@@ -47,6 +47,14 @@ def output_format(default: str = "pretty", name: str = "-f") -> Callable[[F], F]
     )
 
 
+class _Command(click.Command):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Tells the context what kind of command runs. That comes first, because a wrong option ends the command too."""
+        if isinstance(ctx.obj, CommandContext):
+            ctx.obj.is_change = command_table.changes_something(self.name or "")
+        return super().parse_args(ctx, args)
+
+
 def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any]], click.Command]:
     """Makes a click command of a function, whose first argument is then the `CommandContext`.
 
@@ -70,7 +78,7 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
                 raise UsageError("--exclude needs --all or --match")
             return function(context, **context.complete_parameters(name, parameters))
 
-        click_command = _add_config_file_option(click.command(name)(run))
+        click_command = _add_config_file_option(click.command(name, cls=_Command)(run))
         for parameter in click_command.params:
             if parameter.metavar in ("FILE", "PATH") and parameter.type is click.STRING:
                 parameter.type = PATH

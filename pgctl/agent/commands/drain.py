@@ -34,7 +34,8 @@ def begin(executor: CommandExecutor, command: Command[BeginDrain], view: View) -
         return Reply(200, "nothing was changed")
     # A member that has become the leader again is no longer completely drained.
     stays_complete = drain.complete and cluster.leader_name != request.member
-    drain = drain._replace(until=now + request.seconds, complete=stays_complete)
+    renewed_for = request.seconds if request.member in cluster.drains else 0
+    drain = drain._replace(until=now + request.seconds, complete=stays_complete, seconds=renewed_for)
     return _write_drain(executor, cluster, request.member, drain, command.requested_by)
 
 

@@ -35,7 +35,7 @@ _SCHEDULE_SETTINGS = r"backup_.*|restore_test_interval|maximum_backup_age"
 """The names of the settings that say when backups are taken and tested."""
 
 
-@options.command("bootstrap", formatted=False)
+@options.command("bootstrap")
 @click.argument("location", metavar="REPOSITORY")
 @click.option("--to", metavar="TIME", help="The recovery target.  [default: the end of the archived WAL]")
 @click.option("--backup", "label", metavar="LABEL", help="Begin with this backup.  [default: the last possible]")

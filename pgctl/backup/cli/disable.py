@@ -33,7 +33,7 @@ class _Plan(NamedTuple):
     """The repositories that are given up."""
 
 
-@options.command("disable", formatted=False)
+@options.command("disable")
 @options.cluster
 @runs.second_option("Stop using the second repository, and keep the first.")
 @options.force

@@ -57,7 +57,7 @@ _TAKE_OVER_HINT = (
 _RESTART_QUESTION = "archive_mode needs a restart of the servers. Restart them now, the leader's last?"
 
 
-@options.command("enable", formatted=False)
+@options.command("enable")
 @click.argument("location", metavar="REPOSITORY")
 @options.cluster
 @runs.second_option("Keep backups and WAL here too, besides the first repository.")
@@ -193,7 +193,9 @@ class _RepositorySetup:
     def print_new_passphrase(self) -> None:
         """Prints a generated passphrase. Call it before the first change, while output that is lost ends the command."""
         if self._is_passphrase_generated:
-            self._context.print_text(f"\nThe passphrase of the backups:\n\n    {self._repository.passphrase}\n\n")
+            self._context.result_fields["passphrase"] = self._repository.passphrase
+            with self._context.requiring_output():
+                self._context.print_message(f"\nThe passphrase of the backups:\n\n    {self._repository.passphrase}\n")
             self._context.print_message(
                 "Keep it outside the cluster. It cannot be changed, and no backup can be read without it.", ""
             )

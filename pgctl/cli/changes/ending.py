@@ -11,7 +11,7 @@ import shlex
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from pgctl.cli.changes.record import FAILURES, OPEN, SUCCESSFUL, Outcome, Record, Result
+from pgctl.cli.changes.record import FAILURES, OPEN, SUCCESSFUL, WITH_EFFECT, Outcome, Record, Result
 from pgctl.cli.output.prompt import Declined
 from pgctl.model.overview.announcement import Announcement, unannounced_failover
 from pgctl.model.stored.cluster import Cluster
@@ -41,7 +41,6 @@ _LABELS = {
     Outcome.SKIPPED: "not begun",
 }
 _NOT_ENDED = frozenset({Outcome.UNFINISHED, *OPEN})
-_WITH_EFFECT = frozenset({Outcome.DONE, Outcome.STARTED, Outcome.SCHEDULED, *_NOT_ENDED})
 
 
 class Ending(NamedTuple):
@@ -55,7 +54,7 @@ class Ending(NamedTuple):
 
     def lines(self, *, is_quiet: bool = False) -> list[str]:
         """Returns the last words. A command that has run to its end has named its failures, and unless quiet the rest."""
-        unsaid = _WITH_EFFECT if is_quiet else _NOT_ENDED
+        unsaid = WITH_EFFECT if is_quiet else _NOT_ENDED
         lines = []
         for outcome, label in _LABELS.items():
             phrases = [_phrase(result) for result in self.results if result.outcome is outcome]
@@ -65,7 +64,7 @@ class Ending(NamedTuple):
 
     def document(self, error: PgctlError) -> dict[str, object]:
         """Returns the error and the last words, for JSON or YAML output."""
-        has_effect = any(result.outcome in _WITH_EFFECT for result in self.results)
+        has_effect = any(result.outcome in WITH_EFFECT for result in self.results)
         is_refusal = isinstance(error, (RequestRefused, UsageError, Declined)) and not has_effect
         failure = Outcome.REFUSED if is_refusal else Outcome.FAILED
         changes = [{"change": title, "result": str(outcome), "detail": reason} for title, outcome, reason in self.results]
@@ -92,7 +91,7 @@ def decide(record: Record, error: PgctlError | None, latest: Cluster | None) -> 
         if error is None:
             return Ending(ExitCode.DONE)
     code = _exit_code(error, outcomes, record.conclusions)
-    if not outcomes & _WITH_EFFECT:
+    if not outcomes & WITH_EFFECT:
         if not isinstance(error, (Interrupted, TimeIsUp)):
             return Ending(code, error)
         if outcomes & FAILURES:  # a request that has failed may have left traces, such as a stopped server
@@ -123,7 +122,7 @@ def _exit_code(error: PgctlError | None, outcomes: set[Outcome], conclusions: se
         has_failed = conclusions & FAILURES or (Outcome.SKIPPED in conclusions and not outcomes & OPEN)
         return ExitCode.FAILED if has_failed else ExitCode.UNKNOWN
     has_work_left = outcomes & {Outcome.SKIPPED, Outcome.UNFINISHED}
-    has_only_missed_the_result = isinstance(error, _CUT_SHORT) and outcomes & _WITH_EFFECT and not has_work_left
+    has_only_missed_the_result = isinstance(error, _CUT_SHORT) and outcomes & WITH_EFFECT and not has_work_left
     return ExitCode.UNKNOWN if outcomes & OPEN or has_only_missed_the_result else error.exit_code
 
 

@@ -85,6 +85,10 @@ class Outbox(Record):
         """Records the outcomes that the command reports to the user."""
         self.conclusions.update(outcomes)
 
+    def discount(self) -> None:
+        """Records that the last request has found everything as it asks for, and so has changed nothing."""
+        (self._current or self.entries[-1]).requests[-1].outcome = Outcome.ALREADY
+
     def forget(self) -> None:
         """Drops the record of the requests so far, which have turned out to be no change."""
         self.entries.clear()

@@ -3,7 +3,7 @@
 A *change* is what a user would name, such as the restart of db2. It takes one request or several.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Set
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
@@ -37,7 +37,19 @@ SUCCESSFUL = frozenset({Outcome.DONE, Outcome.ALREADY, Outcome.STARTED, Outcome.
 FAILURES = frozenset({Outcome.REFUSED, Outcome.FAILED, Outcome.UNREACHABLE})
 OPEN = frozenset({Outcome.UNDER_WAY, Outcome.UNKNOWN})
 """After these, something may happen although the command has ended."""
+WITH_EFFECT = frozenset({Outcome.DONE, Outcome.STARTED, Outcome.SCHEDULED, Outcome.UNFINISHED, *OPEN})
+"""These have changed something, or still may."""
 _NOT_SENT = frozenset({Outcome.SKIPPED, Outcome.UNREACHABLE})
+
+
+def has_changed(outcomes: Set[Outcome]) -> bool | None:
+    """Returns whether changes with these outcomes have changed anything, or None if that is unknown.
+
+    A request that has failed may have left traces, such as a stopped server.
+    """
+    if outcomes & (WITH_EFFECT - {Outcome.UNKNOWN}):
+        return True
+    return None if outcomes & {Outcome.UNKNOWN, Outcome.FAILED} else False
 
 
 def outcome_of(answer: "CallResult") -> Outcome:
@@ -94,7 +106,8 @@ class Entry:
         """Yields one result, or several that name their recipients if these have fared differently."""
         title = self.change.title
         if (result := self.seen.get(None)) is not None:
-            was_not_needed = result.outcome is Outcome.DONE and not self.sent_requests
+            has_effect = any(request.outcome is not Outcome.ALREADY for request in self.sent_requests)
+            was_not_needed = result.outcome is Outcome.DONE and not has_effect
             yield Result(title, Outcome.ALREADY) if was_not_needed else result
             return
         recipients: dict[Result, set[str]] = {}
@@ -122,6 +135,11 @@ class Record:
     @property
     def has_sent(self) -> bool:
         return any(entry.sent_requests for entry in self.entries)
+
+    @property
+    def has_changed(self) -> bool | None:
+        """Whether the command has changed anything so far. It is None if that is unknown."""
+        return has_changed({result.outcome for entry in self.entries for result in entry.results()})
 
     def results(self) -> list[Result]:
         """Returns what became of each change, including those that were announced and not begun."""

@@ -53,9 +53,11 @@ def obtain(context: CommandContext, propose: Callable[[], Proposal[P]], *, force
     proposal = propose()
     while not force and proposal.announcement.question:
         accepted = proposal.announcement
-        ask(context, accepted)
-        if prompt.assumes_yes():  # no time has passed
+        if prompt.assumes_yes():  # no time passes
+            ask(context, accepted)
             return _proceed(context, proposal)
+        with context.requiring_output():
+            ask(context, accepted)
         proposal = propose()
         if not proposal.announcement.question:  # what is left to do needs no consent
             break

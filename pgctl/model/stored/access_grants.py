@@ -42,6 +42,17 @@ class Grant(NamedTuple):
     def is_valid(self, now: Wall) -> bool:
         return now < self.expires
 
+    @property
+    def is_revoked(self) -> bool:
+        return self.digest == self.id
+
+    def revoked(self) -> "Grant":
+        """Returns what is kept of a revoked file: its name and its ID, which matches no token.
+
+        That tells a revocation that is repeated from one with a misspelt name.
+        """
+        return Grant(self.name, self.id)
+
 
 def is_token(text: str) -> bool:
     return re.fullmatch(f"{TOKEN_PREFIX}[0-9a-f]{{{2 * TOKEN_BYTES}}}", text) is not None

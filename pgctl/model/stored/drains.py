@@ -30,6 +30,8 @@ class Drain(NamedTuple):
     """The member's address. It is stored here too, because the member's key expires while its host is down."""
     nofailover: bool = False
     """The member's own configuration keeps it from being promoted."""
+    seconds: float = 0
+    """For how long the drain was last announced, if it was renewed."""
 
     def __str__(self) -> str:
         state = "drained" if self.complete else "being drained"

@@ -35,6 +35,14 @@ class JoinToken(NamedTuple):
         """The name by which users refer to it."""
         return self.secret[:8]
 
+    @property
+    def is_revoked(self) -> bool:
+        return self.secret == self.id
+
+    def revoked(self, now: Wall) -> "JoinToken":
+        """Returns what is kept of a revoked token: its ID, which matches no secret, and tells it from a misspelt one."""
+        return self if self.is_revoked else JoinToken(self.id, now)
+
 
 def write_token(fingerprint: str, secret: str) -> str:
     """Returns the token's text. `fingerprint` is the CA's SHA-256, half of which is as hard to guess as the secret."""

@@ -19,7 +19,7 @@ from pgctl.primitives.errors import OutcomeUnknown, RequestRefused
 from pgctl.rest.operations import PATCH_SETTINGS
 
 
-@options.command("unpair", formatted=False)
+@options.command("unpair")
 @options.cluster
 @options.force
 def unpair(context: CommandContext, cluster: str | None, force: bool) -> None:

@@ -291,10 +291,12 @@ def update_etcd_hosts(config: Configuration, voters: Sequence[EtcdStatus]) -> No
         write_etcd_hosts(layout, hosts)
 
 
-def write_etcd_hosts(layout: Layout, hosts: tuple[str, ...]) -> None:
-    """Sets `etcd3.hosts` in this host's file, unless it names the same ones. Raises PgctlError."""
-    if set(configuration.store_hosts(host.required_text(layout.configuration))) != set(hosts):
+def write_etcd_hosts(layout: Layout, hosts: tuple[str, ...]) -> bool:
+    """Sets `etcd3.hosts` in this host's file if it names other ones, and returns whether it did. Raises PgctlError."""
+    differs = set(configuration.store_hosts(host.required_text(layout.configuration))) != set(hosts)
+    if differs:
         change_file(layout, lambda text: configuration.with_store_hosts(text, hosts))
+    return differs
 
 
 def layout_of(config: Configuration) -> Layout:

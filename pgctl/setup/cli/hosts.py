@@ -172,12 +172,19 @@ def _refuse_foreign_agent() -> None:
 
 def print_steps(context: CommandContext, steps: Sequence[Step]) -> None:
     """Prints the steps of a dry run."""
-    context.print_text("\n".join(map(show, steps)))
+    shown = list(map(show, steps))
+    context.print_fields("\n".join(shown), result="possible", steps=[text.strip() for text in shown])
+
+
+def report_if_unchanged(context: CommandContext) -> None:
+    """Says so if a repeated `setup` or `join` has found nothing to do."""
+    if context.outbox.has_changed is False:
+        context.print_message("Everything was as requested already, so nothing was changed.")
 
 
 def outlet(context: CommandContext) -> Outlet:
     """Returns the way by which changes of this host, and of etcd's members, pass the command's outbox."""
-    return Outlet(context.outbox.sending, context.seconds_until_timeout)
+    return Outlet(context.outbox.sending, context.seconds_until_timeout, context.outbox.discount)
 
 
 def run_steps(context: CommandContext, steps: Sequence[Step]) -> None:

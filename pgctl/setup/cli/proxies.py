@@ -186,13 +186,19 @@ def _store_and_apply(
     """Stores the setting `proxy` as `transform` changes it, applies it on this host, and returns the stored setting."""
     with context.outbox.sending(THIS_HOST):
         services.enable_follower()
+    if standing.has_follower():
+        context.outbox.discount()
     try:
+        hosts.run_steps(context, [_STOP_FOLLOWER])
+        context.outbox.discount()  # it is started again below
         # Deleting the marker file of `pgctl proxy remove` ends this host's exception.
-        hosts.run_steps(context, [_STOP_FOLLOWER, Command(("rm", "-f", standing.removed_file(hosts.LAYOUT)))])
+        hosts.run_steps(context, [Command(("rm", "-f", standing.removed_file(hosts.LAYOUT)))])
         cluster = _change_setting(context, cluster, transform, "the change of the setting proxy")
         proxy = proxy_host.stored_setting(cluster)
         with context.outbox.sending(THIS_HOST):
-            proxy_host.apply(context, cluster, config_text)
+            loaded_units = proxy_host.apply(context, cluster, config_text)
+        if not loaded_units:
+            context.outbox.discount()
     finally:  # this undoes the command's own stop, so it is done even after --timeout has expired
         host.Worker(hosts.LAYOUT).run([_START_FOLLOWER])
     return proxy

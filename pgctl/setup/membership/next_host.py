@@ -141,6 +141,7 @@ def join_etcd(
     worker = Worker(layout, outlet)
     with closing(EtcdMembers(options, clock, outlet)) as etcd:
         is_etcd_member = _keep_or_remove_earlier_membership(etcd, peer_url, member_dir)
+        has_run = is_etcd_member and not host.is_empty(member_dir)  # etcd then ignores the members in its file
         if not is_etcd_member:
             if not host.is_empty(member_dir):
                 worker.run([stop, Command(("rm", "-r", member_dir))])  # etcd refuses the data of a removed member
@@ -151,7 +152,7 @@ def join_etcd(
                 etcd.add_learner(peer_url, _MEMBERSHIP_TIMEOUT)
             members = etcd.list()
             etcd_text = configuration.etcd_file(name, address, _peer_urls_by_name(members, name, peer_url), layout)
-            worker.run([File(layout.etcd, etcd_text), start])
+            worker.run([File(layout.etcd, etcd_text, keep=has_run), start])
             _promote_if_learner(etcd, etcd_members.find_member(members, peer_url))
         except BaseException:
             _withdraw_learner(options, clock, peer_url, layout, stop)
@@ -159,7 +160,9 @@ def join_etcd(
         members = etcd.list()
     other_voters = (member.host for member in members if not member.learner and member.host != own_endpoint)
     with outlet.sending(THIS_HOST):  # this host's etcd comes last, as it may not serve clients yet
-        write_etcd_hosts(layout, (*other_voters, own_endpoint))
+        is_written = write_etcd_hosts(layout, (*other_voters, own_endpoint))
+    if not is_written:
+        outlet.discount()
     return members
 
 

@@ -150,9 +150,12 @@ class Worker:
             Path(self._directory).mkdir(mode=0o755, parents=True, exist_ok=True)
             self._chown_to_owner(self._directory)
         for step in steps:
+            was_so = _is_already_so(step)
             # A function only waits, or records its own requests.
             with nullcontext() if isinstance(step, Call) else self._outlet.sending(THIS_HOST), self._explain_write_errors():
                 self._run_step(step)
+            if was_so:
+                self._outlet.discount()
 
     @contextmanager
     def _explain_write_errors(self) -> Iterator[None]:
@@ -251,6 +254,25 @@ class Worker:
         if os.geteuid() == 0:
             owner = pwd.getpwnam(self._owner)
             os.chown(file, owner.pw_uid, owner.pw_gid)
+
+
+def _is_already_so(step: Step) -> bool:
+    """Returns whether the step will leave this host as it is. If that cannot be seen, the step counts as a change."""
+    with suppress(PgctlError):
+        match step:
+            case File():
+                with privileges.as_root() if step.root else nullcontext():
+                    text = text_of(step.path)
+                return text is not None and (step.keep or text == (step.edit(text) if step.edit else step.text))
+            case Generate():
+                return all(map(os.path.exists, step.paths))
+            case Command(("systemctl", "enable", "--now", unit)):
+                return all(succeeds(("systemctl", question, "--quiet", unit)) for question in ("is-enabled", "is-active"))
+            case Command(("systemctl", "daemon-reload" | "try-reload-or-restart", *_)):
+                return True  # it only applies what another step has changed
+            case Command(("rm", "-f", *paths)):
+                return not any(map(os.path.lexists, paths))
+    return False
 
 
 def run(command: Sequence[str], *, timeout: float | None = _COMMAND_TIMEOUT) -> str:

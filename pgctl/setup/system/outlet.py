@@ -19,6 +19,8 @@ class Outlet(NamedTuple):
     sending: Callable[[str], AbstractContextManager[object]] = nullcontext
     """Encloses one request to that recipient. It raises TimeIsUp once --timeout has expired."""
     time_left: Callable[[], float] = lambda: math.inf
+    discount: Callable[[], None] = lambda: None
+    """Records that the last request has changed nothing."""
 
     def limit(self, seconds: float) -> Seconds:
         """Returns `seconds`, or less if --timeout ends sooner."""

@@ -73,21 +73,21 @@ def drain(
         announcement, switching = propose()
         context.warn(*announcement.warnings)
 
-        def describe_forecast(member: MemberOfCluster) -> str:
+        def describe_forecast(member: MemberOfCluster) -> tuple[str, str]:
             switchover_note = ", by a switchover" if member in switching else ""
-            return f"{member.name} of {member.scope} can be drained{switchover_note}. Nothing was changed."
+            return "possible", f"{member.name} of {member.scope} can be drained{switchover_note}. Nothing was changed."
 
-        return _act_on_each(context, members, describe_forecast, success_label="possible")
+        return _act_on_each(context, members, describe_forecast)
     # Scripts drain without a terminal, and have never been asked.
     switching = consent.obtain(context, propose, force=force or not prompt.is_interactive(), ask=consent.ask_with_steps)
 
-    def drain_member(member: MemberOfCluster) -> str:
+    def drain_member(member: MemberOfCluster) -> tuple[str, str]:
         # The switchover for one member may promote another one on the same host.
         may_switch_over = any(each.scope == member.scope for each in switching)
         own_options = drain_options._replace(name=member.name, may_switch_over=may_switch_over)
         return drain_operations.drain(context, member.scope, own_options)
 
-    output = _act_on_each(context, members, drain_member, success_label="drained")
+    output = _act_on_each(context, members, drain_member)
     if host is not None:
         _report_whether_host_is_free(context, host, on_host)
     return output
@@ -148,24 +148,23 @@ def undrain(context: CommandContext, words: tuple[str, ...], host: str | None, n
     """
     members = _select_members(context, words, host).members
 
-    def undrain_member(member: MemberOfCluster) -> str:
+    def undrain_member(member: MemberOfCluster) -> tuple[str, str]:
         return undrain_operations.undrain(context, member.scope, member.name, wait=not no_wait)
 
-    return _act_on_each(context, members, undrain_member, success_label="undrained")
+    return _act_on_each(context, members, undrain_member)
 
 
 def _act_on_each(
-    context: CommandContext, members: Sequence[MemberOfCluster], act: Callable[[MemberOfCluster], str], *, success_label: str
+    context: CommandContext, members: Sequence[MemberOfCluster], act: Callable[[MemberOfCluster], tuple[str, str]]
 ) -> CommandOutput:
-    """Calls `act` for one member after another, prints the sentence that it returns, and returns the output for programs.
+    """Calls `act` for one member after another, and returns the output for programs. `act` returns a result and a sentence.
 
-    If there are several members, a failure of one is a warning, and the others still have their turn. In the output for
-    programs, `success_label` is the `result` of each member that did not fail.
+    If there are several members, a failure of one is a warning, and the others still have their turn.
     """
     rows = []
     for member in members:
         try:
-            sentence = act(member)
+            result, sentence = act(member)
         except PgctlError as error:
             if len(members) == 1 or isinstance(error, (StoreUnreachable, TimeIsUp)):
                 raise
@@ -175,7 +174,9 @@ def _act_on_each(
             rows.append((member.scope, member.name, str(failure), str(error)))
         else:
             context.print_message(sentence)
-            rows.append((member.scope, member.name, success_label, sentence))
+            rows.append((member.scope, member.name, str(result), sentence))
+    if all(result == Outcome.ALREADY for _, _, result, _ in rows):
+        context.outbox.forget()
     fields = ("cluster", "member", "result", "detail")
     documents = [dict(zip(fields, row, strict=True)) for row in rows]
     return CommandOutput(rows=Table(fields, tuple(rows)), value=documents)

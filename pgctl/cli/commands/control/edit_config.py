@@ -25,7 +25,7 @@ from pgctl.model.overview import acting_leader, agent_advice
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.settings import config_owners, parameter_names, postgresql_section, settings_document, settings_table
 from pgctl.model.settings.config_owners import Change
-from pgctl.model.stored import settings_events
+from pgctl.model.stored import membership, settings_events
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import merge
 from pgctl.primitives.errors import ConfigError, PgctlError, UsageError
@@ -328,7 +328,7 @@ def _store(context: CommandContext, edit: _Edit) -> CommandOutput:
     """Writes the settings to the DCS, and waits until the members that need a restart report it as pending."""
     cluster, new_config, check = edit
     if edit.changes_nothing:
-        return render(cluster, new_config, check, changed=False)
+        return render(cluster, new_config, check._replace(restarts=_pending_restarts(cluster)), changed=False)
     with context.outbox.requesting(settings_operations.change_of_settings("the change of the settings")):
         written = context.store(cluster.scope).change_config(cluster, new_config, Change.EDIT, budget=context.budget())
     if isinstance(written, Rejected):
@@ -340,12 +340,24 @@ def _store(context: CommandContext, edit: _Edit) -> CommandOutput:
     return render(cluster, new_config, check, changed=True)
 
 
+def _pending_restarts(cluster: Cluster) -> Restarts:
+    """Returns the restarts that earlier changes still need. It is None for a member that is silent, or names no reason."""
+    pending = {
+        member.name: tuple(reason.name for reason in member.pending_restart_reason) or None
+        for member in sorted(cluster.members, key=lambda member: member.name)
+        if member.pending_restart
+    }
+    return pending | dict.fromkeys(membership.silent_members(cluster))
+
+
 def render(
     cluster: Cluster, config: Mapping[str, object], parameter_check: ParameterCheck, *, changed: bool
 ) -> CommandOutput:
     """Returns the result. In `needs_restart`, null stands for a member that did not say whether it needs a restart."""
     restarts = parameter_check.restarts
-    line = " ".join(("Stored.", *_describe_restarts(cluster.scope, restarts))) if changed else "Not changed"
+    has_news = changed or any(restarts.values())
+    opening = "Stored." if changed else "Not changed."
+    line = " ".join((opening, *_describe_restarts(cluster.scope, restarts))) if has_news else "Not changed"
     all_need_restart = bool(restarts) and all(restarts.values())  # then the command has waited for every member
     # A member has the parameters for which it needs a restart, () if it needs none, or None if it did not say.
     needs_restart = {member: names for member, names in restarts.items() if names != ()}

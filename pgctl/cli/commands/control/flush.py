@@ -48,7 +48,9 @@ def flush(context: CommandContext, words: tuple[str, ...], role: str, force: boo
         results = [_cancel_switchover(context, cluster)]
     elif request_kind == "restart":
         propose = partial(_propose_for_restarts, context, cluster.scope, names, role)
-        results = _cancel_restarts(context, consent.obtain(context, propose, force=force, ask=consent.ask_with_steps))
+        results = _cancel_restarts(
+            context, cluster, consent.obtain(context, propose, force=force, ask=consent.ask_with_steps)
+        )
     else:
         results = _cancel_reinitializations(context, cluster, names, role)
     noun = "reinitialization" if request_kind == "reinit" else request_kind
@@ -106,8 +108,8 @@ def _propose_for_restarts(
     return Proposal(announcement, members)
 
 
-def _cancel_restarts(context: CommandContext, members: Sequence[Member]) -> list[MemberResult]:
-    """Withdraws the members' restarts, and returns a result for each.
+def _cancel_restarts(context: CommandContext, before: Cluster, members: Sequence[Member]) -> list[MemberResult]:
+    """Withdraws the members' restarts, and returns a result for each. `before` is the cluster before the question.
 
     Every member is asked, because its key shows only a scheduled restart, and not one that is being prepared. Under the name
     `patronictl`, only the members with a scheduled restart are asked.
@@ -118,13 +120,19 @@ def _cancel_restarts(context: CommandContext, members: Sequence[Member]) -> list
         sent = member_operations.send(context, members_to_ask, operations.CANCEL_RESTART, None)
     answers = {result.member: _interpret_answer(result) for result in sent}
     in_order = sorted(members, key=lambda member: member in scheduled)
-    return [_result_for_restart(member, answers.get(member.name), context.clock.wall()) for member in in_order]
+    now = context.clock.wall()
+    return [_result_for_restart(member, before.member(member.name), answers.get(member.name), now) for member in in_order]
 
 
-def _result_for_restart(member: Member, answer: MemberResult | None, now: float) -> MemberResult:
-    """Returns the member's result. A failed request counts only if its key shows a restart, or the agent speaks of one."""
+def _result_for_restart(member: Member, earlier: Member | None, answer: MemberResult | None, now: float) -> MemberResult:
+    """Returns the member's result. A failed request counts only if its key shows a restart, or the agent speaks of one.
+
+    `earlier` is the member before the question. A restart that was scheduled then may be over by now.
+    """
     schedule = member.scheduled_restart
-    has_begun = member.state == State.RESTARTING or (schedule is not None and restarts.due_at(schedule) <= now)
+    announced = schedule or (earlier.scheduled_restart if earlier else None)
+    has_begun = member.state == State.RESTARTING or (announced is not None and restarts.due_at(announced) <= now)
+    answer = answer or (MemberResult(member.name, Outcome.ALREADY) if has_begun and announced else None)
     if answer is not None and answer.outcome is Outcome.ALREADY and has_begun:  # its agent finds nothing left to withdraw
         return MemberResult(member.name, Outcome.REFUSED, "it is too late, because its time has come")
     if answer is not None and (schedule or has_begun or answer.status in (200, 409) or answer.outcome is Outcome.UNKNOWN):

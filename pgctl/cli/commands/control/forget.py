@@ -10,6 +10,7 @@ from pgctl.cli import options, own_hosts, target
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import dcs_poll, survey
+from pgctl.cli.output.formats import CommandOutput
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.member_operations import MemberResult
@@ -35,7 +36,7 @@ _KEY_EXPIRY_MARGIN = 10.0
 @options.command("forget")
 @options.cluster_and_members
 @options.force
-def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> None:
+def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> CommandOutput:
     """Forget a permanently lost member, and drop its replication slot.
 
     Without this command, the other servers keep the WAL that the member lacks for the time in `member_slots_ttl`. Stop its
@@ -48,18 +49,33 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> None
     named_etcd_members: set[str] = set()
     if etcd_options:
         named_etcd_members = etcd_hosts.names(context, etcd_options) & set(words[-1:])
-    cluster, names = target.read_target(context, words, lambda cluster: known_names(cluster, words) | named_etcd_members)
+    cluster, typed_names = target.read_target(
+        context, words, lambda cluster: known_names(cluster, words) | named_etcd_members | _names_in_history(cluster)
+    )
+    # Only the history tells a member that was forgotten from a misspelt name.
+    gone = _names_in_history(cluster) - known_names(cluster, words) - named_etcd_members
+    names = tuple(name for name in dict.fromkeys(typed_names) if name not in gone)
+    results = [
+        MemberResult(name, Outcome.ALREADY, sentence=f"{name} is forgotten already.")
+        for name in sorted(gone.intersection(typed_names))
+    ]
     is_etcd_member = bool(names) and named_etcd_members.issuperset(names)
     is_only_in_etcd = is_etcd_member and named_etcd_members.isdisjoint(known_names(cluster, words))
     if etcd_options and is_only_in_etcd:
-        _remove_from_etcd(context, etcd_options, names[0], force)
-    else:
-        _forget_members(context, cluster.scope, tuple(dict.fromkeys(names)), etcd_options, force)
+        results.append(_remove_from_etcd(context, etcd_options, names[0], force))
+    elif names or not results:
+        results += _forget_members(context, cluster.scope, names, etcd_options, force)
+    return member_operations.report(context, results)
+
+
+def _names_in_history(cluster: Cluster) -> set[str]:
+    history = cluster.event_history
+    return {*history.reported.members, *(event.member for event in history.events if event.member)}
 
 
 def _forget_members(
     context: CommandContext, scope: str, names: Sequence[str], etcd_options: Mapping[str, object] | None, force: bool
-) -> None:
+) -> list[MemberResult]:
     """Checks the request, asks for confirmation, and removes the members from the leader, the proxies and etcd."""
 
     def propose() -> Proposal[Cluster]:
@@ -83,7 +99,6 @@ def _forget_members(
 
     cluster = consent.obtain(context, propose, force=force)
     results = run(context, cluster, names)
-    context.print_output(member_operations.report(context, results))
     forgotten = [result.member for result in results if result.outcome is Outcome.DONE]
     own_hosts.forget_proxies(context, cluster, forgotten)
     for name in forgotten:
@@ -91,6 +106,7 @@ def _forget_members(
             context.print_message(line)
     for name in followers(cluster, names):
         context.warn(f"{name} is configured to replicate from a member that is forgotten: correct its tag replicatefrom")
+    return results
 
 
 def _refuse_running_members(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
@@ -130,12 +146,15 @@ def _no_leader_error(cluster: Cluster) -> RequestRefused:
     return RequestRefused(f"{cluster.scope} has no leader to drop the slot", hint="`pgctl explain` says why.")
 
 
-def _remove_from_etcd(context: CommandContext, etcd_options: Mapping[str, object], name: str, force: bool) -> None:
+def _remove_from_etcd(context: CommandContext, etcd_options: Mapping[str, object], name: str, force: bool) -> MemberResult:
     """Removes a host that is only an etcd member: a witness, or a member that was forgotten while its etcd ran."""
     # The removal makes its own checks, so they come after the answer.
     announcement = Announcement("removal", question=f"Remove {name} from etcd?")
     consent.obtain(context, lambda: Proposal(announcement, None), force=force)
-    context.print_message(own_hosts.etcd_hosts().remove(context, etcd_options, name) or "")
+    line = own_hosts.etcd_hosts().remove(context, etcd_options, name)
+    if line is None:
+        return MemberResult(name, Outcome.ALREADY, sentence=f"{name} is no etcd member any more.")
+    return MemberResult(name, Outcome.DONE if context.outbox.has_changed else Outcome.REFUSED, line, sentence=line)
 
 
 def known_names(cluster: Cluster, words: Sequence[str]) -> frozenset[str]:

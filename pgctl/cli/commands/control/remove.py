@@ -5,7 +5,8 @@ from functools import partial
 import click
 
 from pgctl.cli import options, patronictl, watch
-from pgctl.cli.context import CommandContext
+from pgctl.cli.changes.record import Outcome
+from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.output import prompt
 from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.procedures import consent
@@ -58,7 +59,13 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
         )
         return Proposal(announcement, current)
 
-    current = consent.obtain(context, propose, force=False, ask=_ask_to_remove)
+    try:
+        current = consent.obtain(context, propose, force=False, ask=_ask_to_remove)
+    except NoSuchCluster as error:
+        if confirm not in (None, scope := context.scope(cluster)):
+            raise
+        context.warn(error.with_hint)  # nothing tells a cluster that was removed from a misspelt one
+        return render(Cluster(scope), key_count=0)
     with context.outbox.carrying_out(f"the removal of {current.scope}"):
         key_count = context.store(current.scope).remove_cluster(budget=context.budget())
     return render(current, key_count)
@@ -106,8 +113,8 @@ def render(cluster: Cluster, key_count: int) -> CommandOutput:
     if not any(map(cluster.member, cluster.failsafe_members)) and (precaution := ways_out.prevent_resumption(cluster)):
         warnings.append(f"if other hosts replace this cluster, {precaution}")
     return CommandOutput(
-        (f"Removed {cluster.scope}: {key_count} keys.",),
+        (f"Removed {cluster.scope}: {key_count} keys." if key_count else f"Nothing of {cluster.scope} is left to remove.",),
         Table(("Cluster", "Keys"), ((cluster.scope, str(key_count)),)),
-        {"cluster": cluster.scope, "keys_removed": key_count},
+        {"cluster": cluster.scope, "result": str(Outcome.DONE if key_count else Outcome.ALREADY), "keys_removed": key_count},
         tuple(warnings),
     )

@@ -70,7 +70,7 @@ def restart(
     With --all, a cluster that is not fit is skipped and named, and a server that does not start again stops the whole run.
     """
     scheduled_at = times.parse(scheduled, context.local_time())
-    restart_options = RestartOptions(scheduled_at=scheduled_at, **other_options)
+    restart_options = RestartOptions(scheduled_at=scheduled_at, refuses_same_schedule=context.is_patronictl, **other_options)
     _check_options(restart_options, context.local_time())
     # `--pending --force` is the form for cron, which mails any output. So without a terminal, progress is not printed.
     is_for_cron = restart_options.pending and (restart_options.force or prompt.assumes_yes()) and not verbose

@@ -50,9 +50,12 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> CommandOu
         if result.member in results and result.outcome not in SUCCESSFUL:  # it was to be stopped a second time
             sentence = f"{subject} was stopped, and has been started again. {member_operations.describe(result)}"
             results[result.member] = result._replace(text=f"stopped, and started again; {result.text}", sentence=sentence)
+        elif result.member in were_down - results.keys() and result.outcome is Outcome.DONE:
+            results[result.member] = result._replace(outcome=Outcome.ALREADY, sentence=f"{subject} is stopped already.")
         else:
-            what = "is stopped" if result.member in were_down else "was stopped"
-            results[result.member] = result.with_sentence_if(Outcome.DONE, f"{subject} {what}.")
+            results[result.member] = result.with_sentence_if(Outcome.DONE, f"{subject} was stopped.")
+    if current.settings.pause and all(result.outcome is Outcome.ALREADY for result in results.values()):
+        context.outbox.forget()
     # These members have no key in the runner's last reading of the DCS, so they could not be asked to stop.
     for name in membership.silent_members(runner.seen.keys):
         results.setdefault(name, MemberResult(name, Outcome.UNREACHABLE, "its server may still run"))

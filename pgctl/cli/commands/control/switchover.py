@@ -6,6 +6,7 @@ allows it. In a failover it is only a warning.
 """
 
 from collections.abc import Mapping
+from datetime import datetime
 from functools import partial
 from typing import NamedTuple
 
@@ -21,10 +22,12 @@ from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.cli.procedures import consent, member_operations, outcome, permission
 from pgctl.cli.procedures.consent import Proposal
-from pgctl.model.failover import failover_checks, sites
-from pgctl.model.overview.announcement import Cost
+from pgctl.model.failover import failover_checks, request_conflicts, sites
+from pgctl.model.overview import restarts
+from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.overview.forecast import describe_new_leader, of_switchover
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import PgctlError, UsageError
@@ -38,7 +41,7 @@ from pgctl.rest import schema
     "--primary",
     "leader",
     metavar="NAME",
-    help="Refuse unless this member is the leader now.",
+    help="Change nothing unless this member is the leader now.",
     shell_complete=choices.members,
 )
 @click.option(
@@ -72,7 +75,8 @@ def switchover(
 
     MEMBER is the new leader: `pgctl switchover db3` is the same as `pgctl switchover --candidate db3`. The leader's server
     is stopped first, and the new leader receives all of its WAL before it is promoted. The command ends when commits work
-    and all standbys stream again. It fails if another member than the named one was promoted.
+    and all standbys stream again. It fails if another member than the named one was promoted. If that one is the leader
+    already, or the leader is in the named site, there is nothing to do.
     """
     scheduled_at = times.parse(scheduled, context.local_time())
     cluster, candidate = target.cluster_and_member(context, cluster, member_argument, candidate)
@@ -129,6 +133,8 @@ class _Plan(NamedTuple):
     cluster: Cluster
     request: FailoverRequest
     statuses: Mapping[str, PeerStatus]
+    why_needless: str | None = None
+    """Why nothing is sent, if the cluster is as requested."""
 
 
 def _request(
@@ -149,7 +155,11 @@ def _request(
     if dry_run:
         announcement, plan = propose()
         return consent.dry_run(plan.cluster.scope, announcement)
-    cluster, request, statuses = consent.obtain(context, propose, force=force)
+    cluster, request, statuses, why_needless = consent.obtain(context, propose, force=force)
+    if why_needless is not None:
+        if request.scheduled_at is None and not no_wait:  # an earlier run may have ended before commits worked
+            outcome.confirm(context, cluster)
+        return render(cluster.scope, action, request, SwitchoverResult("already so", why_needless, cluster.leader_name))
     result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
     context.outbox.conclude(result.outcome)
     if result.outcome is Outcome.DONE:
@@ -171,6 +181,15 @@ def _propose(
         statuses = member_operations.ask_cluster_after_trials(context, cluster)
     else:
         statuses = member_operations.ask_cluster(context, cluster)
+
+    # Scripts for `patronictl` expect a refusal instead.
+    why_needless = None if context.is_patronictl else _why_needless(cluster, wish, statuses, context.local_time())
+    if why_needless is not None:
+        stored = request_conflicts.outstanding(cluster, context.local_time())
+        later = stored.scheduled_at if stored and not wish.scheduled_at else None
+        warnings = (f"a switchover is still scheduled for {times.to_text(later)}",) if later else ()
+        announcement = Announcement(action, (f"Nothing is to be done: {why_needless}.",), warnings=warnings)
+        return Proposal(announcement, _Plan(cluster, request, statuses, why_needless))
 
     # A scheduled switchover to a site gets its candidate only when it is due. Its forecast is for the present best one.
     request_if_due_now = sites.with_candidate(cluster, request, statuses)
@@ -197,6 +216,27 @@ def _propose(
         costs=(*expected.costs, *(Cost(f"that {hazard}") for hazard in hazards)),
     )
     return Proposal(announcement, _Plan(cluster, request, statuses))
+
+
+def _why_needless(cluster: Cluster, wish: FailoverRequest, statuses: Mapping[str, PeerStatus], now: datetime) -> str | None:
+    """Returns a clause that says so if the cluster is as the user wishes, or else None."""
+    stored = request_conflicts.outstanding(cluster, now)
+    if request_conflicts.under_way(cluster, now) is not None:
+        return None
+    if wish.scheduled_at is not None:
+        request = wish._replace(leader=wish.leader or cluster.leader_name)
+        is_stored = stored is not None and stored._replace(by="", expected_leader=None) == request
+        return f"it is scheduled for {times.to_text(wish.scheduled_at)} already" if is_stored else None
+    leader = cluster.leader_member
+    # The key of a leader that was lost stays for a while, so its own answer must confirm it.
+    answer = statuses.get(leader.name) if leader is not None else None
+    if leader is None or not membership.is_leading(leader) or answer is None or not restarts.is_serving(answer):
+        return None
+    if wish.leader is not None and wish.leader not in target.member_names(cluster):
+        return None
+    if wish.site is not None and leader.site == wish.site:
+        return f"the leader, {leader.name}, is in site {wish.site} already"
+    return f"{leader.name} is the leader already" if wish.candidate == leader.name else None
 
 
 def _site_warnings(request: FailoverRequest, request_if_due_now: FailoverRequest) -> tuple[str, ...]:

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple, assert_never, cast
 
+from pgctl.cli.changes.record import Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.operations.drain import drain_conditions as conditions
@@ -132,8 +133,11 @@ def _require_drain_support(context: CommandContext, reading: Reading, name: str)
         drain_marks.require_done(result, refusal)
 
 
-def drain(context: CommandContext, scope: str, options: DrainOptions) -> str:
-    """Drains the member, and returns the message for the user once its host may go down. Raises PgctlError."""
+def drain(context: CommandContext, scope: str, options: DrainOptions) -> tuple[Outcome, str]:
+    """Drains the member, and returns the outcome and its message once the host may go down. Raises PgctlError.
+
+    A drain that is repeated only begins its time anew. That counts as a change if the time was up, or had another length.
+    """
     name = options.name
     results: list[Reached] = []
 
@@ -144,9 +148,15 @@ def drain(context: CommandContext, scope: str, options: DrainOptions) -> str:
             context.print_progress(name, reached.note)
 
     before = context.read_cluster(scope)
+    began_at = context.clock.wall()
+    duration = show_duration(options.seconds)
     Runner(context, before).run(Draining(options, before).next_step, report, Detail.DCS_SERVERS)
     if results[-1].stage is Stage.GIVEN_UP:
         raise PgctlError(
             f"{name} of {scope} was not drained", detail=results[-1].problem, hint="It is in service as before."
         )
-    return f"{name} of {scope} is drained for {show_duration(options.seconds)}. The cluster no longer needs its host."
+    mark = before.drains.get(name)
+    is_in_force = mark is not None and mark.complete and began_at < mark.until and before.leader_name != name
+    if mark is not None and is_in_force and round(options.seconds) == round(mark.seconds or mark.until - mark.at):
+        return Outcome.ALREADY, f"{name} of {scope} is drained already, and stays so for {duration} from now."
+    return Outcome.DONE, f"{name} of {scope} is drained for {duration}. The cluster no longer needs its host."

@@ -118,8 +118,8 @@ class _CheckService(Step[Stage]):
         return f"{self.undraining.describe(seen.keys.scope)}. `pgctl status` says more."
 
 
-def undrain(context: CommandContext, scope: str, name: str, *, wait: bool) -> str:
-    """Ends the drain, and returns the message for the user. With `wait`, the member is in service by then.
+def undrain(context: CommandContext, scope: str, name: str, *, wait: bool) -> tuple[Outcome, str]:
+    """Ends the drain, and returns the outcome and its message. With `wait`, the member is in service by then.
 
     Raises PgctlError.
     """
@@ -129,8 +129,10 @@ def undrain(context: CommandContext, scope: str, name: str, *, wait: bool) -> st
     runner.run(undraining.next_step, detail=Detail.DCS_SERVERS if wait else Detail.KEYS)
     description = undraining.describe(scope)
     leader = runner.seen.keys.leader_name
+    outcome = Outcome.DONE if undraining.was_drained else Outcome.ALREADY
     if not wait:
-        return f"{description}."
+        return outcome, f"{description}."
     if leader is None:
-        return f"{description}. The cluster has no leader: `{runner.seen.reading.command('status')}` says how it gets one."
-    return f"{description}, and is {'the leader' if leader == name else 'in service'}."
+        status = runner.seen.reading.command("status")
+        return outcome, f"{description}. The cluster has no leader: `{status}` says how it gets one."
+    return outcome, f"{description}, and is {'the leader' if leader == name else 'in service'}."

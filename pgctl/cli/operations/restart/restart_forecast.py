@@ -106,14 +106,14 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
     unreachable = {} if options.scheduled_at else unreachable_members(seen)
     down = {name: f"{name} is unreachable" for name in unreachable} | down
     expected = predict(context, restart, seen, down) if is_dry_run else _build_forecast(restart, seen, unreachable, down)
-    scheduled = [member for member in restart.members if member.scheduled_restart and options.scheduled_at and options.force]
+    scheduled = _with_other_schedule(restart) if options.scheduled_at and options.force else []
     statuses = ask_status(context, restart.members) if options.scheduled_at else ()
     expected = _with_members_out_of_turn(expected, restart, statuses)
     all_warnings = (
         *_down_member_warnings(restart, seen, down),
         *expected.warnings,
         *_switchover_cautions(restart),
-        *(f"this replaces the restart of {member.name} that is scheduled" for member in scheduled),
+        *(f"this replaces the restart of {name} that is scheduled" for name in scheduled),
         *schedules.clock_warnings(context, statuses),
     )
     suggestion = () if is_dry_run else _switchover_suggestion(restart, down)
@@ -134,6 +134,11 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
         changes=tuple(dict.fromkeys(options.title(restart.before.scope, member.name) for member in restart.members)),
         if_unfinished=rest if len(restart.members) > 1 else "",
     )
+
+
+def _with_other_schedule(restart: RollingRestart) -> list[str]:
+    """Returns the members on which another restart than this one is scheduled."""
+    return [each.name for each in restart.members if each.scheduled_restart and not restart.is_scheduled_already(each)]
 
 
 def _with_members_out_of_turn(
@@ -186,7 +191,7 @@ def predict(context: CommandContext, restart: RollingRestart, seen: Observation,
     options = restart.options
     unready = permission.find_unready_members(context, restart.members, busy=options.scheduled_at is None)
     if options.scheduled_at and not options.force:
-        scheduled = [member.name for member in restart.members if member.scheduled_restart]
+        scheduled = _with_other_schedule(restart)
         unready = {**dict.fromkeys(scheduled, "has another restart scheduled, which --force replaces"), **unready}
     expected = _build_forecast(restart, seen, unready, down)
     switches_over = options.switchover and restart.before.leader_member in restart.members

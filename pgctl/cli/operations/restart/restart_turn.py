@@ -68,6 +68,8 @@ class RestartOptions:
     leader_only: bool = False
     """The user has chosen the leader and no standby, so none is expected to try a change before it."""
     is_for_fleet: bool = False
+    refuses_same_schedule: bool = False
+    """A restart that is scheduled already is an error even if it is this very one, as scripts for `patronictl` expect."""
 
     def title(self, scope: str, name: str) -> str:
         """Returns how the command's ending names the restart of that member."""

@@ -120,6 +120,11 @@ class RollingRestart:
         # With --switchover the leader gives its role up for its restart.
         if not options.switchover and not target.has_role(seen.keys, member, options.role):
             return Skip(member, options, turn=Turn.skipped(name, f"it no longer has the role {options.role}"))
+        if self.is_scheduled_already(seen.keys.member(name)):
+            sentence = f"That restart of {name} is scheduled already."
+            return Skip(
+                member, options, turn=Turn(MemberResult(name, Outcome.ALREADY, "it is scheduled", sentence=sentence))
+            )
         if options.scheduled_at is not None:
             return ScheduleRestart(member, options, turns, later_names)
         step_class = RestartBySwitchover if options.switchover and member.name == seen.keys.leader_name else RestartServer
@@ -132,6 +137,17 @@ class RollingRestart:
             result = MemberResult(name, Outcome.UNREACHABLE, seen.answer(name).problem or self.skipped[name])
             return Skip(member, options, turn=Turn(result))
         return step
+
+    def is_scheduled_already(self, member: Member | None) -> bool:
+        """Returns whether the member has this very restart scheduled: at that time, on those conditions, and in turn."""
+        options = self.options
+        stored = member.scheduled_restart if member else None
+        if stored is None or options.scheduled_at is None or options.refuses_same_schedule:
+            return False
+        requested = (options.scheduled_at.timestamp(), options.pending, options.version, options.start_timeout)
+        is_same = (restarts.due_at(stored), stored.restart_pending, stored.postgres_version, stored.timeout) == requested
+        spares_leader = stored.role is not None and self.before.leader_member in self.members
+        return is_same and not spares_leader and (stored.stage is not None or len(self.members) == 1)
 
     @property
     def may_restart_twice(self) -> list[str]:

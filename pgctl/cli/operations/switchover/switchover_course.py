@@ -55,6 +55,7 @@ _REJOIN = "rejoin"
 """The subject of the wait for the standbys. That wait begins when the promotion is seen."""
 RESULTS = {
     "done": (Outcome.DONE, "The {subject} is complete: {reason}."),
+    "already so": (Outcome.ALREADY, "No {subject} is needed: {reason}."),
     "scheduled": (Outcome.SCHEDULED, "The {subject} is scheduled {reason}."),
     "ordered": (Outcome.STARTED, "The {subject} was requested. `pgctl status` shows how it proceeds."),
     "refused": (Outcome.REFUSED, "the {subject} was refused: {reason}"),

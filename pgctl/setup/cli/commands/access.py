@@ -14,7 +14,7 @@ from contextlib import closing, suppress
 import click
 
 from pgctl.cli import options, relayed_store
-from pgctl.cli.changes.record import Change
+from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext, local_user
 from pgctl.cli.output import messages, times
 from pgctl.cli.output.formats import CommandOutput, Format, Table
@@ -52,7 +52,9 @@ Grants = tuple[Grant, ...]
     "drain, undrain and reinit. That is enough to cause an outage, to lose commits, and to replace a standby's data.",
 )
 @click.option("--expires", type=options.Duration(min=1), help="With `new`: how long the file is valid.  [default: 90d]")
-def access(context: CommandContext, what: str, names: tuple[str, ...], operate: bool, expires: float | None) -> None:
+def access(
+    context: CommandContext, what: str, names: tuple[str, ...], operate: bool, expires: float | None
+) -> CommandOutput | None:
     """Create, list and revoke access files for laptops and CI jobs.
 
     Run it on a member. `pgctl access new alice --operate > alice.yaml` writes a file for one person or job, with which pgctl
@@ -68,12 +70,13 @@ def access(context: CommandContext, what: str, names: tuple[str, ...], operate: 
     if what == "new":
         _create_file(context, names, operate, _DEFAULT_LIFETIME if expires is None else expires)
     elif what == "revoke":
-        _revoke(context, names)
+        return _revoke(context, names)
     elif names:
         raise UsageError("`access list` takes no name")
     else:
         grants, _ = context.store(_read_scope(context)).read_grants(budget=context.budget())
-        context.print_output(_render(grants, context.clock.wall()))
+        context.print_output(_render(tuple(grant for grant in grants if not grant.is_revoked), context.clock.wall()))
+    return None
 
 
 def _read_scope(context: CommandContext) -> str:
@@ -100,8 +103,12 @@ def _create_file(context: CommandContext, names: Sequence[str], may_operate: boo
     comment = (
         f"{summary} The ID of this file is {grant.id}.\nKeep it secret. Use it with -c, or as ~/.config/pgctl/pgctl.yaml."
     )
-    # The file comes first, so that a full disk leaves no valid token that nobody has.
-    context.print_text(access_file.write(cluster.scope, section, comment))
+    text = access_file.write(cluster.scope, section, comment)
+    if context.output_format is Format.JSON:
+        context.result_fields |= {"cluster": cluster.scope, "name": grant.name, "id": grant.id, "file": text}
+    else:
+        with context.requiring_output():  # the file comes first, so that a full disk leaves no valid token that nobody has
+            context.print_text(text)
     with context.outbox.requesting(Change(f"the access file of {grant.name}", advice=_LIST_ADVICE)):
         _change_grants(context, cluster.scope, lambda grants: _with_grant(grants, grant, now))
     with context.writing():
@@ -120,8 +127,8 @@ def _check_new_options(context: CommandContext, names: Sequence[str], lifetime: 
         raise UsageError("`access new` needs the name of one person or job", hint=hint)
     if not lifetime <= _MAX_LIFETIME:  # this refuses NaN too
         raise UsageError("--expires must be ten years or less")
-    if context.output_format not in (Format.PRETTY, Format.YAML):
-        raise UsageError("an access file is always YAML", hint="Leave out --format.")
+    if context.output_format is Format.TSV:
+        raise UsageError("an access file does not fit into TSV", hint="Leave out --format.")
 
 
 def _format_exact_duration(seconds: float) -> str:
@@ -193,7 +200,7 @@ def _ask_agents(
         return client.call_all(calls, budget=context.budget(4.0))
 
 
-def _revoke(context: CommandContext, names: Sequence[str]) -> None:
+def _revoke(context: CommandContext, names: Sequence[str]) -> CommandOutput:
     if not names:
         raise UsageError("`access revoke` needs a name or an ID", hint="`pgctl access` lists them.")
 
@@ -206,15 +213,18 @@ def _revoke(context: CommandContext, names: Sequence[str]) -> None:
             raise RequestRefused(
                 f'nothing was revoked: there is no access file "{unknown_names[0]}"', hint="`pgctl access` lists them."
             )
-        return tuple(grant for grant in grants if not is_named(grant))
+        return tuple(grant.revoked() if is_named(grant) else grant for grant in grants)
 
     scope = _read_scope(context)
     with context.outbox.requesting(Change(f"the revocation of {', '.join(names)}", advice=_LIST_ADVICE)):
         former_grants = _change_grants(context, scope, without_named)
-    revoked = tuple(filter(is_named, former_grants))
-    lines = tuple(f"The file {grant.id} of {grant.name} is revoked." for grant in revoked)
+    named = tuple(filter(is_named, former_grants))
+    revoked = tuple(grant for grant in named if not grant.is_revoked) or named
+    lines = tuple(f"The file {grant.id} of {grant.name} is revoked{' already' * grant.is_revoked}." for grant in revoked)
     table = Table(("Name", "ID"), tuple((grant.name, grant.id) for grant in revoked))
-    context.print_output(CommandOutput(lines, table, [{"name": grant.name, "id": grant.id} for grant in revoked]))
+    outcomes = {True: Outcome.ALREADY, False: Outcome.DONE}
+    rows = [{"name": grant.name, "id": grant.id, "result": str(outcomes[grant.is_revoked])} for grant in revoked]
+    return CommandOutput(lines, table, rows)
 
 
 def _change_grants(context: CommandContext, scope: str, change: Callable[[Grants], Grants]) -> Grants:
@@ -223,7 +233,8 @@ def _change_grants(context: CommandContext, scope: str, change: Callable[[Grants
     deadline = context.deadline()
     while True:
         grants, revision = store.read_grants(budget=context.budget())
-        if isinstance(store.write_grants(change(grants), expect=revision, budget=context.budget()), Applied):
+        changed = change(grants)
+        if changed == grants or isinstance(store.write_grants(changed, expect=revision, budget=context.budget()), Applied):
             return grants
         if context.clock.now() >= deadline:
             raise RequestRefused("nothing was stored: other commands keep changing the access files", hint="Try again.")

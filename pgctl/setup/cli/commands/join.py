@@ -51,7 +51,7 @@ class _Findings(NamedTuple):
     """False if the sponsor runs an earlier release, which does not report the cluster's needs. Some checks must wait."""
 
 
-@options.command("join", formatted=False)
+@options.command("join")
 @click.argument("member", metavar="HOST")
 @click.argument("token", metavar="TOKEN")
 @click.option("--witness", is_flag=True, help="Make this host only an etcd member: it gets no server and no data.")
@@ -137,6 +137,7 @@ def join(
         _start_etcd_and_agent(context, config_text, findings.this_host, newcomer, sponsor, host_placement)
     if not newcomer.witness:
         outcome.confirm(context, context.read_cluster(event_history=False), newcomer.name)
+    hosts.report_if_unchanged(context)
 
 
 def _propose(examine: Callable[[], _Findings], earlier_config: str | None) -> Proposal[_Findings]:
@@ -230,6 +231,7 @@ def _start_etcd_and_agent(
         host_placement, witness=newcomer.witness
     )  # again: an earlier run may have made this host a witness
     context.print_message(f"{newcomer.name} ({newcomer.address}) joins {scope}")
+    context.result_fields |= {"cluster": scope, "member": newcomer.name}
     hosts.use_file_of_agent(context)
     if not newcomer.witness:
         config_text = _write_placement(context, config_text, host_placement)

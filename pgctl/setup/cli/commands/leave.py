@@ -95,7 +95,7 @@ class _Departure(NamedTuple):
     warnings: Sequence[str]
 
 
-@options.command("leave", formatted=False)
+@options.command("leave")
 @click.option("--local", is_flag=True, help="Change only this host, and tell the cluster nothing.")
 @hosts.yes
 @hosts.dry_run

@@ -18,7 +18,7 @@ from pgctl.setup.proxy import services, standing, watcher
 from pgctl.setup.system.steps import File
 
 
-@options.command("proxy", formatted=False)
+@options.command("proxy")
 @click.argument("what", type=click.Choice(["follow", "remove"]))
 @click.option(watcher.UNTIL_APPLIED, is_flag=True, hidden=True)
 @hosts.yes

@@ -51,7 +51,7 @@ _COPY = "the stop of etcd and the copy of its data"
 _RESET = "the rebuild of etcd"
 
 
-@options.command("reset-votes", formatted=False)
+@options.command("reset-votes")
 @hosts.yes
 @hosts.dry_run
 def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
@@ -69,6 +69,9 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> None:
     own_endpoint = configuration.own_store_host(host.text_of(layout.etcd) or "")
     etcd_section = configuration.section(config_text, "etcd3")
     own_etcd_section = {**etcd_section, "hosts": [own_endpoint]}
+    if _is_only_voter(context, own_etcd_section, name):
+        context.print_message(f"{name} is the only member of etcd already, and that has a quorum.")
+        return
     propose = partial(_propose, context, config_text, own_endpoint)
     wait_step = hosts.etcd_wait_step(context, own_etcd_section)
     backup_path = f"{layout.etcd_data}/member.before-reset-{context.local_time():%Y%m%dT%H%M%S}"
@@ -133,7 +136,7 @@ def _read_config_of_etcd_member() -> str:
 
 def _print_dry_run(context: CommandContext, backup_steps: Sequence[Step], own_endpoint: str, wait_step: Call) -> None:
     """Prints the steps, with placeholders for the contents of the agent's and etcd's configuration files."""
-    context.print_text("\n")
+    context.print_message("")
     agent_placeholder = "# (as it is, but with this)\netcd3:\n  hosts: []\n"
     etcd_placeholder = "(as it is)\n"
     reset_steps = plan.reset_votes(agent_placeholder, etcd_placeholder, own_endpoint, hosts.LAYOUT, wait_step)
@@ -209,6 +212,18 @@ def _require_quorum_lost(context: CommandContext, etcd_section: configuration.Se
             hint="`pgctl forget NAME` removes a lost host from etcd, and `pgctl list` shows what else may fail.",
         )
     outlet.require_time("it is not known whether etcd has a quorum")
+
+
+def _is_only_voter(context: CommandContext, etcd_section: configuration.Section, name: str) -> bool:
+    """Returns whether this host's etcd answers and has no other member, as after an earlier run."""
+    with (
+        closing(EtcdMembers(etcd_section, context.clock, hosts.outlet(context))) as etcd,
+        suppress(StoreUnreachable, OutcomeUnknown),
+    ):
+        if [member.name for member in etcd.list()] == [name]:
+            etcd.keys()  # a read that needs a quorum
+            return True
+    return False
 
 
 def _read_other_etcd_names(context: CommandContext, etcd_section: configuration.Section, name: str) -> list[str]:

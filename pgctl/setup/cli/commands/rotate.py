@@ -50,7 +50,7 @@ class _SuppliedCa(NamedTuple):
     certificate: str
 
 
-@options.command("rotate", formatted=False)
+@options.command("rotate")
 @click.argument("what", type=click.Choice([secret.value for secret in Secret]))
 @click.option("--cert", type=_FILE, metavar="FILE", help="Your own CA's certificate, followed by those above it.")
 @click.option("--key", type=_FILE, metavar="FILE", help="Its key, which every member gets.")

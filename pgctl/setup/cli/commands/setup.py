@@ -21,6 +21,7 @@ from pgctl.cli import connection_strings, options
 from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.operations import settings_operations
+from pgctl.cli.output.formats import Format
 from pgctl.cli.procedures import consent
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.config import distribution
@@ -90,7 +91,7 @@ def _add_origin_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
-@options.command("setup", formatted=False)
+@options.command("setup")
 @click.option("--cluster", "scope", default="prod", show_default=True, metavar="NAME", help="Name of the cluster.")
 @hosts.name
 @hosts.address
@@ -311,7 +312,9 @@ def _finish(context: CommandContext, cluster: Cluster, name: str, *, has_site: b
     awaits_restart = any(member.pending_restart for member in cluster.members if member.name == name)
     # The proxies may be unable to reach an adopted server before its restart, so the wait is skipped then.
     is_ready = awaits_restart or outcome.confirm(context, cluster)
-    if is_ready and len(membership.with_silent(cluster)) <= _MORE_HOSTS:
+    hosts.report_if_unchanged(context)
+    is_read_by_person = context.output_format is Format.PRETTY  # a program asks `pgctl token new` when it needs a token
+    if is_ready and is_read_by_person and len(membership.with_silent(cluster)) <= _MORE_HOSTS:
         _invite_next_hosts(context, cluster, has_site=has_site)
 
 
@@ -353,6 +356,7 @@ def _run_steps_and_wait(
 ) -> None:
     """Runs the steps, and waits for etcd and the server. Raises PgctlError."""
     context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
+    context.result_fields |= {"cluster": member.scope, "member": member.name}
     hosts.run_steps(context, steps)
     if member.store is None:
         hosts.etcd_wait_step(context, configuration.section(config_text, "etcd3")).run()
@@ -380,8 +384,12 @@ def _print_connection_string(context: CommandContext, cluster: Cluster, database
     """Prints how the application of that database connects. There is no password if its role existed already."""
     destination = dsn.find_destination(cluster)._replace(database=database, username=database, password=password or "")
     password_note = "" if password else ", with the password that it has already"
+    connection_string = connection_strings.DRIVERS["libpq"](destination)
+    if context.output_format is not Format.PRETTY:
+        context.result_fields["dsn"] = connection_string
+        return
     context.print_message(f"\nThe application {database} connects with this string{password_note}:\n")
-    context.print_text(f"    {connection_strings.DRIVERS['libpq'](destination)}\n")
+    context.print_text(f"    {connection_string}\n")
     validity_note = dsn.expiry_remark(cluster, destination) or "It stays right when hosts come and go."
     other_drivers = ", ".join(driver for driver in connection_strings.DRIVERS if driver != "libpq")
     context.print_message(f"\n{validity_note} This command prints it again, without the password:\n")
@@ -416,8 +424,9 @@ def _fast_failover_steps(context: CommandContext, enable: bool | None) -> tuple[
 
     def change() -> None:
         cluster = context.read_cluster(event_history=False)
-        # To turn it off, None removes the setting.
-        settings_operations.change(context, cluster, {"fast_failover": enable or None}, "the change of fast_failover")
+        if bool(cluster.settings.fast_failover) is not enable:
+            # To turn it off, None removes the setting.
+            settings_operations.change(context, cluster, {"fast_failover": enable or None}, "the change of fast_failover")
         context.print_message(
             "Fast failover is on. `pgctl status` says whether it is in effect." if enable else "Fast failover is off."
         )

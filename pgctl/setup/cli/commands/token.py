@@ -28,13 +28,12 @@ def token(context: CommandContext, what: str, ids: tuple[str, ...], standby_clus
         raise UsageError(f"`token {what}` takes no ID")
     if standby_cluster and what != "new":
         raise UsageError("--standby-cluster belongs to `token new`")
-    if standby_cluster:
-        context.print_text(f"{_create_standby_cluster_command(context)}\n")
-    elif what == "new":
-        context.print_text(f"{hosts.create_join_command(context)}\n")
+    if what == "new":
+        command = _create_standby_cluster_command(context) if standby_cluster else hosts.create_join_command(context)
+        context.print_fields(f"{command}\n", command=command)
     elif what == "list":
         tokens, _ = context.store(context.scope(None)).read_tokens(budget=context.budget())
-        context.print_output(_render(context, tokens))
+        context.print_output(_render(context, tuple(each for each in tokens if not each.is_revoked)))
     else:
         _revoke_tokens(context, ids)
 
@@ -47,7 +46,11 @@ def _revoke_tokens(context: CommandContext, ids: tuple[str, ...]) -> None:
     for token_id in ids or ("",):  # `delete` without an ID fails like one with an unknown ID
         if token_id not in known_ids:
             raise UsageError(f'there is no token "{token_id}"', hint="`pgctl token` lists them by their ID.")
-    remaining_tokens = tuple(join_token for join_token in tokens if join_token.id not in ids)
+    now = context.clock.wall()
+    remaining_tokens = tuple(each.revoked(now) if each.id in ids else each for each in tokens)
+    if remaining_tokens == tokens:
+        context.print_message(f"revoked already: {', '.join(ids)}")
+        return
     with context.outbox.requesting(Change(f"the revocation of {', '.join(ids)}", advice="`pgctl token` lists the tokens.")):
         if not isinstance(store.write_tokens(remaining_tokens, expect=revision, budget=context.budget()), Applied):
             raise RequestRefused("a token was made or used at this moment", hint="Look at the list, and try again.")
