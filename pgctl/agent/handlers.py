@@ -15,7 +15,7 @@ from pgctl.agent.shared.handlers import Handler, Handlers
 from pgctl.agent.workers import drain_clients, prewarm, reconnect, reinit_check, stop_server
 from pgctl.ha import premises
 from pgctl.rest import operations
-from pgctl.rest.operations import Notified
+from pgctl.rest.operations import LongTransactions, Notified
 
 
 def core_handlers(send_test_alert: Callable[[], Notified]) -> Handlers:
@@ -45,6 +45,10 @@ def core_handlers(send_test_alert: Callable[[], Notified]) -> Handlers:
         Handler(operations.END_SESSIONS, beside_loop=drain_clients.end_sessions),
         Handler(operations.COMPLETE_DRAIN, in_loop=drain.complete),
         Handler(operations.END_DRAIN, in_loop=drain.end),
+        Handler(
+            operations.LIST_TRANSACTIONS,
+            beside_loop=lambda services, _: LongTransactions(services.server.long_transactions()),
+        ),
         Handler(operations.NOTIFY, beside_loop=lambda *_: send_test_alert()),
         # Patroni's operations for Citus are only acknowledged, as on any member that is not a Citus coordinator.
         Handler(operations.CITUS, check=lambda _: Reply(200, "OK")),

@@ -13,6 +13,7 @@ from pgctl.config import yaml_text
 from pgctl.config.yaml_text import Converted
 from pgctl.model.settings import parameter_names, postgresql_section, settings_table
 from pgctl.model.settings.setting_types import MAXIMUM
+from pgctl.model.values import json_values
 
 Path = tuple[str, ...]
 """The names that lead from the top of the settings to a value."""
@@ -33,7 +34,10 @@ _NAMES_IN_SLOTS = ("name", "database", "plugin")
 
 def read(text: str, path: Path = (), repeated: list[yaml_text.Repeated] | None = None) -> object:
     """Parses YAML as the value at `path`, by default as all settings. Raises ValueError with the line and the column."""
-    return _as_meant(yaml_text.load(text, repeated, keep_text=True), path)
+    value = yaml_text.load(text, repeated, keep_text=True)
+    if json_values.too_deep(value) or len(path) > json_values.DEEPEST:
+        raise ValueError(f"it is nested more than {json_values.DEEPEST} levels deep")
+    return _as_meant(value, path)
 
 
 def is_parameter(path: Path) -> bool:
@@ -92,6 +96,8 @@ def _scalar_as_meant(scalar: Converted, path: Path) -> object:
         return value if _means_boolean(typed, path) else typed
     if not isinstance(value, (int, float)):  # null
         return value
+    if isinstance(value, int) and abs(value) >= _LARGEST_NUMBER:
+        return typed
     is_numeric_setting = len(path) == 1 and path[0] in _NUMERIC_SETTINGS
     if is_numeric_setting and ":" not in typed:  # 2:30 stays text even here, and does not become 150
         return int(typed) if typed.isdecimal() else value  # 030 is thirty, and not an octal number

@@ -84,11 +84,14 @@ def _construct_with_text(loader: Any, node: Any) -> Converted:
 def _construct_with_position(loader: Any, node: Any, deep: bool = False) -> Any:
     """Makes a node's value. PyYAML's own error for a value that does not fit its type has no position, and quotes it."""
     try:
-        return yaml.SafeLoader.construct_object(loader, node, deep)
+        value = yaml.SafeLoader.construct_object(loader, node, deep)
+        if node.tag.endswith(":int"):
+            str(value)  # Python reads a hexadecimal number of any length, and raises ValueError only when it is printed
     except _Refused:
         raise
     except (ValueError, AttributeError, IndexError, KeyError, OverflowError) as error:
         raise _Refused(_MISFITS.get(node.tag.rpartition(":")[2], _OTHER_MISFIT), node.start_mark) from error
+    return value
 
 
 # These loaders are subclasses, so that their constructors do not change those of PyYAML's own loader.

@@ -13,6 +13,7 @@ from pgctl.model.members.member import RejectedParameter
 from pgctl.model.overview import restarts
 from pgctl.model.server import clone_plan, hot_pages
 from pgctl.model.server.hot_pages import Region
+from pgctl.model.server.observations import Transaction
 from pgctl.model.server.server_config import OverriddenSetting
 from pgctl.model.stored import drains
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -133,6 +134,10 @@ class Prewarmed(NamedTuple):
     complete: bool
 
 
+class LongTransactions(NamedTuple):
+    transactions: tuple[Transaction, ...] = ()
+
+
 class Notified(NamedTuple):
     """The result of sending a test alert. `answers` has one line for each recipient."""
 
@@ -249,6 +254,9 @@ BEGIN_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, BeginDrain, str, ve
 END_SESSIONS = Operation("POST", schema.DRAIN, Level.OPERATE, EndSessions, Clients, within=15, verb={"step": "sessions"})
 COMPLETE_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, NamedMember, str, verb={"step": "complete"})
 END_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, NamedMember, str, verb={"step": "end"})
+LIST_TRANSACTIONS = Operation(
+    "POST", schema.TRANSACTIONS, Level.OPERATE, NO_BODY, LongTransactions, within=3, is_question=True
+)
 NOTIFY = Operation("POST", "/notify", Level.OPERATE, NO_BODY, Notified, within=15)
 # These three exist only for Patroni's clients. The agent accepts the first two without effect, and refuses the last.
 CITUS = Operation("POST", "/citus", Level.OPERATE, DOCUMENT, str)

@@ -44,6 +44,7 @@ RESTART: Final = "/restart"
 RELOAD: Final = "/reload"
 REINITIALIZE: Final = "/reinitialize"
 REINITIALIZE_CHECK: Final = "/reinitialize-check"
+TRANSACTIONS: Final = "/transactions"
 PAUSE: Final = "/pause"
 DRAIN: Final = "/drain"
 SWITCHOVER: Final = "/switchover"
@@ -51,7 +52,9 @@ FAILOVER: Final = "/failover"
 PAIR: Final = "/pair"
 PAIR_REQUEST: Final = "/pair-request"
 
-FOR_ACCESS_FILES: Final = frozenset({SWITCHOVER, FAILOVER, RESTART, RELOAD, PAUSE, DRAIN, REINITIALIZE, REINITIALIZE_CHECK})
+FOR_ACCESS_FILES: Final = frozenset(
+    {SWITCHOVER, FAILOVER, RESTART, RELOAD, PAUSE, DRAIN, REINITIALIZE, REINITIALIZE_CHECK, TRANSACTIONS}
+)
 """The paths that an access file with the right to operate may use.
 
 An access file has a token with which the command line reaches a cluster from another host.

@@ -155,6 +155,10 @@ class LocalServer:
         """Simulated clients keep no session on a standby."""
         return Sessions()
 
+    def long_transactions(self) -> tuple[()]:
+        """Simulated clients commit at once."""
+        return ()
+
     def probe_replication(self, last: ServerState, budget: float) -> ServerState:
         return self.probe(budget)
 

@@ -19,6 +19,7 @@ from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput, Format
 from pgctl.cli.procedures import consent, member_operations
 from pgctl.model.server import outside_links
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
 from pgctl.primitives.errors import UsageError
@@ -77,6 +78,10 @@ def recover(
 def _confirm_result(context: CommandContext, recovery: Recovery, before: Cluster) -> CommandOutput:
     """Waits until the cluster serves, and returns the result. `before` is the cluster under its former leader."""
     outcome.confirm(context, before)
+    for name in sorted(membership.silent_members(before)):  # unlike after a switchover, its data are now wrong
+        context.warn(
+            f"{name} does not report to the DCS. Until it does, its server may serve the data from before the recovery"
+        )
     target_text = times.to_exact_text(recovery.to)
     line = f"{before.scope} has been recovered to {target_text}, and {recovery.member.name} is the leader."
     advice = (

@@ -40,7 +40,6 @@ _LABELS = {
     Outcome.UNKNOWN: "requested, and may still happen",
     Outcome.SKIPPED: "not begun",
 }
-_NOT_ENDED = frozenset({Outcome.UNFINISHED, *OPEN})
 
 
 class Ending(NamedTuple):
@@ -53,8 +52,8 @@ class Ending(NamedTuple):
     advice: Sequence[str] = ()
 
     def lines(self, *, is_quiet: bool = False) -> list[str]:
-        """Returns the last words. A command that has run to its end has named its failures, and unless quiet the rest."""
-        unsaid = WITH_EFFECT if is_quiet else _NOT_ENDED
+        """Returns the last words. A command that has run to its end has named its failures, and unless quiet what is done."""
+        unsaid = WITH_EFFECT if is_quiet else WITH_EFFECT - {Outcome.DONE}
         lines = []
         for outcome, label in _LABELS.items():
             phrases = [_phrase(result) for result in self.results if result.outcome is outcome]

@@ -52,6 +52,8 @@ class ParameterCheck(NamedTuple):
     overridden: MembersByOverride = MappingProxyType({})
     likely_restarts: Restarts = MappingProxyType({})
     """For each member that runs Patroni and so cannot say, the changed parameters that usually need a restart."""
+    unchecked: str | None = None
+    """Says so if agents were asked to check the new values, and none has finished that."""
 
 
 def change_of_settings(title: str) -> Change:
@@ -158,7 +160,7 @@ def _send_patch(context: CommandContext, cluster: Cluster, patch: Mapping[str, o
 def check_parameters(
     context: CommandContext, cluster: Cluster, stored: Mapping[str, object], changed: Mapping[str, object]
 ) -> ParameterCheck:
-    """Asks all members what the changed parameters would do to their servers. Warns if no agent checks the new values."""
+    """Asks all members what the changed parameters would do to their servers. Warns of agents that do not check them."""
     old_section = json_values.fields(stored.get("postgresql"))
     new_section = json_values.fields(changed.get("postgresql"))
     # `new_values` has what a server could reject: added or changed parameters, and lines of pg_hba.conf.
@@ -178,11 +180,12 @@ def check_parameters(
     for name, check in sorted(checks.items()):
         for setting in check.overridden:
             overridden.setdefault(setting, []).append(name)
-    rejected = _describe_rejections(context, results) if new_values else ()
+    rejected = _describe_rejections(results) if new_values else ()
+    unchecked = _report_missing_checks(context, results) if new_values else None
     changed_names = json_values.fields(parameter_patch.get("parameters"))
     set_at_start = tuple(name for name in changed_names if name.lower() in parameter_names.SET_AT_START)
     likely_restarts = {result.member: set_at_start for result in results if result.is_not_implemented}
-    return ParameterCheck(rejected, restarts, overridden, likely_restarts)
+    return ParameterCheck(rejected, restarts, overridden, likely_restarts, unchecked)
 
 
 def await_pending_restarts(context: CommandContext, cluster: Cluster, check: ParameterCheck) -> Restarts:
@@ -219,8 +222,8 @@ def _pending_among(member: Member, parameters: Sequence[str]) -> tuple[str, ...]
     return tuple(name for name in parameters if member.pending_restart and (not reasons or name.lower() in reasons))
 
 
-def _describe_rejections(context: CommandContext, results: Sequence[MemberResult]) -> tuple[str, ...]:
-    """Returns a sentence for each parameter that a member's server would reject. Warns if no agent has checked them."""
+def _describe_rejections(results: Sequence[MemberResult]) -> tuple[str, ...]:
+    """Returns a sentence for each parameter that a member's server would reject."""
     members_by_rejection: dict[RejectedParameter, list[str]] = {}
     answer_count = 0
     for result in results:
@@ -235,16 +238,27 @@ def _describe_rejections(context: CommandContext, results: Sequence[MemberResult
         where = "" if len(names) == answer_count else f" (on {', '.join(names)})"
         consequence = f"; if it is stored, {rejection.consequence}" if rejection.used else ""
         sentences.append(f"{rejection}{where}{consequence}")
-    if not answer_count:
-        _warn_of_unchecked_parameters(context, results)
     return tuple(sentences)
 
 
-def _warn_of_unchecked_parameters(context: CommandContext, results: Sequence[MemberResult]) -> None:
+def _report_missing_checks(context: CommandContext, results: Sequence[MemberResult]) -> str | None:
+    """Returns why nothing is known of the new values if checks have failed or timed out, and none has ended. Else it warns.
+
+    Members that cannot check at all are no reason to refuse: they run Patroni, or the change is to get them running again.
+    """
+    unfinished = [each for each in results if each.outcome is Outcome.FAILED and not each.is_unsupported]
+    reasons = "; ".join(f"{each.member}: {each.text}" for each in unfinished)
+    if any(result.read(operations.CHECK_SETTINGS) is not None for result in results):
+        if unfinished:
+            context.warn(f"not every member has checked whether its server can take these parameters ({reasons})")
+        return None
+    if unfinished:
+        return f"no member has finished its check of these parameters ({reasons})"
     runs_patroni = any(result.is_not_implemented for result in results)
     refusals = [result.text for result in results if result.status]
     why = "they run Patroni" if runs_patroni else next(iter(refusals), "no agent answered")
     context.warn(f"the members did not check whether their servers can take these parameters: {why}")
+    return None
 
 
 def write(context: CommandContext, cluster: Cluster, patch: Mapping[str, object], why: str) -> str:

@@ -29,6 +29,17 @@ class Replication(NamedTuple):
     sync_priority: int = 0
 
 
+class Transaction(NamedTuple):
+    """A client's transaction that has run for `age_s` seconds. Its statement is left out, because it may hold secrets."""
+
+    pid: int = 0
+    age_s: float = 0.0
+    has_written: bool = False
+    application: str = ""
+    user: str = ""
+    database: str = ""
+
+
 class Sender(NamedTuple):
     """A WAL sender of a primary: how far the standby `name` has flushed. Others then judge it as the primary does."""
 

@@ -1,6 +1,7 @@
-"""Ends the client sessions of a drained standby, so that the clients connect to another server before the host goes down.
+"""Lists the long transactions of a server's clients, and ends the client sessions of a drained standby.
 
-A *drained* standby is one that an operator has taken out of service for clients.
+A *drained* standby is one that an operator has taken out of service, so that its clients connect to another server before
+the host goes down.
 
 PostgreSQL cannot be told to close a session after its transaction, so the sessions are polled for that moment.
 """
@@ -10,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from pgctl.model.server.observations import Transaction
 from pgctl.model.stored.drains import Closing, Sessions
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
@@ -17,6 +19,7 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.units import Instant, Seconds
 
 _ANSWER_WITHIN = 5.0
+_LISTED_WITHIN = 2.0
 _POLL_FOR = 1.0
 _POLL_INTERVAL = Seconds(0.025)
 _IS_OLD_ENOUGH = "backend_start < now() - interval '2 s'"
@@ -33,6 +36,14 @@ SELECT pid, client_port, current_setting('port')::int, extract(epoch FROM now() 
        extract(epoch FROM now() - xact_start)::float, CASE WHEN {is_due} THEN pg_terminate_backend(pid) END IS NOT NULL
 FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND pg_is_in_recovery() AND application_name !~ '^(pgctl|pgBackRest) '"""
+_LONG_TRANSACTIONS = """
+SELECT pid, extract(epoch FROM now() - xact_start)::float, backend_xid IS NOT NULL, application_name,
+       coalesce(usename::text, ''), coalesce(datname::text, '')
+FROM pg_stat_activity
+WHERE backend_type = 'client backend' AND application_name !~ '^(pgctl|pgBackRest) '
+  AND now() - xact_start > CASE WHEN backend_xid IS NULL THEN interval '1 min' ELSE interval '10 s' END
+ORDER BY backend_xid IS NULL, xact_start"""
+"""One that has only read loses nothing but its time, so it counts later. Those that have written come first."""
 _TCP_ESTABLISHED = "01"
 _TCP_LISTENING = "0A"
 
@@ -69,6 +80,13 @@ class _Poller:
         if sessions:
             self.newest_start_times.append(self._clock.now() - min(session.age for session in sessions))
         return [session for session in sessions if session.pid not in self.ended_by_pid]
+
+
+def long_transactions(instance: Instance) -> tuple[Transaction, ...]:
+    """Returns the clients' transactions that a stop would cost much work. Raises ServerError."""
+    deadline = instance.after(_LISTED_WITHIN)
+    with connection.local(instance, "transactions", deadline) as conn:
+        return tuple(Transaction(*row) for row in conn.rows(_LONG_TRANSACTIONS, None, deadline))
 
 
 def end(instance: Instance, closing: Closing) -> Sessions:

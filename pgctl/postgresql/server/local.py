@@ -15,6 +15,7 @@ from pgctl.model.failover.holdups import SlotPatience, briefly
 from pgctl.model.members.member import FailedStart, RejectedParameter, State
 from pgctl.model.server.clone_plan import ClonePlan
 from pgctl.model.server.error_messages import Subject
+from pgctl.model.server.observations import Transaction
 from pgctl.model.server.permissions import Permission
 from pgctl.model.server.server_config import (
     ChangeForecast,
@@ -230,6 +231,10 @@ class Server:
     def end_client_sessions(self, closing: Closing) -> Sessions:
         """Ends the sessions of a standby's clients that `closing` selects. Any thread may call it. Raises ServerError."""
         return client_sessions.end(self.configured(), closing)
+
+    def long_transactions(self) -> tuple[Transaction, ...]:
+        """Returns the clients' transactions that have run for long. Any thread may call it. Raises ServerError."""
+        return client_sessions.long_transactions(self.configured())
 
     def forecast_change(self, patch: Mapping[str, object]) -> ChangeForecast:
         """Returns what a patch of the cluster-wide `postgresql` section would do to this server.

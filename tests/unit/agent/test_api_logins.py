@@ -60,6 +60,7 @@ PERMITTED = {
     "POST /reinitialize": EVERYDAY,
     "POST /reinitialize-check": EVERYDAY,
     "POST /drain": EVERYDAY,
+    "POST /transactions": EVERYDAY,
     "POST /stop": OPERATORS,
     "POST /forget": OPERATORS,
     "POST /notify": OPERATORS,

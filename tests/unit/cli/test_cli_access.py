@@ -138,6 +138,7 @@ def test_a_reader_may_request_nothing_and_an_operator_only_the_everyday(site) ->
         "/drain",
         "/reinitialize",
         "/reinitialize-check",
+        "/transactions",
     }
     for method, path in ALL_ROUTES - {("POST", "/join")}:  # it has its own token
         assert site.ask(reader, method, path).status == 403, path
@@ -163,6 +164,7 @@ def test_the_help_of_operate_names_the_command_of_each_operation_that_it_allows(
         operations.END_DRAIN: "undrain",
         operations.REINITIALIZE: "reinit",
         operations.PLAN_CLONE: "reinit",
+        operations.LIST_TRANSACTIONS: "restart",
     }
     assert commands.keys() == {each.operation for each in HANDLERS if each.operation.path in schema.FOR_ACCESS_FILES}
     text = prod.run("access", "--help").stdout.rpartition("--operate")[2].partition("--expires")[0]

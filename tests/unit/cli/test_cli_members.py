@@ -171,8 +171,14 @@ def test_restart_results_for_programs(prod: FakeCluster) -> None:
     prod.agent("c").answers["POST", "/restart"] = (503, "restart conditions are not satisfied")
     result = prod.run("restart", "b", "c", "--force", "-f", "json")
     assert json.loads(result.stdout) == [
-        {"member": "b", "result": "done", "detail": "restarted successfully", "status": 200},
-        {"member": "c", "result": "already so", "detail": "nothing to do: the conditions are not met", "status": 503},
+        {"member": "b", "result": "done", "detail": "restarted successfully", "status": 200, "changed": True},
+        {
+            "member": "c",
+            "result": "already so",
+            "detail": "nothing to do: the conditions are not met",
+            "status": 503,
+            "changed": False,
+        },
     ]
 
 

@@ -16,7 +16,7 @@ def test_reinit_does_not_call_done_what_has_only_begun(prod: FakeCluster) -> Non
 def test_programs_are_told_that_the_request_is_done(prod: FakeCluster) -> None:
     prod.agent("b").answers["POST", "/reinitialize"] = (200, "reinitialize started")
     (row,) = prod.rows("reinit", "b", "--force")
-    assert row == {"member": "b", "result": "done", "detail": "reinitialize started", "status": 200}
+    assert row == {"member": "b", "result": "done", "detail": "reinitialize started", "status": 200, "changed": True}
     assert prod.run("reinit", "b", "--force", "-f", "tsv").stdout.endswith("b\tdone\treinitialize started\n")
 
 

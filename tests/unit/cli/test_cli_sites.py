@@ -45,10 +45,10 @@ def test_an_unknown_site_is_refused_with_the_known_ones(spread, when):
     assert result.exit_code == 1 and "east, west" in result.stderr and not spread.agent("a").changes()
 
 
-def test_the_site_of_the_leader_alone_is_refused(spread):
+def test_the_site_of_the_leader_needs_no_switchover(spread):
     spread.member("b", site="west")
     result = spread.run("switchover", "--site", "east", "--force")
-    assert result.exit_code == 1 and "is in that site already" in " ".join(result.stderr.split())
+    assert result.exit_code == 0 and "is in site east already" in result.stdout and not spread.agent("a").changes()
 
 
 def test_a_leader_that_may_not_know_sites_gets_no_scheduled_request(spread):

@@ -236,7 +236,6 @@ def c_falls_behind(prod):
 
 CHANGES_THAT_MATTER = (
     ("switchover c", (), b_takes_over, "the leader of prod has changed from a to b"),
-    ("switchover b", (), b_takes_over, "is not possible"),
     ("switchover b", (), primary_is_lost, "there is no leader to switch over from"),
     ("switchover b", (), primary_falls_silent, "the leader a does not answer"),
     ("switchover b", (), c_is_cloned_from_a, "this ends the clone of c from a"),

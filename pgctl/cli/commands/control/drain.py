@@ -113,7 +113,10 @@ def _propose(
         "drain",
         question=f"Writes pause for a switchover of {scopes}. Continue?" if switching else "",
         warnings=tuple(warning for preview in previews.values() for warning in preview.warnings),
-        costs=tuple(Cost(f"a switchover of {member.scope}") for member in switching),
+        costs=(
+            *(Cost(f"a switchover of {member.scope}") for member in switching),
+            *(cost for preview in previews.values() for cost in preview.costs),
+        ),
         keeps_commits=bool(switching),
         changes=tuple(Complete.title.format(member.name) for member in members),
         if_unfinished=f"Run the same command again to continue, or {undrains}.",

@@ -143,7 +143,7 @@ def _offer_parameters(_ctx: click.Context, _: click.Parameter, incomplete: str) 
 @click.option(
     "--force",
     is_flag=True,
-    help="Do not ask, and store values even if they are unknown, out of range, or rejected by a server.",
+    help="Do not ask, and store values even if they are unknown, out of range, rejected by a server, or unchecked.",
 )
 @options.yes
 def edit_config(
@@ -279,6 +279,10 @@ def _check_edit(
         raise PgctlError(
             "nothing was stored", detail="; ".join(errors), hint="Correct it, or use --force to store it anyway."
         )
+    if check.unchecked is not None and not force:
+        raise PgctlError(
+            "nothing was stored", detail=check.unchecked, hint="Try again, or use --force to store it without the check."
+        )
     overrides = (
         f"{override.name} is overridden on {show_list(members)}: {override.reason}"
         for override, members in check.overridden.items()
@@ -289,7 +293,7 @@ def _check_edit(
         "change of the settings",
         steps,
         question="Store these settings?",
-        warnings=(*errors, *overrides, *_ttl_warnings(context, cluster, new_config)),
+        warnings=(*errors, *filter(None, [check.unchecked]), *overrides, *_ttl_warnings(context, cluster, new_config)),
         costs=(
             *(Cost(f"a change of {name}") for name in changed_names),
             *(Cost(f"the loss of another user's change of {name}") for name in changed_names if name in changed_by_others),

@@ -15,7 +15,7 @@ from pgctl.cli.changes.record import SUCCESSFUL, Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import dcs_poll, survey
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.cli.procedures import consent, jobs, member_operations, outcome, permission, runner
+from pgctl.cli.procedures import consent, jobs, long_transactions, member_operations, outcome, permission, runner
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.jobs import JobState
 from pgctl.cli.procedures.member_operations import MemberResult
@@ -158,6 +158,7 @@ def _propose(
         costs=(*expected.costs, *(Cost(f"this: {risk}") for risk in risks)),
     )
     announcement = stop_costs.of_replacing_data(announcement, reading, cloned, "until a clone streams")
+    announcement = long_transactions.add(context, announcement, map(cluster.member, cloned), reading.answer_by_name)
     return Proposal(announcement, (cluster, members, plans))
 
 

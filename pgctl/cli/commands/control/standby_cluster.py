@@ -17,7 +17,7 @@ from pgctl.cli.operations import settings_operations
 from pgctl.cli.other_site import RemoteCheck
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.cli.procedures import consent, member_operations, outcome
+from pgctl.cli.procedures import consent, long_transactions, member_operations, outcome
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.procedure import Observation, TimeUp
 from pgctl.cli.procedures.runner import Runner
@@ -171,6 +171,9 @@ def _propose(context: CommandContext, scope: str, change: RoleChange, *, force: 
     if not change.is_promotion and cluster.leader_member is not None:  # a demotion restarts the leader's server
         stopped = member_operations.ask_status(context, (cluster.leader_member,))
         announcement = stop_costs.with_warnings(announcement, strays.stop_warnings(cluster, stopped))
+        announcement = long_transactions.add(
+            context, announcement, [cluster.leader_member], {each.name: each for each in stopped}
+        )
     return Proposal(announcement, _Plan(cluster, is_needed=True, remote=remote))
 
 

@@ -13,7 +13,7 @@ from pgctl.cli.changes.record import SUCCESSFUL, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import stop_and_start
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.cli.procedures import consent, member_operations, outcome, permission
+from pgctl.cli.procedures import consent, long_transactions, member_operations, outcome, permission
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.runner import Runner
@@ -78,6 +78,7 @@ def _propose_stop(context: CommandContext, scope: str | None) -> Proposal[Cluste
         if_unfinished=f"{condition}`{stop_again}` stops the other servers too, and `{start_all}` starts all.",
         cluster=cluster,
     )
+    announcement = long_transactions.add(context, announcement, cluster.members, {each.name: each for each in statuses})
     return Proposal(stop_costs.with_warnings(announcement, strays.stop_warnings(cluster, statuses)), cluster)
 
 

@@ -20,7 +20,7 @@ from pgctl.cli.operations.switchover import switchover as switchover_operations
 from pgctl.cli.operations.switchover.switchover_course import SwitchoverResult, leader_without_dcs
 from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput
-from pgctl.cli.procedures import consent, member_operations, outcome, permission
+from pgctl.cli.procedures import consent, long_transactions, member_operations, outcome, permission
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.model.failover import failover_checks, request_conflicts, sites
 from pgctl.model.overview import restarts
@@ -209,6 +209,8 @@ def _propose(
         switchover_operations.rehearse(context, cluster, request, action, () if is_dry_run else statuses.values())
 
     expected = of_switchover(cluster, request_if_due_now, statuses, action)
+    if request.scheduled_at is None:
+        expected = long_transactions.add(context, expected, [cluster.leader_member], statuses)
     clock_warnings = schedules.clock_warnings(context, statuses.values()) if request.scheduled_at else ()
     announcement = expected._replace(
         question=_question(cluster, request, statuses, action),

@@ -19,10 +19,11 @@ from pgctl.cli.operations.drain import drain_conditions as conditions
 from pgctl.cli.operations.drain import drain_marks
 from pgctl.cli.operations.drain import drain_steps as steps
 from pgctl.cli.operations.drain.drain_steps import Departure, DrainOptions, DrainStep, Reached, Stage
-from pgctl.cli.procedures import member_operations, procedure
+from pgctl.cli.procedures import long_transactions, member_operations, procedure
 from pgctl.cli.procedures.procedure import Detail, Observation, Step
 from pgctl.cli.procedures.runner import Runner
 from pgctl.model.overview import acting_leader, strays
+from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.drains import Drain
 from pgctl.primitives.errors import PgctlError, RequestRefused
@@ -87,6 +88,7 @@ class Preview(NamedTuple):
     cluster: Cluster
     needs_switchover: bool
     warnings: Sequence[str]
+    costs: Sequence[Cost]
 
 
 def preview(context: CommandContext, scope: str, options: DrainOptions, planned: Sequence[str] = ()) -> Preview:
@@ -109,7 +111,10 @@ def preview(context: CommandContext, scope: str, options: DrainOptions, planned:
         for receiver in conditions.non_member_receivers(options.name, reading)
     )
     warnings += strays.stop_warnings(cluster, (seen.answer(options.name),))
-    return Preview(cluster, needs_switchover=any(result.stage is Stage.MOVED for result in results), warnings=warnings)
+    expected = Announcement("drain", warnings=warnings)
+    expected = long_transactions.add(context, expected, [cluster.member(options.name)], reading.answer_by_name)
+    needs_switchover = any(result.stage is Stage.MOVED for result in results)
+    return Preview(cluster, needs_switchover, expected.warnings, expected.costs)
 
 
 def _require_drain_support(context: CommandContext, reading: Reading, name: str) -> None:

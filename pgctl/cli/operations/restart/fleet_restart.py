@@ -138,8 +138,11 @@ class FleetRestart:
                 f"{member.name} (the leader)" if member == cluster.leader_member else member.name for member in turns
             )
             steps.append(f"{cluster.scope}: {names or 'a restart or switchover is under way'}")
+            late = _possibly_late_standbys(cluster, turns) if self._asks_nobody else []
+            steps += [f"  {each.name} will be restarted first if that is pending by then." for each in late]
             restart = RollingRestart(cluster, turns, self._options, not_streaming=())
-            steps += [f"  {sentence}" for sentence in restart_forecast.second_restarts(restart)]
+            steps += [f"  {sentence}" for sentence in restart_forecast.second_restarts(each.name for each in late)]
+            steps += [f"  {sentence}" for sentence in restart_forecast.second_restarts(restart.may_restart_twice)]
             titles += [self._options.title(cluster.scope, member.name) for member in turns]
         if steps and self._asks_nobody:
             steps.append("Other servers of these clusters are restarted too, if that is pending in their cluster's turn.")
@@ -357,6 +360,14 @@ def _why_stop(cluster: Cluster, results: Sequence[MemberResult]) -> str | None:
     names = [result.member for result in results if restart_turn.may_have_left_server_down(result)]
     names += [member.name for member in cluster.members if restarts.has_failed_start(member)]
     return f"the server of {names[0]} in {cluster.scope} was not seen to start with its new settings" if names else None
+
+
+def _possibly_late_standbys(cluster: Cluster, turns: Sequence[Member]) -> list[Member]:
+    """Returns the standbys that may yet report the leader's pending change, if Patroni does not say what that is."""
+    leader = cluster.leader_member
+    if leader is None or leader not in turns or restarts.UNNAMED_CHANGE not in restarts.testable_changes(leader):
+        return []
+    return [member for member in cluster.members if member not in turns]
 
 
 def _render(results: Sequence[ClusterResult]) -> CommandOutput:

@@ -4,7 +4,7 @@ In each function, `down` has a sentence for each member that is down, by name. A
 restart. A *limit* is a parameter such as max_connections, which a standby can lower only after its primary has.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from pgctl.cli import own_hosts
 from pgctl.cli.changes.record import SUCCESSFUL, Outcome
@@ -14,7 +14,7 @@ from pgctl.cli.operations.restart import leader_restart
 from pgctl.cli.operations.restart.restart_turn import RestartOptions, RestartServer, Turn, current_cluster
 from pgctl.cli.operations.restart.rolling_restart import RollingRestart
 from pgctl.cli.output import times
-from pgctl.cli.procedures import permission, procedure
+from pgctl.cli.procedures import long_transactions, permission, procedure
 from pgctl.cli.procedures.member_operations import MemberResult, ask_status
 from pgctl.cli.procedures.procedure import Observation, Step, Wait
 from pgctl.model.members.member import Member, State, state_phrase
@@ -68,6 +68,16 @@ def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:
     return [host.name for host in hosts if host.problem and cluster.member(host.name) is None]
 
 
+def _maintenance_warnings(restart: RollingRestart) -> tuple[str, ...]:
+    """Playbooks pause before they restart, so that is allowed. But whoever has paused may not expect a cron job."""
+    if not restart.before.settings.pause:
+        return ()
+    names = show_list(list(dict.fromkeys(member.name for member in restart.members)))
+    return (
+        f"{restart.before.scope} is in maintenance mode, without automatic failover. This restarts {names} all the same",
+    )
+
+
 def _switchover_cautions(restart: RollingRestart) -> tuple[str, ...]:
     cluster = restart.before
     switches_over = restart.options.switchover and cluster.leader_member in restart.members
@@ -109,7 +119,10 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
     scheduled = _with_other_schedule(restart) if options.scheduled_at and options.force else []
     statuses = ask_status(context, restart.members) if options.scheduled_at else ()
     expected = _with_members_out_of_turn(expected, restart, statuses)
+    if not options.scheduled_at:
+        expected = long_transactions.add(context, expected, restart.members, seen.reading.answer_by_name)
     all_warnings = (
+        *_maintenance_warnings(restart),
         *_down_member_warnings(restart, seen, down),
         *expected.warnings,
         *_switchover_cautions(restart),
@@ -128,6 +141,7 @@ def announce(context: CommandContext, restart: RollingRestart, seen: Observation
         premises={**expected.premises, **(leader_premise(restart.before) if options.scheduled_at else {})},
         costs=(
             *expected.costs,
+            *(Cost("a restart in maintenance mode") for _ in _maintenance_warnings(restart)),
             *(Cost(f"a restart while {name} is out of service") for name in down),
             *(Cost(f"that {caution}") for caution in _switchover_cautions(restart)),
         ),
@@ -241,7 +255,7 @@ def _build_forecast(
         start_timeout=options.start_timeout,
     )
     expected = expected._replace(
-        steps=(*expected.steps, *second_restarts(restart)),
+        steps=(*expected.steps, *second_restarts(restart.may_restart_twice)),
         is_partial=bool(skipped) and any(member.name not in skipped for member in restart.members),
         premises={"the list of skipped members": ", ".join(sorted(skipped))},
     )
@@ -255,7 +269,7 @@ def _build_forecast(
     return expected
 
 
-def second_restarts(restart: RollingRestart) -> list[str]:
-    """Returns a sentence for each standby that may have to restart again after the leader."""
+def second_restarts(names: Iterable[str]) -> list[str]:
+    """Returns a sentence for each of these standbys, which may have to restart again after the leader."""
     condition = "if a limit such as max_connections is lowered"
-    return [f"{name} will be restarted once more {condition}." for name in restart.may_restart_twice]
+    return [f"{name} will be restarted once more {condition}." for name in names]
