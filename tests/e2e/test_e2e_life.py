@@ -65,12 +65,11 @@ def test_twenty_switchovers_in_a_row(cluster: Cluster) -> None:
         _switches(cluster)
 
 
-def test_a_refused_switchover_changes_nothing(cluster: Cluster) -> None:
+def test_a_needless_or_refused_switchover_changes_nothing(cluster: Cluster) -> None:
     leader = cluster.wait_leader()
-    for candidate, why in ((leader, "is the leader already"), ("nobody", "is not a member")):
+    for candidate, code, why in ((leader, 0, "is the leader already"), ("nobody", 1, "is not a member")):
         done = cluster.pgctl("switchover", "--candidate", candidate, "--force")
-        assert done.returncode == 1, done.stdout + done.stderr
-        assert why in done.stderr
+        assert done.returncode == code and why in done.stdout + done.stderr, done.stdout + done.stderr
     assert cluster.leader() == leader
     assert cluster.writable(leader)
 

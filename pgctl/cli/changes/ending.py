@@ -52,7 +52,7 @@ class Ending(NamedTuple):
     advice: Sequence[str] = ()
 
     def lines(self, *, is_quiet: bool = False) -> list[str]:
-        """Returns the last words. A command that has run to its end has named its failures, and unless quiet what is done."""
+        """Returns the last words. One that has run to its end has named its failures, and unless quiet what is done."""
         unsaid = WITH_EFFECT if is_quiet else WITH_EFFECT - {Outcome.DONE}
         lines = []
         for outcome, label in _LABELS.items():

@@ -57,7 +57,7 @@ def too_deep(value: object) -> bool:
         for item in level:
             if isinstance(item, dict):
                 next_level += item.values()
-            elif isinstance(item, list):
+            elif isinstance(item, list) or type(item) is tuple:  # YAML's !!pairs has tuples
                 next_level += item
         level = next_level
         depth += 1
