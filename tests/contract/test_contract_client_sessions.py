@@ -1,13 +1,15 @@
 """How the sessions of a drained standby end, on a real server."""
 
+import re
 import socket
 import threading
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 
 import psycopg2
 import pytest
 
 from pgctl.model.stored.drains import Closing
+from pgctl.postgresql.operations import client_sessions
 from tests.contract.pg_fixtures import CLOCK, member, soon
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
@@ -53,3 +55,19 @@ def test_a_session_ends_between_transactions_and_a_query_without_its_connection_
         assert end_until(Closing.IDLE, lambda sessions: sessions.cut).cut == (report_pid,)
         last = beta.server.end_client_sessions(Closing.ALL)
         assert last.left == 0 and len(last.interrupted) == 1 and last.interrupted[0] > 2
+
+
+def test_a_long_transaction_is_listed_and_one_that_has_written_comes_first(tmp_path, pg_bindir, monkeypatch):
+    query = client_sessions._LONG_TRANSACTIONS
+    with member(tmp_path, "alpha", pg_bindir) as alpha, ExitStack() as stack:
+        alpha.bootstrap()
+        role = alpha.section.superuser
+        for name, statement in (("report", "SELECT 1"), ("migrate", "CREATE TABLE t ()"), ("idle", "COMMIT")):
+            login = {"user": role.username, "password": role.password, "dbname": "postgres", "application_name": name}
+            session = stack.enter_context(closing(psycopg2.connect(host="127.0.0.1", port=alpha.section.port, **login)))
+            session.cursor().execute(statement)
+        monkeypatch.setattr(client_sessions, "_LONG_TRANSACTIONS", re.sub(r"interval '.*?'", "interval '1 day'", query))
+        assert alpha.server.long_transactions() == ()
+        monkeypatch.setattr(client_sessions, "_LONG_TRANSACTIONS", re.sub(r"interval '.*?'", "interval '0 s'", query))
+        listed = [(each.application, each.has_written) for each in alpha.server.long_transactions()]
+        assert listed == [("migrate", True), ("report", False)]

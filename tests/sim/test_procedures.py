@@ -12,7 +12,7 @@ from tests.sim.checkers import Result
 from tests.sim.checks import consent, procedures
 from tests.sim.example_procedure_records import SOUND_EVENTS
 from tests.sim.example_records import A_LEADS, record, results
-from tests.sim.generators import LEADER, Act
+from tests.sim.generators import LEADER, Act, Plan
 from tests.sim.history import run
 from tests.sim.modes import Mode
 from tests.sim.plans import busy_plan, work
@@ -223,3 +223,33 @@ def test_recover_does_not_wait_out_the_check_of_the_archive_if_its_request_is_lo
     act = Act(2, modes.RECOVER_ALL, "b", 20, caller=Caller(trouble=callers.REQUEST_LOST, step=1))
     first_run, *_ = (each for each in play(busy_plan(act, first="a", after=0.0)) if isinstance(each, Ran))
     assert first_run.code == 3 and first_run.idle < 60
+
+
+def test_recover_warns_of_a_member_that_cannot_learn_of_it():
+    cut_off = Act(0.0, "cut store", "c")
+    plan = busy_plan(Act(2, modes.RECOVER_ALL, "b", 20), first="a", after=0.0)
+    events = play(replace(plan, lasting=(cut_off,), tags=(("c", "replicatefrom", "b"),)))
+    first_run, *_ = (each for each in events if isinstance(each, Ran))
+    assert first_run.code == 0 and "warning: c does not report to the DCS" in first_run.output
+
+
+def test_a_reinit_under_patroni_ends_only_when_a_cascading_standby_has_returned():
+    act = Act(2.0, "pgctl reinit MEMBER --wait", "synchronous", 20.0, pause=3.0)
+    plan = Plan(9.0, "", (act,), Mode.SYNCHRONOUS, after=0.0, beside=(Mode.FAILSAFE,), first="a", failover_on_crash=True)
+    patroni = tuple((name, "4.1.0") for name in "abc")
+    assert codes(play(replace(plan, tags=(("c", "replicatefrom", "b"),), patroni=patroni), 50000490)) == [("reinit", 0)]
+
+
+def test_a_restart_of_many_clusters_announces_the_second_turn_of_a_late_standby():
+    caller = Caller(options=("--match", "sim*"), has_terminal=True)
+    acts = (
+        Act(2.5, "reboot the host", "synchronous", 1.0),
+        Act(3.5, "lower a limit", "other", 1.0),
+        Act(4.0, "pgctl restart --pending --all --force", "synchronous", 20.0, other="twice", number=1.82, caller=caller),
+    )
+    plan = Plan(9.0, "", acts, Mode.SYNCHRONOUS, after=0.0, beside=(Mode.FAILSAFE, Mode.STRICT), first="a")
+    plan = replace(plan, tags=(("b", "replicatefrom", "a"),), patroni=tuple((name, "3.0.2") for name in "abc"))
+    events = play(replace(plan, primary_start_timeout=0.0, lasting=(Act(0.0, "lose host", LEADER),)), 7007)
+    assert any(
+        "c will be restarted once more" in " ".join(each.announcement.steps) for each in events if isinstance(each, Ran)
+    )

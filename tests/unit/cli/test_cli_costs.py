@@ -99,3 +99,9 @@ def test_odd_settings_are_no_bug(prod, text, option):
 def test_a_deep_path_is_refused(prod):
     result = prod.run("edit-config", "--force", "-s", "a." * 2000 + "a=1")
     assert result.exit_code == 1 and "more than 100 levels deep" in result.stderr
+
+
+def test_a_schedule_that_fails_on_one_member_ends_with_all_that_will_restart(prod):
+    given(lambda prod: prod.member("c", reachable=False))(prod)
+    run = run_command(prod, "restart --scheduled +2h")
+    assert run.code == 1 and run.stderr.endswith("scheduled: the scheduled restart of b, the scheduled restart of a\n"), run
