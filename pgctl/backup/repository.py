@@ -332,3 +332,5 @@ class HostCheck(NamedTuple):
     """archive_mode is not on, and only a restart changes it."""
     other_history: str = ""
     """Describes the timeline of another cluster that owns the repository."""
+    is_in_use: bool = False
+    """The member uses these very keys and options already, and the repository has this cluster's archive."""

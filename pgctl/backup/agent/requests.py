@@ -176,8 +176,16 @@ def check_host(tool: PgBackRest, view: ReadView, state: RepositoryState) -> Host
     other_owner = None
     if view.leads and holds_our_data and view.server.history is not None:
         other_owner = history_record.describe_other_owner(tool, archives[-1], view.cluster, state, view.server.history)
+    own_keys = filter(None, (pgbackrest.read_keys(tool.instance, ordinal) for ordinal in Ordinal))
+    # Each proposal has a salt of its own.
+    has_keys = any(
+        keys.digest == state.configuration == tool.repository._replace(salt=keys.salt).digest for keys in own_keys
+    )
     return HostCheck(
-        foreign_archive=has_foreign_archive, needs_restart=archiver.mode != "on", other_history=other_owner or ""
+        foreign_archive=has_foreign_archive,
+        needs_restart=archiver.mode != "on",
+        other_history=other_owner or "",
+        is_in_use=has_keys and holds_our_data,
     )
 
 

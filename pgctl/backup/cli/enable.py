@@ -96,12 +96,16 @@ def enable(
     setup = _RepositorySetup(context, ordinal, new_repository)
     inquiry = _Inquiry(context, cluster, setup, _Permissions(replaces, take_over, restart))
     latest, checks = consent.obtain(context, inquiry.propose, force=False, ask=inquiry.ask)
+    with_backups = partial(_with_backups, ordinal, new_repository.location, retention_patch)
+    state = latest.backup.of(ordinal)
+    is_in_use = all(check == HostCheck(is_in_use=True) for check in checks.values())
+    if is_in_use and with_backups(latest) == latest.config and state.last_backup and not state.problems:
+        context.print_message(f"{latest.scope} takes backups in {new_repository.location} already.")
+        return
     setup.print_new_passphrase()
     with context.outbox.carrying_out(setup.title):
         earlier_runs = setup.install(latest)
-        settings_operations.update(
-            context, latest, partial(_with_backups, ordinal, new_repository.location, retention_patch)
-        )
+        settings_operations.update(context, latest, with_backups)
     if members := _members_to_restart(latest, checks):
         if not inquiry.permissions.restart:
             command = _restart_command(latest)

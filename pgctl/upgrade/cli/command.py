@@ -16,9 +16,10 @@ from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.cli.procedures import consent, member_operations, outcome, permission
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.session import Login
+from pgctl.model.features.upgrade import Step
 from pgctl.model.overview import acting_leader
 from pgctl.model.stored.cluster import Cluster
-from pgctl.primitives.errors import ExitCode, UsageError
+from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 from pgctl.primitives.units import show_count
 from pgctl.rest import schema
 from pgctl.upgrade import operations
@@ -104,6 +105,9 @@ def upgrade(
         return _cancel(context, current, dry_run=read_only, force=force)
     if finish:
         return _finish(context, scope, login, dry_run=read_only, force=force)
+    if not check and (why_needless := _why_needless(context, current, to=to, back=back)):
+        context.print_message(f"Nothing to do: {why_needless}.")
+        return None
     if to is not None and check:
         major_plan.require_no_pending_rollback(current, to)
         reading = read.read_for_checks(context, current, to, login)
@@ -117,6 +121,18 @@ def upgrade(
     move = consent.obtain_aloud(context, propose, force=force)
     major_run.carry_out(context, move, login)
     return None
+
+
+def _why_needless(context: CommandContext, cluster: Cluster, *, to: int | None, back: bool) -> str | None:
+    """Returns a clause that says so if the cluster has the version that --to or --back asks for."""
+    plan = cluster.upgrade
+    if plan.open or cluster.leader_member is None:
+        return None
+    if back:
+        is_rolled_back = plan.is_rollback and plan.step == Step.DONE
+        return f"{cluster.scope} was rolled back to PostgreSQL {plan.to} already" if is_rolled_back else None
+    (status,) = member_operations.ask_status(context, [cluster.leader_member])
+    return f"{cluster.scope} runs PostgreSQL {to} already" if status.version // 10000 == to else None
 
 
 def _require_one_action(*are_given: bool) -> None:
@@ -148,6 +164,8 @@ def _cancel(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
         return consent.dry_run(cluster.scope, propose().announcement)
     if cluster.upgrade.open:
         cluster = consent.obtain_aloud(context, propose, force=force)
+        if cluster.upgrade.step == Step.DONE:
+            raise RequestRefused(f"it is too late to cancel: {cluster.scope} runs PostgreSQL {cluster.upgrade.to} by now")
     if not cluster.upgrade.open:
         context.print_message("Nothing to do: no upgrade is under way.")
     else:

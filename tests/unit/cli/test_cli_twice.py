@@ -122,6 +122,7 @@ ALREADY_SO = {
     "demote-cluster --host h": core(lambda prod: prod.put("config", {"standby_cluster": {"host": "h"}})),
     "unpair": core(),
     "upgrade --cancel": core(),
+    "upgrade --to 16": core(),
     "backup disable": core(),
 }
 """These begin where a first run has ended. The tests of their features have the fakes for that."""

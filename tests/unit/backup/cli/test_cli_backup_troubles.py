@@ -1,5 +1,6 @@
 """`recover` and `backup` end truthfully under each trouble at each request, and act only on what was announced."""
 
+import json
 from datetime import UTC, datetime
 
 import pytest
@@ -259,3 +260,19 @@ def test_a_command_that_another_one_has_overtaken_requests_nothing(prod, words, 
     prepare(prod)
     run = run_command(prod, words, at_question=lambda: change(prod))
     assert (run.code, run.questions, run.requests) == (0, 1, []), run
+
+
+@pytest.mark.parametrize(
+    ("is_in_use", "options", "changed"), [(True, "", False), (True, "--retention 30d", True), (False, "", True)]
+)
+def test_enabling_the_backups_again_changes_only_what_differs(prod, is_in_use, options, changed):
+    given(is_enabled, finds(is_in_use=is_in_use))(prod)
+    put_state(prod, repository="/backups", last_backup=backups.Run(kind="full", label="first", ended=1.0))
+    run = run_command(prod, f"backup enable /backups --no-wait -f json {options}")
+    assert (run.code, json.loads(run.stdout)["changed"]) == (0, changed), run
+
+
+@pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.words)
+def test_a_program_gets_one_document_that_tells_of_the_change(prod, script):
+    script.prepare(prod)
+    assert json.loads(run_command(prod, f"{script.words} -f json").stdout)["changed"] is True

@@ -345,3 +345,16 @@ def test_the_command_warns_of_wal_that_the_former_primary_has_not_archived(prod)
     prod.agent("a").answers["GET", "/patroni"][1]["pgctl"] = {"quotes": [error]}
     done = prod.run("upgrade", "--to", "17", "--in-place", "--force")
     assert done.exit_code == 0 and "warning: a: 3 WAL segments not archived" in done.stderr, done.output
+
+
+def test_a_second_rollback_is_already_so(prod):
+    given(KEPT)(prod)
+    runs = [run_command(prod, "upgrade --back") for _ in range(2)]
+    assert [(run.code, bool(run.requests)) for run in runs] == [(0, True), (0, False)], runs
+
+
+def test_an_upgrade_that_has_ended_during_the_question_is_not_cancelled(prod):
+    given(UNDER_WAY)(prod)
+    done = UNDER_WAY._replace(step=Step.DONE)
+    run = run_command(prod, "upgrade --cancel", at_question=lambda: store(prod, done), is_terminal=True)
+    assert run.code == 1 and "too late" in run.stderr, run
