@@ -88,7 +88,8 @@ def test_a_switchover_goes_to_the_site_and_the_synchronous_standby_follows(build
     with Writer(cluster) as writer:
         writer.wait_more(20)
         switch_over(cluster, "east")
-        assert cluster.wait_leader() == neighbour
+        assert cluster.wait_leader() == leader, "it is in that site already"
+        assert cluster.pgctl("switchover", neighbour, "--force").returncode == 0
         wait_for_synchronous(cluster, remote)
         cluster.wait_settled()
         switch_over(cluster, "west")

@@ -38,6 +38,7 @@ class MemberSight(NamedTuple):
     is_restored: bool = False
     """Its data are those of a recovery target."""
     has_lasting_fault: bool = False
+    site: str | None = None
 
 
 class Sight(NamedTuple):

@@ -75,6 +75,7 @@ def _of_member(node: Any) -> MemberSight:
         is_well=node.listens and not node.frozen and node.reaches_dcs and not node.has_fault,
         is_restored=bool(recovery_model.target_of(node)),
         has_lasting_fault=bool(node.lasting_fault),
+        site=node.world.record.sites.get(node.name),
         starts=server.born,
         clones=node.clones,
         changes=server.changes.at_next_start(standby=server.standby),

@@ -172,12 +172,20 @@ def _not_so(ran: Ran, effect: Effect) -> Iterator[str]:
         is_back = member.receives or _need_not_stream(after, name) or is_left_out
         if ran.procedure == "undrain" and (member.is_drained or not is_back):
             yield f"{name} is not in service"
-    if ran.procedure in ("switchover", "failover") and after.leader == before.leader:
+    if ran.procedure in ("switchover", "failover") and after.leader == before.leader and not _asks_for_leader(ran, after):
         yield f"{before.leader} is still the leader"
     if ran.procedure.endswith("-cluster") and after.is_standby_cluster != (ran.procedure == "demote-cluster"):
         yield "the cluster has its former role"
     if ran.procedure == "start" and after.is_paused:
         yield "automatic failover is still off"
+
+
+def _asks_for_leader(ran: Ran, sight: Sight) -> bool:
+    """Returns whether the command line names the member that leads, or its site."""
+    if sight.leader is None:
+        return False
+    site = sight.members[sight.leader].site
+    return runs.named(ran, sight)[:1] == [sight.leader] or ("--site", site) in pairwise(ran.words)
 
 
 def _need_not_stream(sight: Sight, name: str) -> bool:

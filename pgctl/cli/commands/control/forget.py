@@ -46,14 +46,13 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Comm
     etcd_options = context.own_etcd  # None unless the DCS is the etcd of `pgctl setup`
     etcd_hosts = own_hosts.etcd_hosts()
     # The last word may name a host that runs only etcd, and so is not a member of the cluster.
-    named_etcd_members: set[str] = set()
-    if etcd_options:
-        named_etcd_members = etcd_hosts.names(context, etcd_options) & set(words[-1:])
+    etcd_names = etcd_hosts.names(context, etcd_options) if etcd_options else set()
+    named_etcd_members = etcd_names & set(words[-1:])
     cluster, typed_names = target.read_target(
         context, words, lambda cluster: known_names(cluster, words) | named_etcd_members | _names_in_history(cluster)
     )
     # Only the history tells a member that was forgotten from a misspelt name.
-    gone = _names_in_history(cluster) - known_names(cluster, words) - named_etcd_members
+    gone = _names_in_history(cluster) - known_names(cluster, words) - etcd_names
     names = tuple(name for name in dict.fromkeys(typed_names) if name not in gone)
     results = [
         MemberResult(name, Outcome.ALREADY, sentence=f"{name} is forgotten already.")
