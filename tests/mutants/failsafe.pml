@@ -1,8 +1,9 @@
 /* A model of the lease, failsafe mode and resumption, for spin. The proofs that it checks stand at the heads of
-   pgctl/ha/failover/failsafe.py and resumption.py, and test_failsafe_model.py runs it.
+   pgctl/ha/failover/succession.py, failsafe.py and resumption.py, and test_failsafe_model.py runs it.
 
    Invariants (see `begin_lease` and `resume`):
    - At most one member has a lease. A server accepts writes only under a lease, which is the fence's job.
+   - No member gets a lease while another one's primary has outlived its lease, because it had no fence.
    - A member that resumes without the DCS is the last one that was promoted.
 
    There are no clocks. A lease may end at any moment, and the lock and the promises that guard it end no earlier. Each action
@@ -20,6 +21,7 @@
 mtype:Scenario = {
     members_change,  /* the leaders add the member C to /failsafe, and remove it */
     settings_change, /* an operator changes ttl and failsafe_mode, and hosts boot */
+    fence_is_lost,   /* a pause disarms the fence of A, or that fence dies */
     earlier_release  /* C is not listed, and runs a release in which such a member may take over */
 };
 
@@ -40,6 +42,8 @@ mtype:Condition = {
     record_goes_before_attempt,
     record_goes_before_list_changes,
     checksum_covers_promotion,
+    predecessors_server_is_asked,
+    silence_after_pause_proves_nothing,
     all_members_vouch,
     last_leader_reports_may_resume,
     no_member_reports_unbound
@@ -74,6 +78,11 @@ byte listed = A_AND_B;     /* /failsafe */
 byte promoted = A;         /* /promotion */
 byte configured = LONG;    /* ttl in /config */
 byte published = LONG;     /* failsafe_ttl in /status */
+
+/* The primary of A continues after its lease unless its fence is `armed`. The others know of a pause by its key. */
+mtype:Fence = { armed, disarmed_by_pause, dead };
+mtype:Fence fence = armed;
+bool outlives_lease;
 
 /* leader_record.checksum, but for /promotion (see `promote`). It is never 0, which stands for no record. */
 #define checksum(leader) (1 + (leader) + 3 * listed)
@@ -121,7 +130,12 @@ byte other;  /* the variable of `each_other` */
 inline begin_lease(kind) {
     my.lease = kind;
     my.rests_on = 0;
-    each_other { assert(other == me || member[other].lease == no_lease) }
+    each_other { assert(other == me || member[other].lease == no_lease) };
+    assert(me == A || !outlives_lease);
+    if
+    :: me == A -> fence = armed; outlives_lease = false
+    :: else
+    fi
 }
 
 inline forget_list() { my.asks = 0; my.has_written = false }
@@ -176,8 +190,23 @@ inline lease_ends() {
     :: my.lease == by_dcs || holds(list_is_forgotten_with_lease) -> forget_list()
     :: else
     fi;
+    outlives_lease = outlives_lease || (me == A && fence != armed);
     my.lease = no_lease;
     my.rests_on = 0
+}
+
+/* No member is in an election then: one that stalls through a whole leadership is safe only by the fence. */
+#define is_idle(who) (member[who].attempt == idle && !member[who].lock_request)
+inline lose_fence(how) {
+    SCENARIO == fence_is_lost && me == A && my.lease == by_dcs && fence == armed && all(is_idle) ->
+    printf("A loses its fence\n");
+    fence = how
+}
+
+inline stop_primary() {
+    me == A && outlives_lease ->
+    printf("the primary of A stops\n");
+    outlives_lease = false
 }
 
 inline lock_expires() {
@@ -212,9 +241,16 @@ inline see_leader() {
     my.vouches_for = (has(listed, lock) -> checksum(lock) : 0)
 }
 
+/* succession.objection. It is a premise that a primary answers if its fence has died, and that one which is silent after a
+   pause has stopped or answers by the deadline for doubts. So a silent predecessor is awaited here until it answers. */
+#define is_seen_running(is_answered) (is_answered && outlives_lease && holds(predecessors_server_is_asked))
+#define is_in_doubt(is_answered) \
+    (!is_answered && fence == disarmed_by_pause && holds(silence_after_pause_proves_nothing))
+#define passes_gate(is_answered) (me == A || !(is_seen_running(is_answered) || is_in_doubt(is_answered)))
+
 /* The rules race.20 and race.85, or the guard `keep_lock` for a leader by promises. Also leader_records.is_outdated. */
-inline see_no_leader() {
-    is_in_a_cycle && lock == NOBODY ->
+inline see_no_leader(is_answered) {
+    is_in_a_cycle && lock == NOBODY && (is_answered || fence == disarmed_by_pause) ->
     printf("%c sees no leader\n", 'A' + me);
     end_cycle(me);
     if
@@ -222,7 +258,7 @@ inline see_no_leader() {
     :: else
     fi;
     if
-    :: is_free && (has(listed, me) || !holds(only_listed_members_run)) -> my.attempt = elected
+    :: is_free && passes_gate(is_answered) && (has(listed, me) || !holds(only_listed_members_run)) -> my.attempt = elected
     :: is_free && !has(listed, me) && SCENARIO == earlier_release -> my.unasked = listed
     :: else
     fi
@@ -413,9 +449,13 @@ proctype agent(byte me) {
     :: step(lease_ends())
     :: step(lock_expires())
     :: step(boot())
+    :: step(lose_fence(disarmed_by_pause))
+    :: step(lose_fence(dead))
+    :: step(stop_primary())
 
     :: step(see_leader())
-    :: step(see_no_leader())
+    :: step(see_no_leader(true))
+    :: step(see_no_leader(false))
     :: step(ask_as_earlier_release(A))
     :: step(ask_as_earlier_release(B))
     :: step(request_lock())
@@ -445,7 +485,7 @@ init {
         run agent(A);
         run agent(B);
         if
-        :: SCENARIO != settings_change -> run agent(C)
+        :: SCENARIO != settings_change && SCENARIO != fence_is_lost -> run agent(C)
         :: else
         fi
     };

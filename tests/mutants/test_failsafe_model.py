@@ -14,6 +14,8 @@ SCENARIO_OF = {
     "boot_waits_for_published_ttl": "settings_change",
     "leader_asks_for_published_ttl": "settings_change",
     "lowered_ttl_counts_at_once": "settings_change",
+    "predecessors_server_is_asked": "fence_is_lost",
+    "silence_after_pause_proves_nothing": "fence_is_lost",
     "last_leader_reports_may_resume": "earlier_release",
     "no_member_reports_unbound": "earlier_release",
 }
