@@ -52,6 +52,7 @@ from pgctl.ha.types.effects import (
     ReadLeaderLease,
     ReadLeaderSyncNames,
     ReadLeaseDeadline,
+    ReadPredecessor,
     ReadPromise,
     ReadServer,
     ReadUpstreamHistory,
@@ -307,7 +308,7 @@ class Driver:
         """
         timed_out = isinstance(error, StillRunning)
         match request:
-            case ReadUpstreamHistory() | ReadLeaderLease() | ReadLeaderSyncNames():
+            case ReadUpstreamHistory() | ReadLeaderLease() | ReadLeaderSyncNames() | ReadPredecessor():
                 return None
             case FindMissingWal():
                 return ""  # no WAL segment is known to be missing
@@ -372,6 +373,8 @@ class Driver:
                 return services.server.missing_wal(leader, lsn, _COMPARISON_WITHIN)
             case ReadLeaderSyncNames(leader):
                 return services.server.sync_names_of(leader, self._budget(2.0))
+            case ReadPredecessor(server, identifier, wal_end):
+                return services.server.state_of(server, identifier, wal_end, self._budget(2.0))
             case ReadActivity():
                 return services.server.activity(self._budget(1.0))
             case KeepLogicalSlots(plan):

@@ -23,6 +23,7 @@ from pgctl.ha.types.effects import (
     ReadCluster,
     ReadLeaderSyncNames,
     ReadLeaseDeadline,
+    ReadPredecessor,
     ReadPromise,
     ReadServer,
     ReadUpstreamHistory,
@@ -82,7 +83,7 @@ BY_REQUEST: Mapping[type[Request[Any]], str] = {
     KillServer: KILL,  # it has a lane of its own, because the others may hang on the server's disk
     RunCallback: CALLBACK,  # likewise: a member whose disk hangs must still give up its address
     **dict.fromkeys((WriteConf, NudgeStandbys, RequestCheckpoint, EndReplayBlockers, SetSlots), CONFIGURATION),
-    **dict.fromkeys((ReadLeaderSyncNames, ReadActivity), QUERY),
+    **dict.fromkeys((ReadLeaderSyncNames, ReadPredecessor, ReadActivity), QUERY),
     ReadUpstreamHistory: HISTORY,  # a lane keeps only one late answer, and a cycle may need both of these
     KeepLeaderRecord: RECORD,
     MarkData: SERVER,  # the server is not read again until the mark is on disk

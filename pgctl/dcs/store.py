@@ -16,7 +16,7 @@ the operator can keep (`docs/reference/data-safety.md`):
 
 * All members use one DCS. A copy that runs beside it, as after a restore or a forced new quorum, grants a second lock.
 * Nobody but its holder deletes the leader key or ends its lease, and the DCS loses no write that it has acknowledged. If
-  that happens, `ha.early_loss` and `ha.vacancy` delay the election, but only on a member that has seen the lock before.
+  that happens, `ha.failover.succession` delays the election, but only on a member that has seen the lock before.
 * The clocks run at the same rate, within the fence's margin, and a member's clock continues while its host is paused.
 """
 

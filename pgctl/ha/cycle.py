@@ -10,7 +10,7 @@ from typing import Any
 
 from pgctl.ha import decide, early_loss, irreversible, readings, superseded, unwritable_dcs, update_memory, yielding
 from pgctl.ha.facts.server import lease_nearly_out
-from pgctl.ha.failover import failsafe, failsafe_service, leader_records, vote
+from pgctl.ha.failover import failsafe, failsafe_service, leader_records, succession, vote
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.failover.resumption import RefusedRound
 from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs
@@ -81,7 +81,7 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
 
     view = yield from _ask_further_questions(view)
     view = outdated_dcs.with_lost_promotion(view)  # the other members' answers may show what the DCS has lost
-    view = confirmed_wal.with_answers(view)
+    view = succession.with_answers(confirmed_wal.with_answers(view))
     view = yield from _refresh_lease(view)
 
     decision = decide.decide(view, rulebook)
@@ -154,6 +154,8 @@ def _ask_further_questions(view: View) -> _Reading:
     if (question := vote.second_question(view)) is not None:
         later_answers = {peer.name: peer for peer in (yield question)}
         view = replace(view, peers=tuple(later_answers.get(peer.name, peer) for peer in view.peers or ()))
+    if (question := succession.question(view)) is not None:
+        view = replace(view, predecessor=(yield question))
     if failsafe.is_needed(view) and failsafe_service.electable_member(view) is None:
         # A read of the DCS that hung has used up seconds of the lease since the cycle began.
         deadline = yield ReadLeaseDeadline()

@@ -9,11 +9,11 @@ from dataclasses import replace
 
 from pgctl.ha import irreversible, superseded
 from pgctl.ha.actions import data, standby_cluster
-from pgctl.ha.failover import crash_recovery, serving
+from pgctl.ha.failover import crash_recovery, serving, succession
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.reporting import callbacks, own_events
-from pgctl.ha.rules.job import INTERRUPTION, KEEPING_CLOSED, WITHHOLDING
+from pgctl.ha.rules.job import AWAITING_PREDECESSOR, INTERRUPTION, KEEPING_CLOSED, WITHHOLDING
 from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.sync import host_loss
 from pgctl.ha.sync.evidence import SyncEvidence
@@ -21,6 +21,7 @@ from pgctl.ha.sync.first_checkpoint import CheckpointRequest
 from pgctl.ha.types import rule as rules
 from pgctl.ha.types.effects import (
     Answer,
+    HoldLease,
     MoveFence,
     NudgeStandbys,
     PublishMember,
@@ -36,6 +37,7 @@ from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan, Rule
 from pgctl.ha.types.view import Decision, MemberRequest, View
+from pgctl.ha.vacancy import Vacancy
 from pgctl.primitives.units import Instant
 
 PROBE_AFTER_CONF = 0.3
@@ -52,10 +54,13 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
     """Returns the decision for a view. The view's memory must be up to date (`update_memory`)."""
     rule, passed_over = rules.match(rulebook.rows_for(view), view)
     plan = rule.then(view)
-    # A plan is held back if it could lose data, or would accept writes while the cluster at a second site may do so.
+    # A plan is held back if it could lose data, or would accept writes while another primary may, here or at a second site.
     if withheld := _first_objection(view, plan, rulebook):
         rule = WITHHOLDING
         plan = data.withhold(view, withheld)
+    elif against_successor := succession.objection_to(view, plan.effects):
+        rule = AWAITING_PREDECESSOR
+        plan = replace(rule.then(view), reason=against_successor.text)
     elif objection := superseded.objection(view, plan.effects):
         rule = KEEPING_CLOSED
         plan = standby_cluster.keep_closed(view, plan, objection)
@@ -111,6 +116,8 @@ def _remember_effects(memory: Memory, effects: tuple[Request[Answer], ...]) -> M
                 memory = memory.put(Topology(members, written_upon=revision, ttl=memory.of(Topology).ttl))
             case WriteStatus(status) if status.failsafe_ttl:
                 memory = memory.put(memory.of(Topology)._replace(ttl=status.failsafe_ttl))
+            case HoldLease():
+                memory = memory.put(memory.of(Vacancy)._replace(has_acquired=True))
             case RequestCheckpoint(timeline):
                 memory = memory.put(CheckpointRequest(timeline))
             case NudgeStandbys():

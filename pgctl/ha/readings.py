@@ -12,7 +12,7 @@ leader is PAUSED and the other members are RESTING.
 from collections.abc import Callable
 from dataclasses import replace
 
-from pgctl.ha import early_loss, enough_answers, reset_guard, vacancy
+from pgctl.ha import enough_answers, reset_guard
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.facts import server as server_facts
@@ -26,6 +26,7 @@ from pgctl.ha.failover import (
     preferred,
     resumption,
     serving,
+    succession,
     switchover,
     vote,
 )
@@ -51,11 +52,8 @@ STALLED_FOR = 15.0
 _UNKNOWN_POSITION = Lsn(0)
 """This stands for the WAL position of a standby that is still starting."""
 
-_FORMER_LEADER_GRACE = 0.1
-"""An election without synchronous replication waits this many seconds more for the former leader than for the others.
-
-That member may have the only copy of a commit, so its answer must count if it is alive.
-"""
+_GRACE = 0.1
+"""An election waits this many seconds more for members that may be lost, but whose WAL counts if they are alive."""
 
 
 def peers(view: View) -> AskPeers | None:
@@ -81,6 +79,8 @@ def _choose_peers(view: View) -> AskPeers | None:
     if _is_candidate_in_election(view, situation_now):
         question = _election_question(view)
         return _until(enough_answers.after_handover, view, question) if failover_requests.is_due(view) else question
+    if view.cluster.leader is None and server_facts.primary(view) and succession.objection(view):
+        return AskPeers(candidates.electorate(view))  # the predecessor's agent may know that it has retired
     if serving.must_act_on_failure(view):  # the server runs but serves no clients, so a failover may be due
         return AskPeers(candidates.electorate(view))
     if _has_stopped_to_hand_over(view, situation_now):
@@ -153,17 +153,10 @@ def _election_question(view: ReadView) -> AskPeers:
     former_leader_key = view.cluster.member(former_leader) if former_leader else None
     # A former leader may be gone if its member key is missing, or still says primary. Otherwise it may be recovering.
     former_leader_may_recover = former_leader_key is not None and not membership.is_leading(former_leader_key)
-    # Its answer can also end a wait for its primary to stop: after the DCS has lost its lock, or after a pause.
-    former_leader_may_write = (
-        vacancy.former_leader_may_write(view)
-        or vacancy.former_leader_may_be_unfenced(view)
-        or early_loss.time_to_wait(view) > 0
-    )
-    answer_matters = former_leader_may_recover or former_leader_may_write or failsafe.leader_to_ask(view)
-    if former_leader and not answer_matters:
-        grace = 0.0 if view.cluster.synchronous else _FORMER_LEADER_GRACE
-        return AskPeers(candidates.electorate(view), optional=frozenset({former_leader}), grace=grace)
-    return AskPeers(candidates.electorate(view))
+    answer_matters = former_leader_may_recover or succession.objection(view) or failsafe.leader_to_ask(view)
+    optional = candidates.bystanders(view) | ({former_leader} if former_leader and not answer_matters else set())
+    needs_grace = not view.cluster.synchronous or bool(candidates.bystanders(view))
+    return AskPeers(candidates.electorate(view), optional=optional, grace=_GRACE if needs_grace else 0.0)
 
 
 def _may_have_to_give_way(view: ReadView, situation_now: Situation) -> bool:

@@ -1,18 +1,14 @@
-"""This module tracks the time without a leader, and whether the former leader may still accept writes. It does no I/O.
+"""This module remembers the last leader, and tracks the time without a leader. It does no I/O.
 
-The end of a lease normally proves that the former leader's primary is stopped. There are two exceptions:
-
-* The DCS has lost its data. A lease that ends deletes only the leader key, so if `/status` is gone too, all keys were lost.
-  The former leader may then accept writes for one TTL more. The same holds for a member whose promotion the DCS has lost.
-  Invariant: no member is promoted in that time, unless the former leader reports that its server is a standby.
-* A pause disarms the fence, and a leader that cannot reach the DCS does not hear that the pause is over. Then only its own
-  answer shows whether it still accepts writes (`unfenced_leader`).
+A lease that ends deletes only the leader key, so if `/status` is gone too, the DCS has lost all keys. The former leader may
+then accept writes for one TTL more. `succession` decides by this memory whether it still can.
 """
 
 from typing import NamedTuple
 
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.members.member import DOWN_STATES, Member, Role, State
+from pgctl.model.server.server_state import Phase
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
@@ -20,7 +16,7 @@ from pgctl.primitives.units import Instant
 class Vacancy(NamedTuple):
     """The agent remembers this about the last leader, and about the time since it has gone.
 
-    All times except `paused_at` are None while there is a leader.
+    All times are None while there is a leader.
     """
 
     since: Instant | None = None
@@ -31,15 +27,17 @@ class Vacancy(NamedTuple):
     former_lease_until: Instant | None = None
     """If the DCS has lost all keys, the former leader may believe in its lease until this time."""
     awaiting_since: Instant | None = None
-    """Since this time this member delays its promotion for another member, whose server still recovers."""
+    """Since this time this member could take over: it has a standby or a backup, and the cluster is not paused."""
     others_unready_at: Instant | None = None
     """This member has a restored backup. At this time it last saw another member that was not yet ready to be promoted."""
     fetching_since: Instant | None = None
     """Since this time this member fetches WAL from another member that may not be promoted."""
-    paused_at: Instant | None = None
-    """The cluster was last known to be paused at this time."""
     was_paused_primary: bool = False
     """When the key of the last leader was last seen, it showed a primary in a pause, which ran or was starting."""
+    seen_running_at: Instant | None = None
+    """The last leader's primary was last seen to run without its fence at this time."""
+    has_acquired: bool = False
+    """This member has acquired the leader lock since, but has yet to read that."""
 
 
 class LeaderTtl(NamedTuple):
@@ -70,10 +68,8 @@ def observe(view: View) -> Vacancy:
     vacancy = view.recall(Vacancy)
     if cluster is None:
         return vacancy
-    if last_cluster is not None and last_cluster.settings.pause:
-        vacancy = vacancy._replace(paused_at=view.now)
     if cluster.leader is not None:
-        vacancy = Vacancy(former_leader=cluster.leader.name, known_members=cluster.members, paused_at=vacancy.paused_at)
+        vacancy = Vacancy(former_leader=cluster.leader.name, known_members=cluster.members)
     if (key := cluster.member(vacancy.former_leader or "")) is not None:
         may_run = key.state not in (State.STOPPING, *DOWN_STATES)
         vacancy = vacancy._replace(was_paused_primary=key.pause and key.role == Role.PRIMARY and may_run)
@@ -84,13 +80,11 @@ def observe(view: View) -> Vacancy:
         keys_lost = last_cluster.status.optime and not cluster.status.optime
         ttl = view.recall(LeaderTtl).seconds  # the settings were lost too
         vacancy = vacancy._replace(former_lease_until=Instant(view.now + ttl) if keys_lost else None)
-    awaiting_since = None if cluster.settings.pause else vacancy.awaiting_since
-    return vacancy._replace(since=_leaderless_since(view, vacancy), awaiting_since=awaiting_since)
-
-
-def _leaderless_since(view: View, vacancy: Vacancy) -> Instant:
-    """Returns when this agent first saw that there is no leader. If no such time is remembered, that is now."""
-    return view.began(vacancy.since)
+    if cluster.settings.pause:
+        vacancy = vacancy._replace(awaiting_since=None)
+    elif view.server.phase is Phase.STANDBY or view.server.to_recover:
+        vacancy = vacancy._replace(awaiting_since=view.began(vacancy.awaiting_since))
+    return vacancy._replace(since=view.began(vacancy.since))
 
 
 def duration(view: View) -> float:
@@ -98,28 +92,12 @@ def duration(view: View) -> float:
     return view.since(view.recall(Vacancy).since)
 
 
-def former_leader_may_write(view: View) -> bool:
-    """Returns whether the former leader may still accept writes because the DCS has lost its keys, or a promotion."""
-    vacancy = view.recall(Vacancy)
-    lease_end = vacancy.former_lease_until
-    former_leader = vacancy.former_leader
-    if view.lost_promotion:  # this names the member whose promotion the DCS has lost
-        lease_end = Instant(_leaderless_since(view, vacancy) + former_ttl(view))
-        former_leader = view.lost_promotion
-    if lease_end is None or view.now >= lease_end or former_leader == view.me:
-        return False
-    peers = view.peers or ()
-    says_it_is_no_primary = any(peer.name == former_leader and peer.reachable and not peer.primary for peer in peers)
-    return not says_it_is_no_primary
+def doubt_left(view: View) -> float:
+    """Returns the seconds until the one deadline for all waits of an election that rest on doubt, and not on evidence.
 
-
-def former_leader_may_be_unfenced(view: View) -> bool:
-    """Returns whether the former leader may have lost the DCS during a pause, so that its fence was never armed again.
-
-    Its leader key would then have vanished within two TTLs of the pause.
+    It is at least a TTL, or members that start together would not even compare their WAL.
     """
-    vacancy = view.recall(Vacancy)
-    return vacancy.paused_at is not None and _leaderless_since(view, vacancy) - vacancy.paused_at < 2 * former_ttl(view)
+    return max(view.settings.primary_start_timeout, view.settings.ttl) - view.since(view.recall(Vacancy).awaiting_since)
 
 
 def former_leader_lsn(view: ReadView) -> Lsn | None:

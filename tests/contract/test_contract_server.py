@@ -17,7 +17,7 @@ import pytest
 from pgctl.config.sections import BootstrapSection, Credentials
 from pgctl.model.members.member import PendingParameter
 from pgctl.model.server.server_config import Replacement, SlotPlan, StopMode, WantedSlot
-from pgctl.model.server.server_state import ControlData, Phase
+from pgctl.model.server.server_state import ControlData, Phase, PredecessorState
 from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.config import settings_copy
@@ -187,6 +187,29 @@ def test_a_standby_reads_which_standbys_its_primary_waits_for(pair: tuple[Member
     assert beta.server.sync_names_of(alpha.upstream(), SOON) == ""
     alpha.server.write_conf(replace(alpha.primary_conf(), sync_names='"beta"'), reload=True)
     wait_for(lambda: beta.server.sync_names_of(alpha.upstream(), SOON) == '"beta"', what="the new names")
+
+
+def test_a_standby_finds_out_whether_its_former_primary_can_commit(pair: tuple[Member, Member]) -> None:
+    alpha, beta = pair
+    identifier = alpha.look().system_identifier
+
+    def state_of_alpha():
+        return beta.server.state_of(alpha.upstream(), identifier, beta.look().lsn, SOON)
+
+    assert state_of_alpha() is PredecessorState.PRIMARY
+    assert alpha.server.state_of(beta.upstream(), identifier, None, SOON) is PredecessorState.STANDBY
+    assert beta.server.state_of(alpha.upstream(), "1", None, SOON) is None
+
+    alpha.sql("CREATE TABLE public.t AS SELECT 1 AS n")
+    assert beta.caught_up(alpha)
+    alpha.server.stop(StopMode.IMMEDIATE, deadline=soon())
+    assert state_of_alpha() is None
+
+    alpha.server.start(alpha.primary_conf(), deadline=soon())
+    alpha.sql("INSERT INTO public.t VALUES (2)")
+    assert beta.caught_up(alpha)
+    stop_fast(alpha)
+    assert state_of_alpha() is PredecessorState.SHUT_DOWN
 
 
 def test_a_planned_change_and_the_way_back(pair: tuple[Member, Member]) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide, update_memory
+from pgctl.ha.failover import succession
 from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs
 from pgctl.ha.types.view import Decision, View
 from tests.scenarios import reader
@@ -34,7 +35,7 @@ def _decided(lines: tuple[str, ...]) -> tuple[View, Decision]:
     view = reader.read(list(lines))
     view = outdated_dcs.with_lost_promotion(view)
     view = foreign_timeline.ineligible_if_foreign(replace(view, memory=update_memory.update(view, RULES.observers)))
-    view = confirmed_wal.with_answers(view)
+    view = succession.with_answers(confirmed_wal.with_answers(view))
     return view, decide.decide(view, RULES)
 
 

@@ -120,6 +120,7 @@ from pgctl.model.server.server_state import (
     DiskSpace,
     Phase,
     Postmaster,
+    PredecessorState,
     ReplacedData,
     ServerState,
     Slot,
@@ -219,6 +220,7 @@ class Draft:
     peers: list[PeerStatus] | None = None
     upstream_history: TimelineHistory | None = None
     missing_wal: str = ""
+    predecessor: PredecessorState | None = None
     activity: str | None = None
     lease: Lease = Lease()
     upstream_unanswered: bool = False
@@ -269,6 +271,7 @@ def read(lines: list[str]) -> View:
         upstream_history=draft.upstream_history,
         upstream_history_read=draft.upstream_history is not None or draft.upstream_unanswered,
         missing_wal=draft.missing_wal,
+        predecessor=draft.predecessor,
         activity=draft.activity,
         lease=draft.lease,
         promise=draft.promise,
@@ -596,6 +599,7 @@ def peer(draft: Draft, words: Words) -> None:
         role=Role.UNINITIALIZED if words.flag("uninitialized") else "",
         restored_to=MOMENT.isoformat() if words.flag("restored") else "",
         unserved=words.flag("unserved"),
+        patroni=words.flag("patroni"),
         unready_slots=tuple(filter(None, words.value("unready").split(","))),
         tags=tags(words),
     )
@@ -604,6 +608,10 @@ def peer(draft: Draft, words: Words) -> None:
     if recovers or unseen:
         answer = replace(answer, lsn=Lsn(0), wal_end=WalEnd(answer.timeline or 1, answer.lsn) if recovers else UNKNOWN_END)
     draft.peers = [*(draft.peers or []), answer]
+
+
+def predecessor(draft: Draft, words: Words) -> None:
+    draft.predecessor = PredecessorState(words.first())
 
 
 def nopeers(draft: Draft, words: Words) -> None:
@@ -739,7 +747,9 @@ def memory(draft: Draft, words: Words) -> None:
             ahead("keys-lost"),
             ago("awaiting"),
             ago("unready"),
+            ago("fetching"),
             was_paused_primary=words.flag("unfenced"),
+            seen_running_at=ago("seen-running"),
         ),
         Downtime(
             primary_up=words.flag("primary-up"),
@@ -794,6 +804,7 @@ READERS = {
     "lost-slots": lost_slots,
     "peer": peer,
     "nopeers": nopeers,
+    "predecessor": predecessor,
     "history": history,
     "missing-wal": missing_wal,
     "activity": activity,

@@ -24,7 +24,7 @@ NONE = Downtime("none", 0.0)
 SECONDS = Downtime("seconds", 9.0)
 DETECTION = Downtime("a little more than the time to detect the loss", 4.0)
 ONE_TTL = Downtime("about one `ttl`", 12.0)
-PROBE_TIMEOUT = Downtime("a little more than `primary_probe_timeout`", 40.0)
+PROBE_TIMEOUT = Downtime("`primary_probe_timeout` (30 s), and up to 13 s", 40.0)
 TWO_TTL = Downtime("about two `ttl`", 24.0)
 UNTIL_REPAIRED = Downtime("until one of the two is back", math.inf)
 

@@ -29,7 +29,15 @@ from pgctl.model.server.server_config import (
     StreamsToStop,
     Upstream,
 )
-from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Positions, Postmaster, ServerState
+from pgctl.model.server.server_state import (
+    UNANSWERED,
+    ControlData,
+    Phase,
+    Positions,
+    Postmaster,
+    PredecessorState,
+    ServerState,
+)
 from pgctl.model.server.serving import Cause
 from pgctl.model.stored.drains import Closing, Sessions
 from pgctl.model.wal.timelines import Parting, TimelineHistory
@@ -247,6 +255,17 @@ class LocalServer:
     def missing_wal(self, leader: Upstream, lsn: int, budget: float) -> str:
         self._step(budget)
         return "000000010000000000000002" if self.node.server.incomplete else ""
+
+    def state_of(self, server: Upstream, identifier: str, wal_end: object, budget: float) -> PredecessorState | None:
+        self._step(budget)
+        other = self.world.servers[server_name(server)]
+        if other.still or not self.world.host_runs(other.name) or not self.world.linked(self.node.name, other.name):
+            sleep(budget)
+        elif other.running and other.phase not in UP:
+            return PredecessorState.UNDISCLOSED
+        elif other.running and identifier in ("", other.identifier):
+            return PredecessorState.STANDBY if other.standby else PredecessorState.PRIMARY
+        return PredecessorState.SHUT_DOWN if wal_end is not None and self.ends_with_shutdown(wal_end) else None
 
     def sync_names_of(self, upstream: Upstream, budget: float) -> str:
         self._step(budget)

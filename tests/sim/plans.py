@@ -67,7 +67,7 @@ RARE = {
         "",
         (
             Act(5.0, "pause", "a", 40.0),
-            Act(7.0, "cut store", LEADER, 30.0),
+            Act(7.0, modes.ISOLATE, LEADER, 30.0),
             Act(20.0, "failover", "b"),
             Act(20.1, "failover", "c"),
         ),

@@ -160,8 +160,12 @@ def standby_returns(seed: int) -> Plan:
 
 
 def namesake_confirms(seed: int) -> Plan:
-    """Another receiver takes the name of the synchronous standby, which is cut off soon before the leader is lost."""
-    acts = (Act(10.0, "namesake", "c", 12.0), Act(19.0, "cut link", "a", 5.0, "c"), Act(20.0, "lose host", "a", 30.0))
+    """Another receiver takes the name of the synchronous standby, which is cut off soon before the leader is lost.
+
+    The third member is cut off too, or the winner would fetch the last commits from it.
+    """
+    cuts = (Act(19.0, "cut link", "a", 5.0, other) for other in "bc")
+    acts = (Act(10.0, "namesake", "c", 12.0), *cuts, Act(20.0, "lose host", "a", 30.0))
     return Plan(9.0, "", acts, Mode.SYNCHRONOUS, tags=(("c", "sync_priority", 2), ("b", "nosync", True)), first="a")
 
 

@@ -60,11 +60,8 @@ def wait_for_rivals(view: ReadView) -> Plan:
 
 
 def wait_for_recovering(view: ReadView) -> Plan:
-    """Stays a standby while a member that may have more WAL still recovers, and notes when that wait began."""
-    vacancy = view.recall(Vacancy)
-    memory = view.memory.put(vacancy._replace(awaiting_since=view.began(vacancy.awaiting_since)))
-    plan = reconcile.standby_routine(replace(view, memory=memory))
-    return replace(plan, reason=awaited.describe(view), wake_in=waiting.SOON)
+    """Stays a standby while a member that may have more WAL still recovers."""
+    return replace(reconcile.standby_routine(view), reason=awaited.describe(view), wake_in=waiting.SOON)
 
 
 def fetch_wal(view: ReadView) -> Plan:
@@ -85,11 +82,10 @@ def fetch_wal(view: ReadView) -> Plan:
         *reconcile.publish_member(view),
     )
     missing_bytes = lsns.lag(donor.position, view.server.lsn or Lsn(0))
-    is_within_timeout = view.since(fetching_since) < view.settings.failover_catchup_timeout
     return Plan(
         effects,
         view.memory.put(vacancy._replace(fetching_since=fetching_since)),
-        wake_in=waiting.WHILE_WRITES_WAIT if is_within_timeout else waiting.SOON,
+        wake_in=waiting.WHILE_WRITES_WAIT if catch_up.time_left(view) > 0 else waiting.SOON,
         reason=f"{show_bytes(missing_bytes)} from {donor.name}" + ("" if upstream else ", once that member reaches the DCS"),
     )
 

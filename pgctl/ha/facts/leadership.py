@@ -6,7 +6,7 @@ has not asked them. A *substitute* is a member that would be eligible if `/sync`
 
 from collections.abc import Callable
 
-from pgctl.ha import early_loss, unfenced_leader, vacancy
+from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import (
     awaited,
@@ -18,6 +18,7 @@ from pgctl.ha.failover import (
     giving_way,
     preferred,
     serving,
+    succession,
     switchover,
     takeover,
     vote,
@@ -170,8 +171,7 @@ def replay_awaited(view: ReadView) -> bool:
 
 @fact("this member is asked to take over", "this member is not asked to take over", _show_request)
 def asked_to_lead(view: ReadView) -> bool:
-    request = view.cluster.failover_request
-    return request is not None and request.candidate == view.me and failover_requests.is_due(view)
+    return failover_requests.is_due_for_this_member(view)
 
 
 @fact(
@@ -235,22 +235,12 @@ def free_to_lead(view: ReadView) -> bool:
     "the lease of the former leader has ended",
 )
 def former_leader_may_accept_writes(view: ReadView) -> bool:
-    """Holds in two cases, in both of which the former leader may not know yet that its leader lock is gone.
-
-    If the DCS has lost all of its keys, every member waits. If it has lost only the leader lock (`early_loss`), only a
-    member that takes part in the election waits.
-    """
-    is_in_election = view.peers is not None or asked_to_lead(view)
-    return vacancy.former_leader_may_write(view) or (is_in_election and early_loss.time_to_wait(view) > 0)
+    return succession.lease_left(view) > 0
 
 
-@fact(
-    "another primary still answers, or may commit without a fence",
-    "no other member answers as a primary, or is known to lack its fence",
-    _show_positions,
-)
+@fact("another primary still runs, or may", "no other primary is known to run, or to lack its fence", _show_positions)
 def another_primary_may_run(view: ReadView) -> bool:
-    return any(peer.reachable and peer.primary for peer in view.peers or ()) or unfenced_leader.may_commit(view)
+    return succession.objection(view) is not None
 
 
 @fact(
@@ -296,8 +286,8 @@ def recovering_member_awaited(view: ReadView) -> bool:
 
 
 @fact(
-    "a member that may not be promoted has more WAL than any candidate",
-    "no member that may not be promoted has WAL to fetch, or the time for that is over",
+    "a member that does not take over has more WAL than any candidate",
+    "no member has WAL to fetch, or the time for that is over",
     _show_positions,
 )
 def wal_to_fetch(view: ReadView) -> bool:

@@ -8,12 +8,12 @@ A *blocker* is a reason why a member may not take over. A *rival* is a member th
 
 With synchronous replication the winner has every acknowledged commit, so a rival with still more WAL gets only a moment to
 go first. The leader that `/sync` names gives it two TTLs, since an agent that has just started may have to wait one TTL
-before it acquires the lock. No such limit overrules a sign that a member has lost WAL, because that costs it the votes.
+before it acquires the lock. With asynchronous replication a rival has until the deadline for doubts.
 """
 
 from dataclasses import replace
 
-from pgctl.ha import early_loss, emptied_dcs, unfenced_leader, vacancy
+from pgctl.ha import emptied_dcs, vacancy
 from pgctl.ha.derived import derived
 from pgctl.ha.failover import crash_recovery, failover_requests, failsafe, serving
 from pgctl.ha.replication import foreign_timeline, own_data, remote_primary
@@ -56,9 +56,17 @@ def electorate(view: ReadView) -> tuple[tuple[str, str], ...]:
     urls = dict(failsafe_members if is_unlisted else view.cluster.failsafe_members)
     urls |= {name: member.api_url for name, member in members_by_name.items() if member.api_url}
     not_asked: set[str] = {name for name, member in members_by_name.items() if not _must_be_asked(view, member)}
+    not_asked -= bystanders(view)
     if is_unlisted:  # such a leader does not ask this member for a promise
         not_asked -= set(failsafe_members)
     return tuple((name, url) for name, url in sorted(urls.items()) if name != view.me and name not in not_asked)
+
+
+def bystanders(view: ReadView) -> frozenset[str]:
+    """Returns the members that an election asks only for WAL which it could do without. It does not wait for them."""
+    members = {member.name: member for member in (*view.recall(Vacancy).known_members, *view.cluster.members)}.values()
+    may_donate = (member for member in members if view.cluster.leader is None and _may_donate_wal(view, member))
+    return frozenset(member.name for member in may_donate if not _must_be_asked(view, member))
 
 
 def _must_be_asked(view: ReadView, member: Member) -> bool:
@@ -72,8 +80,7 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
     is_requested_after_pitr = is_requested and request is not None and request.restored_to
     if is_requested_after_pitr:  # after a point-in-time recovery the candidate is asked despite its tag nofailover
         return True
-    # If the leader lock has vanished before its lease ended, the members wait, unless the former leader says it has stopped.
-    if member.name == early_loss.former_leader_to_ask(view):
+    if member.name == view.recall(Vacancy).former_leader and view.cluster.leader is None:  # for `succession`
         return True
     # A leader in failsafe mode cannot read a request to hand over, so this member judges all candidates on its behalf.
     if failsafe.leader_to_ask(view) is not None:
@@ -139,22 +146,20 @@ def _automatic_election(view: ReadView) -> Election:
         seen_leader=former_leader,
         remembered_voters=emptied_dcs.remembered_voters(view),
         resumable_leader=election.resumable_leader(view.peers or ()),
+        doubts_over=vacancy.doubt_left(view) <= 0,
     )
 
 
 @derived
 def standing(view: ReadView) -> Standing:
     """Returns this member's standing in the automatic election: its blocker, votes, rivals and source of WAL."""
-    # If two members ranked by different criteria, each could wait for the other for ever. So the criteria that not every
-    # agent knows are dropped after a while.
+    # Patroni does not rank by logical slots, hazards or sites. Each of two members could wait for the other, so those
+    # criteria are dropped after a while. Sites count for a TTL more, because promises may hold up all members for that long.
     status = own_status(view)
-    if vacancy.duration(view) > RIVAL_GRACE:
-        # Patroni does not rank by logical slots or hazards.
-        status = replace(status, unready_slots=(), hazard="")
     automatic_election = election_for(view)
-    if vacancy.duration(view) > view.settings.ttl + RIVAL_GRACE:
-        # Earlier releases of pgctl do not rank by sites either. Sites count for one TTL more, because the promises of
-        # failsafe mode may hold up all members for that long.
+    if vacancy.duration(view) > RIVAL_GRACE:
+        status = replace(status, unready_slots=(), hazard="")
+    if vacancy.duration(view) > view.settings.ttl + RIVAL_GRACE and any(peer.patroni for peer in view.peers or ()):
         cluster_status = automatic_election.cluster.status._replace(current_site=None)
         automatic_election = automatic_election._replace(cluster=view.cluster._replace(status=cluster_status))
     return failover_outcome.standing(automatic_election, status, view.peers or ())
@@ -207,8 +212,6 @@ def own_blocker_on_request(view: ReadView) -> Blocker | None:
     if view.cluster.synchronous or request.restored_to or remote_primary.standby_cluster(view) is not None:
         # Further WAL on other members was never acknowledged, is given up on purpose, or is also on the remote primary.
         return None
-    if unfenced_leader.may_commit(view):
-        return Blocker(Reason.LAG, "may lack commits of a primary that still runs without a fence")
     with_more_wal = (peer for peer in view.peers or () if peer.position > (view.server.lsn or 0))
     members_ahead = ", ".join(peer.name for peer in with_more_wal if election.worth_waiting_for(election_for(view), peer))
     return Blocker(Reason.LAG, f"is behind {members_ahead}, and no WAL may be lost") if members_ahead else None
@@ -241,7 +244,18 @@ def race_backoff_left(view: ReadView) -> float:
 
 
 def rivals(view: ReadView) -> tuple[str, ...]:
-    """Returns the members that go before this one. With synchronous replication they have only a limited time for that."""
+    """Returns the members that go before this one, for as long as they have time for that."""
+    return standing(view).rivals if time_for_rivals(view) >= 0 else ()
+
+
+def time_for_rivals(view: ReadView) -> float:
+    if not view.cluster.synchronous:
+        return vacancy.doubt_left(view)
     grace = 2 * view.settings.ttl if view.cluster.sync.leads(view.me) else RIVAL_GRACE
-    grace_is_over = view.cluster.synchronous and vacancy.duration(view) > grace
-    return () if grace_is_over else standing(view).rivals
+    return grace - vacancy.duration(view)
+
+
+def least_loss(view: ReadView) -> str:
+    """Returns the member to which a manual failover would lose the least."""
+    manual_election = election_for(view, FailoverRequest())._replace(promises_over=True)
+    return next(iter(election.eligible(manual_election, (own_status(view), *(view.peers or ())))), view.me)

@@ -93,6 +93,11 @@ def is_due(view: ReadView) -> bool:
     return request is not None and not request.schedule_error and seconds_until_due(view) == 0
 
 
+def is_due_for_this_member(view: ReadView) -> bool:
+    request = view.cluster.failover_request
+    return request is not None and request.candidate == view.me and is_due(view)
+
+
 def is_handover_near(view: View) -> bool:
     """Returns whether another leader will hand over within `loop_wait`, and so will ask for this server's position."""
     if not was_read(view) or view.cluster.failover_request is None:

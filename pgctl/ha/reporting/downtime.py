@@ -14,11 +14,9 @@ standby has replayed. When a job has made the server writable, `ended_at` turns 
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha import early_loss
-from pgctl.ha.failover import failsafe, serving
+from pgctl.ha.failover import failsafe, serving, succession
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history.events import WriteDowntime
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored import sync
@@ -276,8 +274,7 @@ def _others_may_accept_writes(view: View) -> bool:
     That is possible without the leader lock too: in a pause, in failsafe mode, after the DCS has lost its keys or dropped
     the lock early, or in the remote cluster of a standby cluster.
     """
-    former_lease_until = view.recall(Vacancy).former_lease_until or 0
-    former_lease_may_last = view.now < former_lease_until or early_loss.time_to_wait(view) > 0
+    former_lease_may_last = succession.lease_left(view) > 0
     primary_may_run_without_lock = view.settings.pause or failsafe.is_any_member_bound(view) or former_lease_may_last
     if view.another_leads or view.settings.standby_cluster is not None:
         return True

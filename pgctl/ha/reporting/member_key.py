@@ -298,6 +298,7 @@ def status(view: ReadView) -> Status:
         local_commits=view.server.local_commits if view.server.lsn and not view.server.problem else stored.local_commits,
         current_site=view.host.site,
         failsafe_ttl=failsafe.configured_ttl(view.settings),
+        conn_url=view.host.conn_url,
     )
 
 

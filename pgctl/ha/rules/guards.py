@@ -18,7 +18,7 @@ from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan, fact, local_rule, rule
-from pgctl.ha.types.view import ReadView, View
+from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.server.server_state import Phase
 
@@ -49,7 +49,15 @@ def deposed(view: View) -> bool:
         return True
     if view.cluster is None or cluster.paused(view):  # in a pause, the operator is in charge of the servers
         return False
-    return server.another_leads(view) or cluster.foreign_data(view)
+    return server.another_leads(view) or cluster.foreign_data(view) or _has_lock_after_successor(view)
+
+
+def _has_lock_after_successor(view: View) -> bool:
+    """Returns whether this member has the leader lock, although `/sync` names one that has claimed a later timeline."""
+    if not was_read(view) or not view.leads or not leadership.sync_names_another_leader(view):
+        return False
+    claim = view.cluster.timeline_claim
+    return view.cluster.sync.leads(claim.member) and claim.timeline > (view.server.timeline or claim.timeline)
 
 
 def stop_deposed(view: View) -> Plan:
@@ -90,6 +98,9 @@ def _why_data_cannot_serve(view: ReadView) -> str | None:
         return "the data here are from before the switchover to this major version"
     if view.server.phase in (Phase.EMPTY, Phase.UNREADABLE):
         return view.recall(Retries).last_failure or server.show_phase(view)
+    # A restored backup is named in `/sync` only once it runs as the primary.
+    if server.server_down(view) and not view.server.to_recover and leadership.sync_names_another_leader(view):
+        return f"`/sync` names {view.cluster.sync.leader} as the leader, which may have commits that are missing here"
     lock_predates_restore = server.lease_unconfirmed(view) and server.server_down(view) and backup.to_be_recovered(view)
     if lock_predates_restore and backup.must_yield_to_others(view):
         return "a backup was restored here, and others may have newer data"
@@ -236,6 +247,12 @@ GUARDS = (
         "race.15",
         "the server is a primary, and another member was promoted meanwhile: stop it",
         [primary_without_leader, leadership.cluster_moved_on],
+        server_jobs.stop_now,
+    ),
+    rule(
+        "race.16",
+        "the server is a primary, and that of the last leader may still commit: stop it",
+        [primary_without_leader, leadership.another_primary_may_run],
         server_jobs.stop_now,
     ),
     rule(

@@ -116,6 +116,15 @@ WITHHOLDING = local_rule(
 )
 """`decide` uses this in place of a rule that the gate `ha.irreversible` holds back. The gate's objection is the reason."""
 
+AWAITING_PREDECESSOR = rule(
+    "job.46",
+    "another rule would acquire the leader lock, and the last leader may still commit: wait",
+    [],
+    waiting.wait_soon,
+    waits.for_predecessor,
+)
+"""`decide` uses this in place of a rule that the gate `ha.failover.succession` holds back."""
+
 KEEPING_CLOSED = local_rule(
     "job.47",
     "another rule would open the server for writes, and the partner may accept them: wait",

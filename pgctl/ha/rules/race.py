@@ -24,7 +24,7 @@ RACE = (
         "the DCS has lost the leader lock early, and the former leader may still accept writes: wait until its lease ends",
         [leadership.former_leader_may_accept_writes],
         standby.follow_soon,
-        waits.for_former_lease,
+        waits.for_predecessor,
     ),
     rule(
         "race.30",
@@ -43,7 +43,7 @@ RACE = (
     # This comes before race.50, because the fetched WAL may make this member eligible.
     rule(
         "race.45",
-        "a member that may not be promoted has more WAL than any candidate: stream from it first",
+        "a member that does not take over has more WAL than any candidate: stream from it first",
         [leadership.wal_to_fetch],
         standby.fetch_wal,
         waits.for_fetched_wal,
@@ -61,7 +61,7 @@ RACE = (
         "another primary still answers, or may run without a fence: wait for it to stop",
         [server.standby, leadership.another_primary_may_run],
         standby.follow_soon,
-        waits.for_other_primary,
+        waits.for_predecessor,
     ),
     # Such a member may still receive WAL, so the position that it has reported does not show who is ahead.
     rule(

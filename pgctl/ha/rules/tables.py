@@ -18,7 +18,7 @@ from pgctl.ha.rules.down import DOWN
 from pgctl.ha.rules.empty import EMPTY
 from pgctl.ha.rules.follow import FOLLOW
 from pgctl.ha.rules.guards import GUARDS
-from pgctl.ha.rules.job import INTERRUPTION, JOB, KEEPING_CLOSED, WITHHOLDING
+from pgctl.ha.rules.job import AWAITING_PREDECESSOR, INTERRUPTION, JOB, KEEPING_CLOSED, WITHHOLDING
 from pgctl.ha.rules.lame import LAME
 from pgctl.ha.rules.lead import LEAD
 from pgctl.ha.rules.other_version import UPGRADE
@@ -104,6 +104,7 @@ class Rulebook:
             *self.guards,
             INTERRUPTION,
             WITHHOLDING,
+            AWAITING_PREDECESSOR,
             KEEPING_CLOSED,
             *(row for table in self.tables.values() for row in table),
         )

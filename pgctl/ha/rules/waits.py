@@ -7,16 +7,26 @@ has one. `verdict.waits` shows it. A function returns None if the rule does not 
 
 import math
 
-from pgctl.ha import early_loss, irreversible, unwritable_dcs, vacancy
+from pgctl.ha import irreversible, unwritable_dcs, vacancy
 from pgctl.ha.facts import backup, cluster, creation, server
-from pgctl.ha.failover import awaited, candidates, failover_requests, failsafe, resumption, serving, switchover, takeover
+from pgctl.ha.failover import (
+    awaited,
+    candidates,
+    catch_up,
+    failover_requests,
+    failsafe,
+    resumption,
+    serving,
+    succession,
+    switchover,
+    takeover,
+)
 from pgctl.ha.failover.failover_requests import Handover
-from pgctl.ha.replication import divergence, foreign_timeline
+from pgctl.ha.replication import divergence, foreign_timeline, own_data
 from pgctl.ha.retries import next_attempt_at
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.view import ReadView, View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import ways_out
 from pgctl.model.reports.waits import RuleWait
 from pgctl.primitives.units import show_list
@@ -31,9 +41,13 @@ def _command(view: View, name: str, *words: str) -> str:
     return ways_out.command(view.scope, name, *words)
 
 
-def _promote_without(view: View, names: str) -> str:
-    failover = _command(view, "failover", "--candidate", view.me)
-    return f"if you cannot wait for {names}, run `{failover}`, which loses the commits that {view.me} lacks"
+def _promote_best(view: ReadView) -> str:
+    name = candidates.least_loss(view)
+    return f"run `{_command(view, 'failover', '--candidate', name)}`, which loses the commits that {name} lacks"
+
+
+def _promote_without(view: ReadView, names: str) -> str:
+    return f"if you cannot wait for {names}, {_promote_best(view)}"
 
 
 # --- in several situations --------------------------------------------------------------------------------------------
@@ -212,30 +226,19 @@ def for_promise(view: View) -> RuleWait:
     return timed("waits for a promise of failsafe mode to end", failsafe.promise_left(view) or view.settings.ttl)
 
 
-def for_former_lease(view: View) -> RuleWait:
-    seconds = max(early_loss.time_to_wait(view), view.settings.ttl - vacancy.duration(view))
-    return timed("waits for the lease of the former leader to end", seconds)
-
-
-def for_other_primary(view: ReadView) -> RuleWait:
-    names = show_list([peer.name for peer in view.peers or () if peer.reachable and peer.primary])
-    if not names:
-        return _for_unfenced_primary(view)
-    way_out = (
-        f"restore the connection from {names} to the DCS. Or stop the agent there, and the server with `pg_ctl stop`, "
-        f"which loses the commits that {view.me} lacks"
-    )
-    return RuleWait(f"waits for {names} to stop as a primary", way_out=way_out)
-
-
-def _for_unfenced_primary(view: ReadView) -> RuleWait:
-    name = view.recall(Vacancy).former_leader
-    failover = _command(view, "failover", "--candidate", view.me)
-    way_out = (
-        f"bring back the agent of {name}. Or make sure that its server is stopped, and run `{failover}`, which loses the "
-        f"commits that {view.me} lacks"
-    )
-    return RuleWait(f"waits for {name}, whose primary may still run without a fence", way_out=way_out)
+def for_predecessor(view: ReadView) -> RuleWait | None:
+    objection = succession.objection(view)
+    if objection is None:
+        return None
+    reason = f"waits because {objection.text}"
+    if math.isinf(objection.seconds):
+        way_out = (
+            "let the agent there run and reach the DCS, which loses nothing. Or stop that agent, and its server with "
+            f"`pg_ctl stop`, which loses the commits that {view.me} lacks"
+        )
+        return RuleWait(reason, way_out=way_out)
+    way_out = f"bring back the agent there. Or make sure that its server is stopped, and {_promote_best(view)}"
+    return timed(reason, objection.seconds, way_out if objection.is_mere_doubt else "")
 
 
 def for_unaware_members(view: View) -> RuleWait:
@@ -254,12 +257,14 @@ def for_recovering_members(view: ReadView) -> RuleWait:
 
 def for_fetched_wal(view: ReadView) -> RuleWait:
     standing = candidates.standing(view)
-    assert standing.source is not None
-    wait = RuleWait(f"fetches WAL from {standing.source.name}", way_out=_promote_without(view, "that WAL"))
+    source = catch_up.wal_source(view)
+    assert source is not None
+    wait = RuleWait(f"fetches WAL from {source[0].name}", way_out=_promote_without(view, "that WAL"))
+    if standing.needs_wal_of and standing.blocker is None and not own_data.has_lost_own_wal(view):
+        return timed(wait.reason, vacancy.doubt_left(view), wait.way_out)
     if standing.blocker is not None or not standing.elected:  # it cannot win without that WAL, so no timeout applies
         return wait
-    time_left = view.settings.failover_catchup_timeout - view.since(view.recall(Vacancy).fetching_since)
-    return timed(wait.reason, time_left, wait.way_out)
+    return timed(wait.reason, catch_up.time_left(view), wait.way_out)
 
 
 def for_eligibility(view: ReadView) -> RuleWait:
@@ -274,7 +279,7 @@ def for_eligibility(view: ReadView) -> RuleWait:
 def for_votes(view: ReadView) -> RuleWait:
     if rivals := candidates.rivals(view):
         names = show_list(rivals)
-        return RuleWait(f"lets {names} go first", way_out=_promote_without(view, names))
+        return timed(f"lets {names} go first", candidates.time_for_rivals(view), _promote_without(view, names))
     if missing_voters := candidates.standing(view).missing_voters:
         names = show_list(missing_voters)
         reason = f"needs the vote of {names}, because the DCS has lost its keys"
@@ -282,6 +287,8 @@ def for_votes(view: ReadView) -> RuleWait:
     if ahead := candidates.standing(view).needs_wal_of:
         names = show_list(ahead)
         way_out = f"let the server of {names} come up, which loses nothing. Or, {_promote_without(view, names)}"
-        return RuleWait(f"may lack commits, and waits for the WAL of {names}", way_out=way_out)
+        reason = f"may lack commits, and waits for the WAL of {names}"
+        is_evident = own_data.has_lost_own_wal(view)
+        return RuleWait(reason, way_out=way_out) if is_evident else timed(reason, vacancy.doubt_left(view), way_out)
     way_out = f"make sure that {view.me} reaches the other agents. Or, {_promote_without(view, 'their votes')}"
     return RuleWait("lacks votes", way_out=way_out)

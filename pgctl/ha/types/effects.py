@@ -17,7 +17,7 @@ from pgctl.model.members.member import Member
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.permissions import Permission
 from pgctl.model.server.server_config import LogicalPlan, ServerConfig, SlotPlan, Upstream
-from pgctl.model.server.server_state import Postmaster, ServerState
+from pgctl.model.server.server_state import Postmaster, PredecessorState, ServerState
 from pgctl.model.stored.cluster import Cluster, Revision, Status
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.failsafe import Offer, Ping, Promise
@@ -135,6 +135,15 @@ class ReadLeaderSyncNames(Request[str | None]):
     """Reads synchronous_standby_names on the leader's server. The answer is None if that server does not answer."""
 
     leader: Upstream
+
+
+class ReadPredecessor(Request[PredecessorState | None]):
+    """Reads the state of the last leader's server. The answer is None if nothing shows it, or it is another cluster's."""
+
+    server: Upstream
+    identifier: str
+    wal_end: Lsn | None
+    """The WAL here ends there. It is None if the last leader may have written more."""
 
 
 class ReadActivity(Request[str]):

@@ -21,7 +21,7 @@ from pgctl.model.reports.partner import Contact
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.error_messages import ErrorMessage
 from pgctl.model.server.server_config import LogicalResult
-from pgctl.model.server.server_state import Phase, ServerState
+from pgctl.model.server.server_state import Phase, PredecessorState, ServerState
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failsafe import Promise
@@ -237,6 +237,8 @@ class View:
     """The timeline history of the server that this standby is to follow. It is None if it was not read, or could not be."""
     upstream_history_read: bool = False
     """This cycle has tried to read that history."""
+    predecessor: PredecessorState | None = None
+    """The state of the last leader's server, if that was read (`succession`)."""
     missing_wal: str = ""
     """The WAL segment that this standby waits for, if it no longer exists anywhere."""
     may_join_sync: bool = False

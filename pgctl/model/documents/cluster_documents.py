@@ -60,6 +60,7 @@ def read_status(text: str) -> Status:
         failsafe_ttl=json_values.seconds(document.get("failsafe_ttl")) or 0.0,
         confirmed=_read_positions(document.get("confirmed")),
         consumers=_read_consumers(json_values.fields(json_values.nested(document.get("consumers")))),
+        conn_url=json_values.text(document.get("conn_url")) or None,
     )
 
 
@@ -102,6 +103,8 @@ def write_status(status: Status) -> str:
         document["current_site"] = status.current_site
     if status.failsafe_ttl:
         document["failsafe_ttl"] = status.failsafe_ttl
+    if status.conn_url:
+        document["conn_url"] = status.conn_url
     return json_values.dump(document)
 
 

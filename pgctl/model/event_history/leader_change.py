@@ -51,6 +51,7 @@ _STOP_REASONS_BY_RULE_GROUP = {
     "follow.15 standby_lead.30": "it did not answer",
     "lame.03": "its data might have been stale",
     "race.15": "another member had been promoted meanwhile",
+    "race.16": "the last leader may still have been a primary",
     "race.17 standby_lead.20": "the cluster became a standby cluster",
     "lead.70 paused.60 cut.11": "another member was asked to take over",
     "lead.55": "the cluster was moving {why}",

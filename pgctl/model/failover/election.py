@@ -65,6 +65,8 @@ class Election(NamedTuple):
     """The election is held after the leader has taken the unreachable standbys out of its quorum."""
     resumable_leader: str | None = None
     """The last leader, if it answers that it lacks the DCS, and may resume in failsafe mode (`ha.failover.resumption`)."""
+    doubts_over: bool = False
+    """The deadline for waits that rest on mere doubt has passed (`ha.vacancy.doubt_left`)."""
 
 
 class Reason(Enum):

@@ -25,13 +25,15 @@ after the former primary has reported that it is no primary any more (`ha.failov
 receiving by its promotion. So in every set of standbys that could confirm a commit of the former primary, at least one no
 longer does.
 
-All that assumes that a listed member still has the WAL that it had. Two signs say otherwise, and no timeout overrules them:
+All that assumes that a listed member still has the WAL that it had. Two signs say otherwise:
 
 * A standby has less WAL than it has confirmed, or the leader less than its primary is known to have had. It is *stale*,
-  and gives no vote. A stale standby is not eligible, and a stale leader needs the votes of its standbys.
+  and gives no vote. A stale standby is not eligible, and a stale leader needs the votes of its standbys. That is evidence,
+  and no timeout overrules it.
 * A member's data are *unverified*: its agent has not seen the server work since a start, so they may be from a snapshot.
   It then vouches, as a candidate, voter or source, only for a candidate that lacks no WAL of any member that answers.
-  The candidate fetches that WAL.
+  The candidate fetches that WAL. That is mere doubt, because a busy primary nearly always has more WAL than its standby.
+  So it ends at a deadline (`Election.doubts_over`).
 
 Premises of the votes:
 
@@ -178,7 +180,8 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     cluster = election.cluster
     sync = cluster.sync
     others = [_as_voter(election, other, members) for other in members if other.name != member.name]
-    ahead = data_assessment.members_ahead(cluster, member, others) if cluster.synchronous else ()
+    doubts_count = cluster.synchronous and (not election.doubts_over or data_assessment.is_stale(cluster, member, others))
+    ahead = data_assessment.members_ahead(cluster, member, others) if doubts_count else ()
     in_doubt = {each.name for each in (member, *others) if ahead and each.data_unverified and sync.lists(each.name)}
     sources = _sources(election, others)
     election = election._replace(sources=tuple(source for source in sources if source.name not in in_doubt))

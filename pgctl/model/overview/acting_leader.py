@@ -87,18 +87,6 @@ def settings_warnings(cluster: Cluster) -> tuple[str, ...]:
     return (f"the leader {name} cannot reach the DCS, and applies the change only once it does",) if name else ()
 
 
-def resume_warnings(cluster: Cluster) -> tuple[str, ...]:
-    """Returns a warning if the standbys may wait for the last leader after a pause (`pgctl.ha.unfenced_leader`)."""
-    name = membership.last_leader(cluster)
-    is_missing = bool(name) and cluster.leader is None and cluster.member(name) is None
-    if not is_missing or cluster.synchronous or cluster.settings.standby_cluster is not None:
-        return ()
-    return (
-        f"the last leader {name} is missing. Unless its primary was stopped before, the standbys wait for it. Start its "
-        "agent, or make sure that its server is down and run `pgctl failover`",
-    )
-
-
 def yet_to_apply_pause(cluster: Cluster, *, paused: bool) -> tuple[str, ...]:
     """Returns the members that are not known to have turned maintenance mode on, or off.
 

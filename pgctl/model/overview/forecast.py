@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from pgctl.model.event_history import leader_change
 from pgctl.model.event_history.events import EventHistory, EventKind
-from pgctl.model.failover import election, holdups, promotion_losses, sync_candidate
+from pgctl.model.failover import election, failover_outcome, holdups, promotion_losses, sync_candidate
 from pgctl.model.failover.election import Assume, Election
 from pgctl.model.failover.promotion_losses import Kind, Wal
 from pgctl.model.members.member import Member
@@ -16,9 +16,9 @@ from pgctl.model.overview.announcement import NO_LOSS, NO_WAIT, Announcement, Co
 from pgctl.model.overview.expectations import Expected
 from pgctl.model.overview.pictures import WalLag
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
-from pgctl.model.stored.membership import is_streaming
 from pgctl.model.wal import lsns, replay
 from pgctl.primitives.units import show_bytes, show_duration, show_list
 
@@ -278,6 +278,27 @@ def of_restart(
     )
 
 
+def warnings_of_resume(cluster: Cluster) -> tuple[str, ...]:
+    """Returns what follows the end of maintenance mode, if the last leader has gone missing in it."""
+    name = membership.last_leader(cluster)
+    if not name or cluster.leader is not None or cluster.member(name) or cluster.settings.standby_cluster is not None:
+        return ()
+    missing = f"the last leader {name} is missing"
+    statuses = {str(member.name): election.stored_status(member) for member in cluster.members}
+    outcome = failover_outcome.if_leader_fails(cluster, statuses)
+    # Of a server that is down, the agent finds out only by starting it whether it can take over.
+    if not outcome.candidates and all(status.reachable for status in statuses.values()):
+        reasons = "; ".join(f"{member} {blocker.text}" for member, blocker in outcome.blockers.items() if blocker)
+        return (f"{missing}, and no failover follows: {reasons or 'there is no other member'}. `pgctl status` says more",)
+    if cluster.synchronous:
+        return ()
+    deadline = show_duration(max(cluster.settings.primary_start_timeout, cluster.settings.ttl))
+    return (
+        f"{missing}, and has no fence. No failover follows while its server answers as a primary. If it does not answer, "
+        f"a standby takes over within {deadline}, so make sure that it is stopped. `pgctl failover` then ends the wait",
+    )
+
+
 def may_fail_over(cluster: Cluster) -> bool:
     """Returns whether another member may be promoted by itself if the leader's server does not come up."""
     standbys = (member for member in cluster.members if member.name != cluster.leader_name)
@@ -447,5 +468,5 @@ def of_reinit(
 
 def _eligible_by_keys(cluster: Cluster, standbys: Sequence[Member]) -> tuple[str, ...]:
     """Returns which of the standbys could take over, by their keys in the DCS. Each that streams counts as synchronous."""
-    statuses = [election.stored_status(standby) for standby in standbys if is_streaming(standby)]
+    statuses = [election.stored_status(standby) for standby in standbys if membership.is_streaming(standby)]
     return election.eligible(Election(cluster, made_synchronous=True), statuses)

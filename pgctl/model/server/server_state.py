@@ -25,6 +25,15 @@ So a client that overrides the read-only default gets no acknowledgement for its
 """
 
 
+class PredecessorState(StrEnum):
+    """What another member's server is, as far as a connection to it and the WAL that it has sent show that."""
+
+    PRIMARY = "primary"
+    STANDBY = "standby"
+    UNDISCLOSED = "undisclosed"  # it runs, and opens no session that would tell
+    SHUT_DOWN = "shut-down"  # it does not answer, and the WAL here ends with a shutdown checkpoint
+
+
 class Phase(StrEnum):
     """What the server is doing."""
 

@@ -53,6 +53,8 @@ class Status(NamedTuple):
     confirmed: Mapping[str, int] = MappingProxyType({})
     """What synchronous standbys had confirmed, by slot name, unless `slots` shows as much."""
     consumers: Consumers = Consumers()
+    conn_url: str | None = None
+    """The address of the leader's server. It outlasts the leader's key, so that a new agent can ask that server."""
 
 
 class Leader(NamedTuple):

@@ -7,8 +7,8 @@ A *term* is a numbered period in which one of the two clusters may accept writes
 has recent evidence is *cleared*. A cluster is *superseded* once the latest term names its partner.
 """
 
-from pgctl.ha import early_loss, superseded
-from pgctl.ha.failover import failsafe
+from pgctl.ha import superseded
+from pgctl.ha.failover import failsafe, succession
 from pgctl.ha.replication import divergence, replay_progress
 from pgctl.ha.slots.wanted_slots import LOGICAL
 from pgctl.ha.superseded import GivenUpSwitch
@@ -101,7 +101,7 @@ def _is_fenced(view: View) -> bool:
         return leader is not None and leader.role not in (Role.PRIMARY, Role.PROMOTED)
     if membership.last_leader(view.cluster) == view.me:
         return True
-    return not (view.settings.pause or failsafe.promise_left(view) or early_loss.time_to_wait(view))
+    return not (view.settings.pause or failsafe.promise_left(view) or succession.lease_left(view))
 
 
 def _dcs_refuses_writes(view: View) -> bool:

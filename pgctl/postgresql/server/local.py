@@ -28,7 +28,15 @@ from pgctl.model.server.server_config import (
     StreamsToStop,
     Upstream,
 )
-from pgctl.model.server.server_state import ControlData, LastBackup, Phase, Positions, Postmaster, ServerState
+from pgctl.model.server.server_state import (
+    ControlData,
+    LastBackup,
+    Phase,
+    Positions,
+    Postmaster,
+    PredecessorState,
+    ServerState,
+)
 from pgctl.model.settings.poolers import Pooler
 from pgctl.model.stored.drains import Closing, Sessions
 from pgctl.model.wal.lsns import Lsn
@@ -71,7 +79,7 @@ from pgctl.postgresql.process import (
 from pgctl.postgresql.process.callbacks import Callbacks
 from pgctl.postgresql.process.progress import CHECKPOINTER, ProgressDeadline
 from pgctl.postgresql.run import Cancelled, Progress
-from pgctl.postgresql.server import divergence, poolers, transitions
+from pgctl.postgresql.server import divergence, poolers, predecessor, transitions
 from pgctl.postgresql.server.configuration import Configuration
 from pgctl.postgresql.server.state import Completion, StateReader
 from pgctl.postgresql.server.transitions import Operation
@@ -202,6 +210,10 @@ class Server:
         Raises ServerError.
         """
         return missing_wal.find(self.configured(), leader, lsn, self._instance.after(budget))
+
+    def state_of(self, server: Upstream, identifier: str, wal_end: Lsn | None, budget: Seconds) -> PredecessorState | None:
+        """Returns the state of the last leader's server, or None if it is unknown. Raises ServerError."""
+        return predecessor.read(self.configured(), server, identifier, wal_end, self._instance.after(budget))
 
     def sync_names_of(self, upstream: Upstream, budget: Seconds) -> str:
         """Returns the value of synchronous_standby_names on another server. Raises ServerError."""

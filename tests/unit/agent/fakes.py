@@ -338,6 +338,9 @@ class FakeServer(Server):
     def missing_wal(self, leader, lsn, budget):
         return ""
 
+    def state_of(self, server, identifier, wal_end, budget):
+        return None
+
     def sync_names_of(self, upstream, budget):
         return ""
 

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha import early_loss, vacancy
+from pgctl.ha import vacancy
 from pgctl.ha.actions import reconcile
-from pgctl.ha.failover import candidates, failsafe
+from pgctl.ha.failover import candidates, failsafe, succession
 from pgctl.ha.failover.failsafe import Topology
 from pgctl.ha.types.effects import FailsafeAnswers, WriteFailsafe, WriteStatus
 from pgctl.ha.vacancy import LeaderTtl
@@ -69,5 +69,5 @@ def test_the_former_ttl_counts_until_a_leader_has_had_time_to_read_the_new_one(l
 def test_a_lock_that_vanishes_early_is_waited_out_by_the_former_ttl():
     lines = ["host b", "cluster ttl 9", "server standby lsn 0/5000000", "memory former a leaderless 10 vanished 10"]
     view = reader.read([*lines, "peer a unreachable"])
-    assert early_loss.time_to_wait(view) == 0
-    assert early_loss.time_to_wait(remembering(view, LeaderTtl(40, view.now - 12))) == 30
+    assert succession.lease_left(view) == 0
+    assert succession.lease_left(remembering(view, LeaderTtl(40, view.now - 12))) == 30

@@ -42,7 +42,7 @@ def test_a_server_that_recovers_by_itself_may_have_served_between_two_cycles(fir
 @pytest.mark.parametrize(("lease_left", "is_outage"), [(-1.0, True), (5.0, False)])
 def test_the_restart_of_a_standby_begins_no_outage_while_the_former_leader_may_serve(lease_left, is_outage):
     view = reader.read(["host b", "server down"])
-    vacancy = Vacancy(since=view.now, former_lease_until=view.now + lease_left)
+    vacancy = Vacancy(since=view.now, former_leader="a", former_lease_until=view.now + lease_left)
     view = replace(view, job=JobState(Restart(), view.now - 1), memory=view.memory.put(vacancy))
     assert (downtime.observe(view).refused_since is not None) is is_outage
 

@@ -4,8 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha import early_loss
-from pgctl.ha.failover import failsafe
+from pgctl.ha.failover import failsafe, succession
 from pgctl.model.failover import failover_outcome
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.rest import schema
@@ -20,7 +19,7 @@ def test_the_election_believes_it_only_after_a_cycle(rule, is_believed):
     view = replace(reader.read(LEADERLESS), peers=(answer,))
     assert failsafe.has_former_leader_given_up(view) is is_believed
     assert failover_outcome.is_primary_retired(view.cluster, view.peers) is is_believed
-    assert (early_loss.time_to_wait(view) == 0) is is_believed
+    assert (succession.lease_left(view) == 0) is is_believed
 
 
 @pytest.mark.parametrize(("state", "role"), [("starting", "demoted"), ("running", "promoted")])
@@ -30,4 +29,4 @@ def test_a_former_leader_that_still_believes_in_its_lock_may_open_its_server(sta
         state=state, role=role, pgctl_version="1", looked_age_s=0.2, rule="job.90", cluster_unlocked=has_noticed
     )
     view = replace(reader.read(LEADERLESS), peers=(schema.status_from_report("a", report),))
-    assert (early_loss.time_to_wait(view) == 0) is has_noticed
+    assert (succession.lease_left(view) == 0) is has_noticed

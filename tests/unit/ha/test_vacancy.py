@@ -4,10 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha import readings, vacancy
+from pgctl.ha import readings
+from pgctl.ha.failover import succession
 from pgctl.ha.update_memory import update
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.members.member import Member, MemberName, Role
+from pgctl.model.members.member import Member, MemberName, Role, State
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.settings.settings_table import Settings
@@ -36,23 +37,23 @@ def after(cluster, at=100.0):
 
 
 def test_a_leader_whose_lease_ended_is_not_waited_for():
-    assert not vacancy.former_leader_may_write(after(LED._replace(leader=None)))
+    assert not succession.lease_left(after(LED._replace(leader=None)))
 
 
 def test_a_store_that_lost_its_keys_says_nothing_of_the_lease():
     lost = after(Cluster("demo", initialize="7000000000000000001"))
-    assert vacancy.former_leader_may_write(lost)
-    assert vacancy.former_leader_may_write(replace(lost, now=Instant(119.9)))
-    assert not vacancy.former_leader_may_write(replace(lost, now=Instant(120.0)))
+    assert succession.lease_left(lost)
+    assert succession.lease_left(replace(lost, now=Instant(119.9)))
+    assert not succession.lease_left(replace(lost, now=Instant(120.0)))
 
 
 def test_its_answer_is_waited_for_and_counts():
     lost = after(Cluster("demo", initialize="7000000000000000001"))
     asked = readings.peers(lost)
     assert asked is not None and [name for name, _ in asked.members] == ["a"] and not asked.optional
-    heard = PeerStatus("a", reachable=True, lsn=Lsn(700))
-    assert not vacancy.former_leader_may_write(replace(lost, peers=(heard,)))
-    assert vacancy.former_leader_may_write(replace(lost, peers=(replace(heard, primary=True),)))
+    heard = PeerStatus("a", reachable=True, state=State.RUNNING, lsn=Lsn(700))
+    assert not succession.lease_left(replace(lost, peers=(heard,)))
+    assert succession.lease_left(replace(lost, peers=(replace(heard, primary=True),)))
 
 
 def test_a_leader_that_is_seen_again_ends_the_wait():
@@ -61,10 +62,9 @@ def test_a_leader_that_is_seen_again_ends_the_wait():
     assert update(again).of(Vacancy).former_lease_until is None
 
 
-@pytest.mark.parametrize(("lost_at", "optional"), [(102, set()), (140, set()), (142, {"a"})])
-def test_the_answer_of_a_leader_that_was_lost_soon_after_a_pause_is_waited_for(lost_at, optional):
-    seen, leaderless = after(LED._replace(settings=Settings(ttl=20, pause=True))), LED._replace(leader=None, members=())
-    for at, cluster in ((101, LED), (lost_at, leaderless), (1000, leaderless)):
-        seen = replace(seen, now=Instant(at), cluster=cluster)
-        seen = replace(seen, memory=update(seen))
-    assert readings.peers(seen).optional == optional
+@pytest.mark.parametrize(("is_paused", "optional"), [(True, set()), (False, {"a"})])
+def test_the_answer_of_a_leader_that_was_lost_in_a_pause_is_waited_for(is_paused, optional):
+    key = LED.members[0]._replace(pause=is_paused, role=Role.PRIMARY, state=State.RUNNING)
+    seen = after(LED._replace(members=(key,)))
+    seen = replace(seen, now=Instant(1000), cluster=LED._replace(leader=None, members=()))
+    assert readings.peers(replace(seen, memory=update(seen))).optional == optional

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha import early_loss, update_memory
+from pgctl.ha import update_memory
+from pgctl.ha.failover import succession
 from pgctl.ha.reporting import member_key
 from pgctl.model.reports.partner import Contact
 from pgctl.model.server.server_state import WalSender
@@ -42,7 +43,7 @@ def test_a_missing_lock_shows_a_stopped_primary_only_if_its_fence_has_acted(text
 
 
 def test_a_lock_that_has_vanished_early_shows_no_stopped_primary(monkeypatch):
-    monkeypatch.setattr(early_loss, "time_to_wait", lambda view: 5.0)
+    monkeypatch.setattr(succession, "lease_left", lambda view: 5.0)
     assert not report_of(f"host b; {SUPERSEDED}").is_fenced
 
 

@@ -8,7 +8,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.cli.procedures.runner import Runner
-from pgctl.model.overview import acting_leader
+from pgctl.model.overview import acting_leader, forecast
 from pgctl.model.overview.announcement import Announcement
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -53,7 +53,7 @@ def run(context: CommandContext, name: str | None, paused: bool, wait: bool) -> 
         # None deletes the setting.
         detail = settings_operations.change(context, cluster, {"pause": True if paused else None}, title)
     if not paused and not is_already_so:
-        context.warn(*acting_leader.resume_warnings(cluster))
+        context.warn(*forecast.warnings_of_resume(cluster))
     late_members = _await_agents(context, cluster, paused) if wait else ()
     context.outbox.conclude(Outcome.UNKNOWN if late_members else Outcome.DONE)
     sentence = _describe(cluster.scope, paused=paused, is_already_so=is_already_so, remark=detail)

@@ -1,0 +1,93 @@
+"""No rule acquires the leader lock past the gate. Every rule has a scenario, so a new one cannot escape these tests."""
+
+from dataclasses import replace
+
+import pytest
+
+from pgctl.agent.rulebook import RULES
+from pgctl.ha import decide
+from pgctl.ha.failover import succession
+from pgctl.ha.types.effects import HoldLease
+from pgctl.ha.vacancy import Vacancy
+from pgctl.model.server.server_state import PredecessorState
+from tests.scenarios import play, reader
+
+ACQUIRING = {
+    "race.20", "race.35", "race.40", "race.85", "resting.30", "resting.40", "resting.50", "backup.10", "unrecorded.10",
+    "unrecorded.20", "upgrade.20", "lead.10", "restored.57", "job.47",
+}  # fmt: skip
+
+
+def acquires(decision):
+    return any(isinstance(effect, HoldLease) for effect in decision.effects)
+
+
+def acquisitions():
+    return [(view, decision) for view, decision in play.every() if acquires(decision)]
+
+
+def test_the_scenarios_have_every_rule_that_acquires_the_lock():
+    assert {decision.rule for _, decision in acquisitions()} == ACQUIRING
+
+
+def test_no_rule_acquires_the_lock_while_the_lease_of_another_member_may_last():
+    for view, decision in acquisitions():
+        remembered = view.recall(Vacancy)._replace(former_leader="z", former_lease_until=view.now + 9)
+        in_doubt = replace(view, memory=view.memory.put(remembered), lost_promotion="", predecessor=None)
+        is_still_the_leader = view.lease.rests_on_promises(view.now)
+        assert acquires(decide.decide(in_doubt, RULES)) is is_still_the_leader, decision.rule
+
+
+def test_only_votes_let_a_rule_acquire_the_lock_beside_a_primary():
+    for view, decision in acquisitions():
+        if view.cluster.synchronous or view.settings.standby_cluster or view.lease.rests_on_promises(view.now):
+            continue
+        remembered = view.recall(Vacancy)._replace(former_leader="z")
+        beside = replace(view, memory=view.memory.put(remembered), predecessor=PredecessorState.PRIMARY)
+        assert not acquires(decide.decide(beside, RULES)), decision.rule
+
+
+def view_of(text):
+    return reader.read(["host b", *text.split("; ")])
+
+
+@pytest.mark.parametrize(
+    ("text", "is_asked"),
+    [
+        ("member a primary; server standby; memory former a; peer a unreachable unserved", True),
+        ("member a primary; server standby; memory former a unfenced; peer a unreachable", True),
+        ("member a primary; server standby; memory former a; peer a unreachable", False),
+        ("member a primary; server standby; memory former a unfenced; peer a lsn 0/5000000 primary", False),
+        ("member a demoted state stopped; server standby; memory former a; peer a unreachable unserved", True),
+        ("member a demoted state stopped; server standby; memory former a", False),
+        ("sync on published a,b; member a primary; server standby; memory former a unfenced; peer a unreachable", False),
+    ],
+)
+def test_a_host_that_may_be_lost_is_asked_only_if_its_fence_is_in_doubt(text, is_asked):
+    assert (succession.question(view_of(text)) is not None) is is_asked
+
+
+def test_a_new_agent_finds_the_last_primary_in_the_dcs():
+    view = view_of("cluster timeline 2 promoted a; server standby timeline 2; nopeers")
+    status = view.cluster.status._replace(conn_url="postgres://192.0.2.7:5433/postgres")
+    server = succession.question(replace(view, cluster=view.cluster._replace(status=status))).server
+    assert (server.name, server.host, server.port) == ("a", "192.0.2.7", 5433)
+
+
+@pytest.mark.parametrize(
+    ("cluster", "server", "counts"),
+    [("optime 0/5000000", "", True), ("optime 0/5000100", "", False), ("timeline 2", "", False), ("", "streaming", False)],
+)
+def test_a_shutdown_checkpoint_counts_only_if_nothing_is_known_to_follow_it(cluster, server, counts):
+    view = view_of(
+        f"cluster {cluster}; member a primary lsn 0/4000000; server standby timeline 1 lsn 0/5000060 {server}; "
+        "memory former a; peer a unreachable unserved"
+    )
+    assert succession.question(view).wal_end == (0x5000060 if counts else None)
+
+
+@pytest.mark.parametrize(("claimed_by", "rule"), [("b", "follow.10"), ("a", "lead.90")])
+def test_a_primary_with_the_lock_stops_if_sync_names_its_successor(claimed_by, rule):
+    view = reader.read(["host a", "leader a leased", "lease 20", "sync on published b", "server primary timeline 1"])
+    claim = view.cluster.timeline_claim._replace(timeline=2, member=claimed_by)
+    assert decide.decide(replace(view, cluster=view.cluster._replace(timeline_claim=claim)), RULES).rule == rule
