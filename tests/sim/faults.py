@@ -15,7 +15,7 @@ from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.types.effects import HoldLease, ResumeLease, StartJob, WriteSync
 from pgctl.model.server.server_state import Phase
 from pgctl.primitives.units import Seconds
-from tests.sim import agent, by_hand, generators, modes, stored, workload_model
+from tests.sim import agent, by_hand, generators, modes, spread, stored, workload_model
 from tests.sim.agent import RESTART_DELAY
 from tests.sim.generators import Act
 from tests.sim.host_clock import DRIFT
@@ -550,6 +550,7 @@ class Injector:
         """Everything works again, and whoever is gone comes back."""
         self._world.tell("everything heals")
         self._world.record.healed_at = self._world.now
+        self._world.record.complete_at_healing = spread.of(self._world)[0] or frozenset()
         self._end_lasting()
         self._world.cut_links.clear()
         self._world.cut_ways.clear()

@@ -109,10 +109,8 @@ def _play(world: World, drawn: Plan, mutation: Mutation) -> Outcome:
     injector.heal()
     healed = admin.read(budget=Seconds(1))
     ttl = healed.settings.ttl
-    steady = BRIEFLY_STEADY if drawn.is_brief else ttl + 15
-    if drawn.is_brief and healed.upgrade.rollback_member:
-        # That member begins to stream only now. Its slot moves on a standby after a cycle of the leader and one of its own.
-        steady += 2 * healed.settings.loop_wait
+    # A member's slot moves on a standby only after a cycle of the leader, and then one of that standby.
+    steady = BRIEFLY_STEADY + 2 * healed.settings.loop_wait if drawn.is_brief else ttl + 15
     settled = _settle(world, admin, 2 * ttl + 45, steady=steady)
     if drawn.is_brief and liveness_phases.has_upgrade_lost_its_data(world, admin.read(budget=Seconds(1))):
         liveness_phases.give_up_version_as_advised(world)  # no member can know what the lost data had acknowledged
@@ -233,6 +231,7 @@ class Watchers:
             else frozenset(),
             spread.contained(world, holder) if holder else frozenset(),
             stored.drained(shared_store),
+            frozenset(name for name, each in world.servers.items() if not each.still and world.linked(holder, name)),
         )
 
     def _sync_changed(self) -> None:

@@ -131,7 +131,8 @@ class DataRemoved:
 class KeySet:
     """The leader key is `holder`'s now, or nobody's. `phase` and `timeline` are its server's; `latest` is the last
     timeline in `/history`, `sync` is `/sync`, `named` the candidate of an open manual failover, `fitter` those who
-    should lead instead, `contains` the other members whose WAL it has in full, `drained` those that are marked so.
+    should lead instead, `contains` the other members whose WAL it has in full, `drained` those that are marked so,
+    `reaches` those whose servers would answer it.
     """
 
     at: float
@@ -145,6 +146,7 @@ class KeySet:
     fitter: frozenset[str] = frozenset()
     contains: frozenset[str] = frozenset()
     drained: frozenset[str] = frozenset()
+    reaches: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -456,6 +458,8 @@ class Record:
     requests: list[tuple[float, str, Request[Any], dict[str, Phase]]] | None = None
     """When which agent began which request, and the phases of all servers then. Only a brief history keeps them."""
     healed_at: float = 0.0
+    complete_at_healing: frozenset[str] = frozenset()
+    """These members had every acknowledged commit then."""
     recovery_timelines: set[int] = field(default_factory=set)
     """These began at a recovery target."""
 

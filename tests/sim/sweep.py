@@ -24,16 +24,19 @@ from pgctl.ha.types import effects
 from pgctl.model.server.server_state import Phase
 from tests.sim import modes, shrink, sweep_tables, sweep_upgrades
 from tests.sim.checkers import Finding, Result
+from tests.sim.checks.invariant import SYNCHRONOUS
 from tests.sim.generators import Act, Plan
 from tests.sim.history import Outcome, run
-from tests.sim.record import ActBegan
+from tests.sim.record import ActBegan, KeySet, Reachable
 from tests.sim.record_agents import ActWithoutEffect
-from tests.sim.sweep_tables import BEGIN, DISTURBANCES, ONE_REQUEST, Protocol, Whom
+from tests.sim.sweep_known import KNOWN
+from tests.sim.sweep_tables import BEGIN, DISTURBANCES, FOR_GOOD, ONE_REQUEST, Protocol, Whom
 
 PROTOCOLS = {**sweep_tables.PROTOCOLS, **sweep_upgrades.PROTOCOLS}
 SHAPES = {**sweep_tables.SHAPES, **sweep_upgrades.SHAPES}
 SEED = 1
 NO_WORSE = "a lesser fault costs no more"
+NO_NEEDLESS_WAIT = "a member that answers holds up no election for longer than a dead one"
 _INSTANT = 1e-6
 _REPORTS = (
     effects.PublishMember,
@@ -184,9 +187,8 @@ def play(history: History) -> tuple[Outcome, list[Finding]]:
     plan, disturbance = plan_of(history), DISTURBANCES[history.disturbance]
     outcome = run(SEED, plan)
     violations = [each for each in outcome.violations if each.invariant not in disturbance.suspends]
-    for invariant in PROTOCOLS[history.protocol].also:
-        if wrong := tuple(filter(None, invariant.seen(outcome.record))):
-            violations.append(Finding(invariant.name, Result.NO, wrong))
+    if remedy := needless_wait(outcome):
+        violations.append(Finding(NO_NEEDLESS_WAIT, Result.NO, (f"no leader for good, unless {remedy}",)))
     if (worse := disturbance.no_worse_than) and not has_served(outcome):
         # A step that the lesser fault lets pass cannot be called back, so the worse one is also tried right after the step.
         *others, act = plan.acts
@@ -194,6 +196,38 @@ def play(history: History) -> tuple[Outcome, list[Finding]]:
         if all(has_served(run(SEED, twin)) for twin in twins):
             violations.append(Finding(NO_WORSE, Result.NO, (f'clients commit again beside "{worse}", but not here',)))
     return outcome, violations
+
+
+def needless_wait(outcome: Outcome) -> str | None:
+    """Returns which further fault would have given this history a leader, without the loss of a promised commit.
+
+    Mere doubt may hold up an election until its deadline, so the history is first played again with an early one.
+    """
+    record = outcome.record
+    keys = [event for event in record.events if isinstance(event, KeySet) and event.at < record.healed_at]
+    reachable = [event for event in record.events if isinstance(event, Reachable) and event.at < record.healed_at]
+    present = reachable[-1].members
+    could_lead = present & record.complete_at_healing if record.modes & SYNCHRONOUS else present
+    if has_served(outcome) or keys[-1].holder is not None or not could_lead:
+        return None
+    plan = replace(outcome.plan, primary_start_timeout=outcome.plan.ttl)
+    if has_served(run(SEED, plan)):
+        return None
+    at = max(plan.after, *(act.at + act.lasts for act in plan.acts if act.lasts < FOR_GOOD)) + 2 * plan.ttl
+    silences = (("lose host", member, FOR_GOOD) for member in sorted(present) if could_lead - {member})
+    for kind, member, lasts in (*silences, *(("restart agent", member, 1) for member in sorted(could_lead))):
+        twin = run(SEED, replace(plan, acts=(*plan.acts, Act(at, kind, member, lasts))))
+        if has_served(twin) and not _has_broken_promise(twin):
+            return f'"{kind}" strikes {member}'
+    return None
+
+
+def _has_broken_promise(outcome: Outcome) -> bool:
+    record = outcome.record
+    if not record.modes & SYNCHRONOUS:
+        return bool(outcome.violations)
+    kept = {number for server in record.end.servers if server.writable for number in server.log}
+    return any(number not in kept for _, number, _ in record.acknowledged)
 
 
 def has_served(outcome: Outcome) -> bool:
@@ -216,16 +250,24 @@ def _tell(history: History) -> int:
     return 1 if violations else 0
 
 
+def surprises(history: History, violations: Sequence[Finding]) -> list[str]:
+    """Returns a line for each violation that `sweep_known` does not expect, or one if it expects a violation in vain."""
+    where = f"{history} (before {step_of(history).member}: {step_of(history).what})"
+    if str(history) in KNOWN:
+        return [] if violations else [f"{where}: it passes, so remove it from sweep_known.py"]
+    return [f"{where}: {violation}" for violation in violations]
+
+
 def _sweep(chosen: Sequence[History], jobs: int) -> int:
     counts = Counter[str]()
     with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=5) as pool:
         for history, violations in zip(chosen, pool.imap(_judge, chosen, chunksize=20), strict=True):
-            counts["without effect" if violations is None else "with violations" if violations else "right"] += 1
-            for violation in violations or ():
-                sys.stdout.write(f"{history} (before {step_of(history).member}: {step_of(history).what}): {violation}\n")
-                sys.stdout.flush()
+            lines = surprises(history, violations or ())
+            counts["wrong" if lines else "without effect" if violations is None else "known" if violations else "right"] += 1
+            sys.stdout.writelines(f"{line}\n" for line in lines)
+            sys.stdout.flush()
     sys.stdout.write(f"{len(chosen)} histories: {', '.join(f'{count} {result}' for result, count in counts.items())}\n")
-    return 1 if counts["with violations"] else 0
+    return 1 if counts["wrong"] else 0
 
 
 def main() -> int:

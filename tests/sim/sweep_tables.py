@@ -13,8 +13,6 @@ from typing import NamedTuple
 
 from pgctl.model.server.server_state import Phase
 from tests.sim import modes
-from tests.sim.checks import lease
-from tests.sim.checks.invariant import Invariant
 from tests.sim.generators import NAMES, WITNESS, Act, Plan
 from tests.sim.modes import Mode
 
@@ -47,8 +45,6 @@ class Protocol(NamedTuple):
     acts: tuple[Act, ...]
     without: tuple[str, ...] = ()
     """These disturbances are not played, because docs/reference/data-safety.md names the loss that they cause here."""
-    also: tuple[Invariant, ...] = ()
-    """These invariants hold here, although not in every history of the shape."""
 
 
 def _lose(member: str, at: float = 0, lasts: float = FOR_GOOD) -> Act:
@@ -57,9 +53,6 @@ def _lose(member: str, at: float = 0, lasts: float = FOR_GOOD) -> Act:
 
 _NO_DCS = Act(0, "cut store from all", "a", FOR_GOOD)
 _NO_DCS_FOR_LEADER = Act(0, "cut store", "a", FOR_GOOD)
-_PAUSE_NOT_HEEDED = ("restart", "aborted-start", "snapshot", "promoted-by-hand")
-"""A standby's new agent knows of no pause, and a person does not ask."""
-_NO_LATE_COMMIT = Invariant("no commit after the successor's start", lease.none_confirms_after_successor)
 PROTOCOLS: Mapping[str, Protocol] = {
     "failover": Protocol(("on", "strict", "pair"), 14, (_lose("a"),)),
     "partition": Protocol(("quorum", "async-pair"), 27, (Act(0, modes.ISOLATE, "a", FOR_GOOD),)),
@@ -95,16 +88,12 @@ PROTOCOLS: Mapping[str, Protocol] = {
         ("async-pair",),
         42,
         (Act(-3, "pause", "a", 37), Act(0, "kill agent", "a", FOR_GOOD)),
-        without=_PAUSE_NOT_HEEDED,
-        also=(_NO_LATE_COMMIT,),
     ),
     # Here it has its agent and lacks the DCS. It answers the standby, also while it starts over after a crash.
     "unfenced-crash": Protocol(
         ("async-pair",),
         50,
         (Act(-3, "pause", "a", 37), _NO_DCS_FOR_LEADER, Act(40, "kill backend", "a")),
-        without=_PAUSE_NOT_HEEDED,
-        also=(_NO_LATE_COMMIT,),
     ),
 }
 

@@ -1,8 +1,13 @@
 """A sample of the sweep, and that its disturbances strike where they should."""
 
+from dataclasses import replace
+
 import pytest
 
+from pgctl.ha import vacancy
+from pgctl.ha.failover import succession
 from tests.sim import sweep
+from tests.sim.checkers import Finding, Result
 from tests.sim.history import run
 from tests.sim.record import ActBegan
 from tests.sim.sweep_tables import DISTURBANCES, PROTOCOLS
@@ -17,7 +22,38 @@ SAMPLED = 29
 @pytest.mark.parametrize("variant", VARIANTS)
 def test_a_sample_keeps_the_invariants(variant):
     sample = sweep.histories([variant])[VARIANTS.index(variant) :: SAMPLED]
-    assert {str(each): violations for each in sample if (violations := sweep.play(each)[1])} == {}
+    assert [line for each in sample for line in sweep.surprises(each, sweep.play(each)[1])] == []
+
+
+def test_a_known_history_may_fail_and_must(monkeypatch):
+    known, other = sweep.histories(["switchover/on"])[:2]
+    violation = Finding("one writable server", Result.NO)
+    monkeypatch.setitem(sweep.KNOWN, str(known), "its cause")
+    assert not sweep.surprises(known, [violation]) and not sweep.surprises(other, [])
+    assert sweep.surprises(known, []) and sweep.surprises(other, [violation])
+
+
+def lost_in_a_pause():
+    plan = sweep.undisturbed("unfenced", "async-pair")
+    acts = (replace(act, kind="lose host") if act.kind == "kill agent" else act for act in plan.acts)
+    return replace(plan, acts=tuple(acts))
+
+
+def test_doubt_that_has_a_deadline_is_no_needless_wait():
+    outcome = run(sweep.SEED, lost_in_a_pause())
+    assert not sweep.has_served(outcome)
+    assert sweep.needless_wait(outcome) is None
+
+
+def test_a_wait_that_only_a_new_agent_would_end_is_needless(monkeypatch):
+    monkeypatch.setattr(vacancy, "doubt_left", lambda view: 1.0)
+    assert sweep.needless_wait(run(sweep.SEED, lost_in_a_pause())) == '"restart agent" strikes b'
+
+
+def test_without_the_gate_a_primary_commits_after_its_successors_start(monkeypatch):
+    monkeypatch.setattr(succession, "objection", lambda view: None)
+    outcome = run(sweep.SEED, sweep.undisturbed("unfenced", "async-pair"))
+    assert "no commit after the successor's start" in {violation.invariant for violation in outcome.violations}
 
 
 def test_the_steps_are_the_requests_of_an_undisturbed_run():

@@ -2,9 +2,12 @@
 
 from collections.abc import Iterable, Set
 
+from pgctl.model.settings.settings_table import Settings
+from tests.sim import modes
 from tests.sim.checks import standby, unknowable
 from tests.sim.checks.invariant import HELD, ON_ITS_WAY, PRIMARIES, SYNCHRONOUS, Invariant, Seen, Stint, stints
 from tests.sim.modes import Mode
+from tests.sim.postgres_model import RECORD
 from tests.sim.record import (
     ActBegan,
     DataRemoved,
@@ -21,6 +24,7 @@ from tests.sim.record_agents import DataGivenUp, ForeignData, JobEnded, LogDisca
 
 EXCUSED_FOR = 60.0
 """Seconds before a handover and after its successor's promotion in which a fault excuses what was lost."""
+_CHOOSE_DATA = ("failover", "snapshot", "restore backup", modes.REVERT, modes.PROMOTE_BY_HAND)
 REMOVERS = {"follow.20", "follow.50", "down.22", "down.60", "resting.80", "restored.40", "upgrade.70"}
 """Rules that replace a data directory: by an order, or because it has diverged and cannot be rewound."""
 OF_REMOTE = {"standby_lead.45"}
@@ -156,20 +160,29 @@ def histories_true(record: Record) -> Seen:
 
 
 def acknowledged_kept(record: Record) -> Seen:
-    """What was acknowledged is lost only with a primary that was lost; never in a planned switchover, never when calm."""
-    excuses = [event for event in record.events if isinstance(event, ActBegan) and _excuses(event)]
+    """What was acknowledged is lost only with a primary that a fault has ended, and no more than the manual says.
+
+    That is maximum_lag_on_failover, and what came after the last position that the primary has put into the DCS. There is no
+    such limit if a person has chosen the successor, or has put back older data.
+    """
+    acts = [event for event in record.events if isinstance(event, ActBegan)]
     yield from _changes(record)
     until = standby.renounced(record)
     for stint, lost in _losses(record):
-        if stint.since >= until and (not excuses or (stint.handed and not any(_near(stint, event) for event in excuses))):
-            yield f"{lost} records of {stint.member}, which ended at {stint.until:.3f} ({stint.how})"
+        excuses = [act for act in acts if _excuses(act) and _near(stint, act)]
+        is_chosen = any(act.kind in _CHOOSE_DATA for act in excuses)
+        reports = (each for each in record.events if isinstance(each, StatusWritten) and stint.covers(each.at, each.member))
+        reported_at = max((each.at for each in reports), default=stint.since)
+        is_too_much = sum(at < reported_at for at in lost) * RECORD > Settings().maximum_lag_on_failover
+        if stint.since >= until and (not excuses or (is_too_much and not is_chosen)):
+            yield f"{len(lost)} records of {stint.member}, which ended at {stint.until:.3f} ({stint.how})"
 
 
 def acknowledged_never_lost(record: Record) -> Seen:
     """In synchronous mode nothing that was acknowledged is lost, but what a request announced and its sender accepted."""
     yield from _changes(record)
     for stint, lost in _losses(record, _accepted(record) | unknowable.lost_commits(record)):
-        yield f"{lost} records of {stint.member}, which ended at {stint.until:.3f} ({stint.how})"
+        yield f"{len(lost)} records of {stint.member}, which ended at {stint.until:.3f} ({stint.how})"
 
 
 def _accepted(record: Record) -> set[int]:
@@ -230,16 +243,15 @@ def told_as_it_is(record: Record) -> Seen:
             yield wrong if event.reported > event.log else HELD
 
 
-def _losses(record: Record, accepted: Set[int] = frozenset()) -> Iterable[tuple[Stint, int]]:
-    """Stints, and how many records acknowledged in them the last primary lacks."""
+def _losses(record: Record, accepted: Set[int] = frozenset()) -> Iterable[tuple[Stint, list[float]]]:
+    """Stints, and when they acknowledged the records that the last primary lacks."""
     assert record.end is not None
     kept = next((set(server.log) for server in record.end.servers if server.writable), None)
     kept = None if kept is None else kept | accepted
     lost = [(at, member) for at, number, member in record.acknowledged if kept is not None and number not in kept]
     for stint in stints(record) if lost else []:
-        count = sum(stint.covers(at, member) for at, member in lost) if stint.ours else 0
-        if count:
-            yield stint, count
+        if stint.ours and (times := [at for at, member in lost if stint.covers(at, member)]):
+            yield stint, times
 
 
 def _changes(record: Record) -> Seen:

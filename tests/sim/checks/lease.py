@@ -1,8 +1,10 @@
 """Invariants of the lease: who may accept writes, and who may hold the leader key."""
 
 import math
+from itertools import combinations
 
-from tests.sim.checks.invariant import EVERYWHERE, HELD, ON_ITS_WAY, PRIMARIES, Invariant, Seen, watched
+from tests.sim.checks import unknowable
+from tests.sim.checks.invariant import EVERYWHERE, HELD, ON_ITS_WAY, PRIMARIES, Invariant, Seen, stints, watched
 from tests.sim.modes import FREEZE, Mode
 from tests.sim.record import (
     ActBegan,
@@ -96,14 +98,19 @@ def confirms_as_holder(record: Record) -> Seen:
 
 
 def none_confirms_after_successor(record: Record) -> Seen:
-    """A deposed primary may still be writable, and acknowledges no commit once another one is."""
-    began = [event for event in record.events if isinstance(event, WritesBegan)]
-    for at, _, member in record.acknowledged:
-        latest = [event.member for event in began if event.at <= at]
-        if latest and latest[-1] != member:
-            yield f"{member} confirms commits at {at:.3f}, after {latest[-1]} has become writable"
-            return
-        if len(set(latest)) > 1:
+    """A deposed primary may still be writable, and acknowledges no commit once a later one is.
+
+    `unknowable.is_late_commit_excused` has the exceptions.
+    """
+    primaries = [stint for stint in stints(record) if stint.ours]
+    for earlier, later in combinations(primaries, 2):
+        if earlier.member == later.member:
+            continue
+        overlap = (at for at, _, member in record.acknowledged if at > later.since and earlier.covers(at, member))
+        late = (at for at in overlap if not unknowable.is_late_commit_excused(record, earlier, later, at))
+        if earlier.until > later.since and (at := next(late, None)) is not None:
+            yield f"{earlier.member} confirms commits at {at:.3f}, after {later.member} has become writable"
+        else:
             yield HELD
 
 
@@ -180,7 +187,7 @@ INVARIANTS = (
     Invariant("promoted only within the lease", promoted_with_lease),
     Invariant("leader key never overwritten", key_never_overwritten),
     Invariant("one writable server", one_writable, modes=BY_LEASE),
-    Invariant("no commit after the successor's start", none_confirms_after_successor, modes=frozenset({Mode.FAST})),
+    Invariant("no commit after the successor's start", none_confirms_after_successor),
     Invariant("lease never believed too long", lease_believed, modes=BY_LEASE),
     Invariant("key never held beside a believer", never_held_twice, modes=BY_LEASE),
     Invariant("only the key's holder confirms", confirms_as_holder, modes=PRIMARIES - {Mode.FAILSAFE, Mode.FAST}),

@@ -1,9 +1,23 @@
 """What a person's acts (`by_hand`) excuse: only what data-safety.md names, or what no agent could have known."""
 
 from tests.sim import modes
-from tests.sim.checks.invariant import ON_ITS_WAY
-from tests.sim.record import ActBegan, DataRemoved, JobStarted, NamesSet, Record, WritesBegan, WritesEnded
-from tests.sim.record_agents import AlteredByHand, DataReverted, OpenedByHand
+from tests.sim.checks.invariant import ON_ITS_WAY, SYNCHRONOUS, Stint
+from tests.sim.record import (
+    ActBegan,
+    DataRemoved,
+    GuardsReleased,
+    JobStarted,
+    KeySet,
+    MachineFrozen,
+    NamesSet,
+    Record,
+    WritesBegan,
+    WritesEnded,
+)
+from tests.sim.record_agents import AgentBegan, AlteredByHand, DataReverted, OpenedByHand
+
+_RESUMES_WITHIN = 1.0
+"""Seconds for which the server of a frozen machine may run again before its fence does."""
 
 
 def lost_commits(record: Record) -> set[int]:
@@ -21,6 +35,40 @@ def lost_commits(record: Record) -> set[int]:
             case _:
                 pass
     return found
+
+
+def is_late_commit_excused(record: Record, earlier: Stint, later: Stint, at: float) -> bool:
+    """Returns whether no agent could have kept the earlier primary from acknowledging a commit beside the later one.
+
+    A person has opened the later one, or the earlier one a moment ago. With asynchronous replication there are two more
+    cases: a frozen machine resumes, or a primary without a fence is out of reach.
+    """
+    openings = [event for event in record.events if isinstance(event, OpenedByHand)]
+    if any(each.member == later.member and each.at <= later.since <= each.noticed_at for each in openings):
+        return True
+    if any(each.member == earlier.member and each.at <= at <= each.noticed_at for each in openings):
+        return True
+    if record.modes & SYNCHRONOUS:
+        return False
+    thaws = (event for event in record.events if isinstance(event, MachineFrozen) and not event.frozen)
+    resumes = any(each.member == earlier.member and each.at - _RESUMES_WITHIN <= at <= each.at for each in thaws)
+    return resumes or _was_unfenced_and_out_of_reach(record, earlier.member, later)
+
+
+def _was_unfenced_and_out_of_reach(record: Record, member: str, later: Stint) -> bool:
+    """A pause has disarmed its fence, and its server did not answer the successor.
+
+    That one was named in a manual failover, has waited until the deadline for doubts, or has a new agent, which cannot know.
+    """
+    before = [event for event in record.events if event.at <= later.since]
+    keys = [event for event in before if isinstance(event, KeySet)]
+    is_free = [event.free for event in before if isinstance(event, GuardsReleased) and event.member == member]
+    if is_free[-1:] != [True] or len(keys) < 2 or member in keys[-1].reaches:
+        return False
+    vacant, taken = keys[-2:]
+    has_waited = taken.at - vacant.at >= record.primary_start_timeout
+    starts = (each.at for each in before if isinstance(each, AgentBegan) and each.member == later.member)
+    return taken.named == later.member or has_waited or max(starts, default=0) > vacant.at
 
 
 def is_altered_briefly(record: Record, change: NamesSet) -> bool:
