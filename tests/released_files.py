@@ -36,7 +36,7 @@ def install(form, directory):
 def assert_refused_and_kept(directory, name, text, use):
     (path := directory / name).parent.mkdir(exist_ok=True)
     path.write_text(text)
-    with pytest.raises(ServerError, match="was written by a later release of pgctl: it has format 3") as caught:
+    with pytest.raises(ServerError, match="was written by a later release of pgctl: it has format [34]") as caught:
         use(directory)
     assert str(path) in caught.value.message and "Update pgctl" in caught.value.hint
     assert path.read_text().rstrip("\0") == text

@@ -83,9 +83,11 @@ def same(one: Connect, other: Connect) -> list[str]:
     found = []
     for name in DATABASES:
         with one(name) as here, other(name) as there:
-            tables = rows.tables(here, soon())
+            tables = rows.relations(here, soon())
             assert len(tables) >= 5
-            found += [f"{name}: {table.name}" for table in rows.differing_tables(here, there, tables, soon())]
+            found += [
+                table.name for table in tables if rows.digest(here, table, soon()) != rows.digest(there, table, soon())
+            ]
     return found
 
 
@@ -141,7 +143,7 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
         with ExitStack() as stack:
             here = {name: stack.enter_context(serving(name)) for name in sessions.databases(serving, soon())}
             there = {name: stack.enter_context(following(name)) for name in DATABASES}
-            handover = Handover(CLOCK, here, there)
+            handover = Handover(CLOCK, here, there, stack.enter_context(serving("")))
             handover.compare(soon())
             wait_for(lambda: clients.number > 100, what="the clients to write")
             number = clients.end()
@@ -153,7 +155,7 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
 
         old.sql("CREATE ROLE somebody")
         with serving("") as one, following("shop") as other, pytest.raises(ServerError, match="role somebody"):
-            Handover(CLOCK, {"postgres": one}, {"shop": other}).compare(soon())
+            Handover(CLOCK, {"postgres": one}, {"shop": other}, one).compare(soon())
         publisher.unpublish(serving, soon())
         publisher.publish(following, CLOCK, soon())
         back = publisher.choose_start(following, soon())
@@ -191,6 +193,8 @@ CHANGES = {
     "DROP TABLE public.parts_2": "table public.parts_2",
     "ALTER ROLE rewinder SET work_mem = '9MB'": "role rewinder",
     "GRANT pg_monitor TO rewinder": "role rewinder",
+    "ALTER SEQUENCE public.untouched OWNED BY public.large.n": "sequence public.untouched",
+    "COMMENT ON ROLE rewinder IS 'who'": "role rewinder",
     "CREATE DATABASE another": "database another",
 }
 MAINTENANCE = (
@@ -220,51 +224,6 @@ def test_every_changed_definition_is_named_and_maintenance_changes_none(alone: M
         alone.sql(statement)
         found, before = definitions.changed_objects(before, now := both()), now
         assert any(each.startswith(name) for each in found), (statement, found)
-
-
-def test_rows_that_differ_are_found_in_small_and_large_tables(alone: Member) -> None:
-    alone.sql("INSERT INTO public.plain (note) SELECT repeat('x', 40) FROM generate_series(1, 20000)")
-    alone.sql("CREATE TABLE public.wide AS SELECT n, repeat('x', 40) FROM generate_series(1, 20000) n")
-    with open_on(alone)("") as conn:
-        found = {table.name: table for table in rows.tables(conn, soon())}
-        assert found["public.parts_1"].latest_first == "day DESC, id DESC" and "public.parts" not in found
-        for statement, name in {
-            "UPDATE public.plain SET note = 'other' WHERE id = 19999": "public.plain",
-            "INSERT INTO public.parts VALUES (1, 1)": "public.parts_1",
-        }.items():
-            before = {each: rows.digest(conn, table, soon()) for each, table in found.items()}
-            alone.sql(statement)
-            changed = [each for each, table in found.items() if rows.digest(conn, table, soon()) != before[each]]
-            assert changed == [name]
-
-
-def test_large_tables_have_as_many_rows_but_for_those_that_are_written_meanwhile(alone: Member) -> None:
-    alone.sql("CREATE TABLE public.wide AS SELECT n, repeat('x', 40) FROM generate_series(1, 20000) n")
-    alone.sql("CREATE DATABASE copy TEMPLATE postgres")
-    serving = open_on(alone)
-    with serving("") as one, serving("copy") as other:
-        (wide,) = (table for table in rows.tables(one, soon()) if table.name == "public.wide")
-
-        def same(*written: str) -> bool:
-            def caught_up() -> None:
-                for conn in (one, other):
-                    for statement in written:
-                        conn.rows(statement, None, soon())
-
-            return rows.row_counts_agree(one, other, wide, CLOCK, caught_up, soon())
-
-        def wait_for_statistics(count: int) -> None:
-            """Rows that are reported late would count as written meanwhile."""
-            query, until = "SELECT n_tup_ins + n_tup_del FROM pg_stat_user_tables WHERE relname = 'wide'", soon()
-            while one.row(query, None, until) != (count,):
-                CLOCK.sleep(Seconds(0.1))
-
-        wait_for_statistics(20000)
-        assert wide.is_large and same()
-        assert same("INSERT INTO public.wide SELECT n FROM generate_series(1, 50) n", "DELETE FROM public.wide WHERE n = 7")
-        wait_for_statistics(20052)
-        other.rows("DELETE FROM public.wide WHERE n = 5", None, soon())
-        assert not same()
 
 
 def test_where_no_slot_is_left_it_is_said_what_to_do_and_nothing_stays(alone: Member) -> None:
@@ -298,26 +257,13 @@ def test_a_transaction_that_does_not_end_is_named_with_what_ends_it(alone: Membe
         assert f"pg_terminate_backend({session.info.backend_pid})" in caught.value.hint
 
 
-def test_rows_are_compared_whatever_their_columns_are_called(alone: Member) -> None:
-    alone.sql("CREATE TABLE public.named AS SELECT 1 AS t, 1 AS v, 1 AS other")
-    alone.sql("CREATE MATERIALIZED VIEW public.shown AS TABLE public.named")
-    alone.sql("CREATE DATABASE copy TEMPLATE postgres")
-    with open_on(alone)("") as one, open_on(alone)("copy") as other:
-        one.rows("UPDATE public.named SET other = 2; REFRESH MATERIALIZED VIEW public.shown", None, soon())
-        differing = rows.differing_tables(one, other, rows.tables(one, soon()), soon())
-        other.rows("UPDATE public.named SET other = 2", None, soon())
-        unreplicated.copy_while_writable({"postgres": one}, {"postgres": other}, soon())
-        shown = other.rows("SELECT other FROM public.shown", None, soon())
-    assert ([table.name for table in differing], shown) == (["public.named"], [(2,)])
-
-
 def test_the_password_of_a_role_with_a_percent_sign_is_carried_over(alone: Member, tmp_path: Path, pg_bindir: Path) -> None:
     stored = "SELECT rolpassword FROM pg_authid WHERE rolname = 'app@%'"
     with member(tmp_path, "beta", pg_bindir) as beta:
         alone.sql("""CREATE ROLE "app@%" PASSWORD 'new'""")
         beta.bootstrap().sql("""CREATE ROLE "app@%" PASSWORD 'old'""")
         with open_on(alone)("") as one, open_on(beta)("") as other:
-            unreplicated.copy_while_writable({"postgres": one}, {"postgres": other}, soon())
+            unreplicated.copy_passwords({"postgres": one}, {"postgres": other}, soon())
             assert other.rows(stored, None, soon()) == one.rows(stored, None, soon())
 
 

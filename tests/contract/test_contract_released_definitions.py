@@ -8,6 +8,7 @@ import pytest
 from pgctl.postgresql import pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
+from pgctl.primitives import file_versions
 from pgctl.primitives.errors import ServerError
 from pgctl.upgrade.postgresql import definitions
 from tests.contract.pg_fixtures import CLOCK, DYNAMIC, member, soon
@@ -31,7 +32,8 @@ def test_digests_of_every_release_show_a_change_and_nothing_else(tmp_path, pg_bi
         with connection.local(Instance(alpha.section, "test", "alpha", CLOCK, {}, options=options), "test", soon()) as conn:
             first, second = (recorded_by(release, conn) for release in ("format-2", "format-3"))
             assert first != second
-            texts = (json.dumps(first), json.dumps(second), definitions.dumps(second))
+            texts = (json.dumps(first), json.dumps(second), file_versions.dumps(second, 2))
+            texts += (definitions.dumps(definitions.read_all([("postgres", conn)], soon())),)
 
             def compare(text):
                 definitions.require_unchanged(definitions.loads("file", text), lambda: [("postgres", conn)], soon())

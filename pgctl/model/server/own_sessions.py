@@ -13,6 +13,7 @@ _SETTINGS = {
     "default_transaction_isolation": "read committed",
     "standard_conforming_strings": "on",
     "role": "none",
+    "post_auth_delay": "0",
 }
 _SUPERUSER_SETTINGS = {"event_triggers": "off", "pg_stat_statements.track": "none"}
 """A login trigger must not fire: it may write, or fail on a standby. A SET after the login would come too late for that.

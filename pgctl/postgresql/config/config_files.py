@@ -180,6 +180,10 @@ def _restrictions(conf: ServerConfig, major: int) -> dict[str, str]:
         values["default_transaction_read_only"] = "on"
     if conf.read_only:
         values["synchronous_commit"] = "on"
+    if conf.handing_over:
+        values["post_auth_delay"] = "60"  # the next reload, or the shutdown, ends the wait
+        if major >= 19:  # the shutdown must wait until the subscriber has all changes
+            values["wal_sender_shutdown_timeout"] = "-1"
     if conf.discard_log or not conf.archive:
         # The command `true` makes the server discard its WAL unarchived. An empty command makes it keep all WAL for later.
         values["archive_command"] = "true" if conf.discard_log else ""

@@ -245,7 +245,7 @@ def _open(
         **keywords,
         "krbsrvname": instance.options.krbsrvname,
         "application_name": f"pgctl {purpose}",
-        "options": "-c datestyle=iso -c client_encoding=UTF8" if is_replication else settings,
+        "options": "-c datestyle=iso -c client_encoding=UTF8 -c post_auth_delay=0" if is_replication else settings,
     }
     with ExitStack() as stack:
         try:

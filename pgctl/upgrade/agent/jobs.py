@@ -216,7 +216,7 @@ def _stop_primary_for_subscriber(steps: Steps, job: HandOverUpgrade, handover: H
     steps.set_ownership(Owns.SERVER)  # from now on the rules leave the server to this job
     log.info("clients are disconnected for the switchover to %s", job.new_primary.name)
     conf = steps.later_conf() or job.conf  # a rule may have chosen other synchronous standbys during the comparison
-    server.write_conf(replace(conf, closed=True), reload=False)
+    server.write_conf(replace(conf, closed=True, handing_over=True), reload=False)
     try:
         with steps.poolers_paused():
             steps.note_writes_refused()

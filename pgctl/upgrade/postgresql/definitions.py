@@ -19,9 +19,9 @@ from typing import NamedTuple
 
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives import file_versions
-from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.postgresql.publisher import PUBLICATION
+from pgctl.upgrade.postgresql.sessions import Difference
 
 _MAX_CHANGES_SHOWN = 5
 REQUEST_AGAIN = "Request the upgrade again, and run no DDL meanwhile."
@@ -31,9 +31,9 @@ _FIRST_USER_OID = 16384
 Definitions = Mapping[str, str]
 """Object, such as `table public.t`, → a digest of its whole definition."""
 
-VERSION = 2
+VERSION = 3
 """The version of the digests that this release records."""
-_EXTRA_COLUMNS_BY_VERSION = {1: {"relispopulated", "rolpassword"}, VERSION: set()}
+_EXTRA_COLUMNS_BY_VERSION = {1: {"relispopulated", "rolpassword"}, 2: set(), VERSION: set()}
 """Version of the digests → the columns that it covers although they are among a catalog's `ignored_columns`.
 
 Version 1 still covered two columns that the present version ignores.
@@ -65,6 +65,10 @@ class _Catalog(NamedTuple):
     """The condition under which a row of a built-in object counts too."""
     condition: str = "true"
     """The condition that every row must meet to count."""
+    since_version: int = 1
+    """The first version of the digests that covers the catalog."""
+    since_major: int = 0
+    """The first major version of PostgreSQL that has it."""
 
 
 _CONSTRAINT_OWNER = "CASE WHEN x.conrelid <> 0 THEN 'pg_class'::regclass ELSE 'pg_type'::regclass END"
@@ -76,8 +80,6 @@ _PLAIN_CATALOGS = (
 """Catalogs that need no special treatment: each row is an object itself, and all its columns count."""
 _ALTERABLE_CATALOGS = ("pg_extension", "pg_language", "pg_namespace")
 """Catalogs in which the rows that come with PostgreSQL can be altered too, such as that of the schema public."""
-# Catalogs that only some versions have, such as pg_publication_namespace, are left out: an upgrade needs no publications
-# but its own.
 _DATABASE_CATALOGS = (
     _Catalog(
         "pg_class",
@@ -128,6 +130,16 @@ _DATABASE_CATALOGS = (
         condition=f"x.prpubid NOT IN (SELECT oid FROM pg_publication WHERE pubname = '{PUBLICATION}')",
     ),
     _Catalog("pg_description", owner_class="x.classoid", owner_oid="objoid"),
+    _Catalog("pg_seclabel", owner_class="x.classoid", owner_oid="objoid", since_version=3),
+    _Catalog("pg_publication_namespace", owner_class="pg_publication", owner_oid="pnpubid", since_version=3, since_major=15),
+    # This is all that ALTER SEQUENCE OWNED BY and ALTER EXTENSION ADD change.
+    _Catalog(
+        "pg_depend",
+        owner_class="x.classid",
+        owner_oid="objid",
+        condition="(x.deptype = 'e' OR x.classid = 'pg_class'::regclass AND x.objid IN (SELECT seqrelid FROM pg_sequence))",
+        since_version=3,
+    ),
 )
 """These hold the objects of one database."""
 _SHARED_CATALOGS = (
@@ -135,6 +147,9 @@ _SHARED_CATALOGS = (
     _Catalog("pg_auth_members", owner_class="pg_authid", owner_oid="member", builtin_condition="true"),
     _Catalog("pg_database", ignored_columns="datfrozenxid datminmxid", builtin_condition="true"),
     _Catalog("pg_tablespace", builtin_condition="true"),
+    _Catalog("pg_parameter_acl", since_version=3, since_major=15),
+    _Catalog("pg_shdescription", owner_class="x.classoid", owner_oid="objoid", since_version=3),
+    _Catalog("pg_shseclabel", owner_class="x.classoid", owner_oid="objoid", since_version=3),
     # A setting belongs to its role, or to its database if it holds for all roles.
     _Catalog(
         "pg_db_role_setting",
@@ -180,26 +195,26 @@ def _is_expression(fragment: str) -> bool:
     return "x." in fragment
 
 
-def _object_digests_query(sources: Iterable[_Catalog], version: int) -> str:
-    """Returns the query for the name and digest of each object that owns rows in these catalogs."""
-    return _DIGESTS.format(parts=" UNION ALL ".join(_row_digests_query(source, version) for source in sources))
+def _covered(sources: Iterable[_Catalog], conn: Connection, version: int) -> list[_Catalog]:
+    """Returns those of the catalogs that the session's server has, and that this version of the digests covers."""
+    major = conn.server_version // 10000
+    return [source for source in sources if source.since_version <= version and source.since_major <= major]
 
 
-_SCHEMA_STAMP = "SELECT " + ", ".join(
-    f"(SELECT (count(*), sum(xmin::text::bigint))::text FROM {catalog})"
-    for catalog in sorted({source.catalog for source in (*_DATABASE_CATALOGS, *_SHARED_CATALOGS)})
-)
-"""Returns the number of rows and the sum of their xmin for each catalog. See `read_stamp`."""
+def _read_digests(sources: Iterable[_Catalog], conn: Connection, until: Instant, version: int) -> Definitions:
+    """Returns the name and digest of each object that owns rows in these catalogs."""
+    parts = " UNION ALL ".join(_row_digests_query(source, version) for source in _covered(sources, conn, version))
+    return dict(conn.rows(_DIGESTS.format(parts=parts), None, until))
 
 
 def read_database(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
     """Returns the digests of the objects in the session's database. Raises ServerError."""
-    return dict(conn.rows(_object_digests_query(_DATABASE_CATALOGS, version), None, until))
+    return _read_digests(_DATABASE_CATALOGS, conn, until, version)
 
 
 def read_globals(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
-    """Returns the digests of the roles, databases and tablespaces. Raises ServerError."""
-    return dict(conn.rows(_object_digests_query(_SHARED_CATALOGS, version), None, until))
+    """Returns the digests of the roles, databases, tablespaces and rights on parameters. Raises ServerError."""
+    return _read_digests(_SHARED_CATALOGS, conn, until, version)
 
 
 def read_all(sessions: Iterable[tuple[str, Connection]], until: Instant, version: int = VERSION) -> dict[str, Definitions]:
@@ -234,7 +249,9 @@ def read_stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
 
     A new or changed row has a new xmin, and a deleted one is no longer counted. Raises ServerError.
     """
-    return conn.row(_SCHEMA_STAMP, None, until)
+    sources = _covered((*_DATABASE_CATALOGS, *_SHARED_CATALOGS), conn, VERSION)
+    sums = (f"(SELECT (count(*), sum(xmin::text::bigint))::text FROM {source.catalog})" for source in sources)
+    return conn.row(f"SELECT {', '.join(sums)}", None, until)
 
 
 def changed_objects(before: Definitions, now: Definitions) -> tuple[str, ...]:
@@ -248,7 +265,7 @@ def require_unchanged(
     until: Instant,
     hint: str = REQUEST_AGAIN,
 ) -> None:
-    """Raises ServerError, which names the changed objects, if a server's schema differs from the recorded one.
+    """Raises Difference, which names the changed objects, if a server's schema differs from the recorded one.
 
     `open_sessions` yields each database of that server with a session. It is called once for each version of the digests.
     """
@@ -261,7 +278,7 @@ def require_unchanged(
     # With the wrong version every table and role differs, so the shortest list is the true one.
     changes = min(changes_by_version, key=len)
     more = f", and {len(changes) - _MAX_CHANGES_SHOWN} more" if len(changes) > _MAX_CHANGES_SHOWN else ""
-    raise ServerError(
+    raise Difference(
         "the schema has changed, and the other version does not have the changes",
         detail=", ".join(changes[:_MAX_CHANGES_SHOWN]) + more,
         hint=hint,

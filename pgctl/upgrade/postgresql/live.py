@@ -151,6 +151,7 @@ class LiveUpgrade:
                 self.instance.clock,
                 serving,
                 following,
+                stack.enter_context(connect_local(_DEFAULT_DATABASE)),
                 is_rollback=is_rollback,
                 cancelled=self.instance.cancelled,
                 report=self.report,

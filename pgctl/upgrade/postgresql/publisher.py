@@ -36,8 +36,14 @@ _END_CONSUMER = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slo
 _DROP_SLOT = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s"
 _WRITE_WAL_RECORD = "SELECT pg_logical_emit_message(true, 'pgctl', '')"
 _CONFIRMED_LSN = "SELECT min(confirmed_flush_lsn) FROM pg_replication_slots WHERE starts_with(slot_name, %s)"
-_END_CLIENTS = """SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity
-WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND NOT starts_with(application_name, 'pgctl ')"""
+_APPLIED_LSN = """SELECT r.write_lsn FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid
+WHERE s.slot_name = %s"""
+"""An apply worker applies each message before it reads the next, so it has applied what it reports as written."""
+_END_CLIENTS = """SELECT pid, pg_terminate_backend(pid) FROM (
+  SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND NOT starts_with(application_name, 'pgctl ')
+  UNION SELECT pid FROM pg_locks WHERE locktype = 'virtualxid' AND pid NOT IN (SELECT pid FROM pg_stat_activity)) clients
+WHERE pid <> pg_backend_pid()"""
+"""A client that is logging in shows only in pg_locks."""
 _PHYSICAL_SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary"
 _TABLES_AND_IDENTITY = f"SELECT {QUALIFIED_NAME}, c.relreplident = 'f' OR {HAS_KEY} {USER_TABLES.format('p')}"
 """Returns each permanent table, and whether it has a usable replica identity."""
@@ -148,10 +154,20 @@ def terminate_clients(conn: Connection, until: Instant) -> None:
         conn.rows("SELECT pg_sleep(0.002)", None, until)
 
 
+def next_xid(conn: Connection, until: Instant) -> int:
+    """Returns the transaction id after the highest one that has ended. Raises ServerError."""
+    return int(conn.row("SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint", None, until)[0])
+
+
 def confirmed_lsn(conn: Connection, until: Instant) -> Lsn | None:
     """Returns the position up to which the subscriber has flushed all commits; None without a slot. Raises ServerError."""
     ((lsn_text,),) = conn.rows(_CONFIRMED_LSN, [SLOT_PREFIX], until)
     return lsns.parse(lsn_text) if lsn_text else None
+
+
+def applied_lsn(conn: Connection, database: str, until: Instant) -> Lsn:
+    """Returns the position up to which the subscriber shows the database's commits; 0 if unknown. Raises ServerError."""
+    return next((lsns.parse(text) for (text,) in conn.rows(_APPLIED_LSN, [slot_name(database)], until) if text), Lsn(0))
 
 
 def _create_publication(conn: Connection, clock: Clock, until: Instant) -> None:

@@ -30,6 +30,10 @@ _RETRY_FOR = 10.0
 _RETRY_INTERVAL = Seconds(0.5)
 
 
+class Difference(ServerError):
+    """The serving server has something that the other version lacks. Other errors leave that unknown."""
+
+
 def connect_local(instance: Instance, until: Instant, host: str = "") -> Connect:
     """Returns a function that opens sessions on the local server. `host` overrides the configured socket directory."""
 
@@ -67,7 +71,7 @@ def in_each_database(connect: Connect, until: Instant) -> Iterator[tuple[str, Co
 def require_no_objects(
     kinds: Iterable[ObjectKind], sessions: Iterable[tuple[str, Connection]], until: Instant, why: str, *, seconds: int = 0
 ) -> None:
-    """Raises ServerError if a database has an object of one of these kinds. `why` ends the error's message.
+    """Raises Difference if a database has an object of one of these kinds. `why` ends the error's message.
 
     Prepared transactions count only once they are `seconds` old.
     """
@@ -76,7 +80,7 @@ def require_no_objects(
             if names := [str(name) for name, _ in session.rows(kind.query(seconds), None, until)]:
                 remedy = kind.remedy.format(kind.fix(names[0]).statement)
                 hint = f"{remedy[0].upper()}{remedy[1:]}. Then try again."
-                raise ServerError(f"{database} has {kind.description}, {why}", detail=show_names(names), hint=hint)
+                raise Difference(f"{database} has {kind.description}, {why}", detail=show_names(names), hint=hint)
 
 
 def retry(clock: Clock, check: Callable[[], object]) -> None:

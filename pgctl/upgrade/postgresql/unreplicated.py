@@ -1,63 +1,24 @@
-"""This module copies what logical replication omits: passwords, transaction ids, sequences, and materialized views.
+"""This module copies what logical replication omits: passwords, transaction ids and sequences.
 
 It is used for both the upgrade and the rollback. `serving` holds a session in each database of the primary that clients use.
 `following` holds the same for the subscriber, which is about to become the primary.
 """
 
 from collections.abc import Mapping
-from typing import NamedTuple
 
 from pgctl.model.values.pg_syntax import quoted
 from pgctl.postgresql.sql.connection import Connection
-from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.objects import USER_TABLES
-from pgctl.upgrade.postgresql import rows
-from pgctl.upgrade.postgresql.rows import Table
+from pgctl.upgrade.postgresql import publisher
 
 Sessions = Mapping[str, Connection]
 """Database → a session in it."""
 
 
-class ViewStamp(NamedTuple):
-    """This value changes with each refresh of a materialized view.
-
-    A plain refresh gives the view a new file. A refresh with CONCURRENTLY changes its rows instead.
-    """
-
-    populated: bool
-    filenode: int
-    rows_changed: int
-    digest: tuple[object, ...]
-    """The digest of the view's rows; empty if the view is large or not populated."""
-
-
-ViewStamps = Mapping[str, Mapping[str, ViewStamp]]
-"""Database → materialized view → its stamp."""
-
-
-def copy_while_writable(serving: Sessions, following: Sessions, until: Instant) -> ViewStamps:
-    """Does the slow part of the copying while clients still write. Raises ServerError.
-
-    Returns the stamps of the materialized views, by which `copy_after_writes_stop` finds those that were refreshed since.
-    """
-    _copy_passwords(serving, following, until)
-    view_stamps = _refresh_differing_views(serving, following, until)
-    _advance_transaction_ids(serving, following, until)
-    return view_stamps
-
-
-def copy_after_writes_stop(serving: Sessions, following: Sessions, until: Instant, earlier_stamps: ViewStamps) -> None:
-    """Copies the sequences, and whatever has changed since `copy_while_writable`. Raises ServerError.
-
-    Call it once writes have stopped, and the following server has all rows.
-    """
-    _copy_passwords(serving, following, until)
-    for database, session in following.items():
-        for name, stamp in _view_stamps(serving[database], until).items():
-            if earlier_stamps[database].get(name) != stamp:
-                _refresh_view(session, name, stamp.populated, until)
-    copy_sequences(serving, following, until)
+def copy_all_but_sequences(serving: Sessions, following: Sessions, until: Instant) -> None:
+    """Copies passwords and transaction ids. A call while clients write leaves little to the last one. Raises ServerError."""
+    copy_passwords(serving, following, until)
     _advance_transaction_ids(serving, following, until)
 
 
@@ -70,7 +31,7 @@ def _any_session(sessions: Sessions) -> Connection:
 _PASSWORDS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolname !~ '^pg_'"
 
 
-def _copy_passwords(serving: Sessions, following: Sessions, until: Instant) -> None:
+def copy_passwords(serving: Sessions, following: Sessions, until: Instant) -> None:
     """Copies the password hashes that differ. Any other change of a role counts as a schema change."""
     source = _any_session(serving)
     target = _any_session(following)
@@ -86,7 +47,6 @@ def _copy_passwords(serving: Sessions, following: Sessions, until: Instant) -> N
         target.rows(f"ALTER ROLE {_escape_percent(quoted(role))} PASSWORD %s", [password_hash], until)
 
 
-_NEXT_XID = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
 _SPARE_XIDS = 1000
 """The following server gets ahead by so many transaction ids, because the serving one uses some more until it stops."""
 _XIDS_PER_STATEMENT = 100_000
@@ -100,10 +60,10 @@ def _advance_transaction_ids(serving: Sessions, following: Sessions, until: Inst
     """
     source = _any_session(serving)
     target = _any_session(following)
-    goal_xid = int(source.row(_NEXT_XID, None, until)[0]) + _SPARE_XIDS
+    goal_xid = publisher.next_xid(source, until) + _SPARE_XIDS
     # Each id takes a commit, and those need not wait for the disk.
     target.rows("SET synchronous_commit = off", None, until)
-    while (missing_xids := goal_xid - int(target.row(_NEXT_XID, None, until)[0])) > 0:
+    while (missing_xids := goal_xid - publisher.next_xid(target, until)) > 0:
         target.rows(_CONSUME_XIDS.format(min(missing_xids, _XIDS_PER_STATEMENT)), None, until)
     target.rows("SET synchronous_commit = local", None, until)
 
@@ -186,52 +146,3 @@ def empty_unlogged(session: Connection, until: Instant) -> None:
     """Empties the unlogged tables of a former primary, which still have the rows from when it stopped serving."""
     if tables := session.row(_UNLOGGED, None, until)[0]:
         session.rows(f"TRUNCATE {tables}", None, until)
-
-
-_VIEWS = """
-SELECT oid::regclass::text, pg_relation_size(oid), relispopulated, pg_relation_filenode(oid),
-       pg_stat_get_tuples_inserted(oid) + pg_stat_get_tuples_updated(oid) + pg_stat_get_tuples_deleted(oid)
-FROM pg_class WHERE relkind = 'm' ORDER BY oid"""
-"""Returns each materialized view's name and size, and the first three fields of its `ViewStamp`."""
-
-
-def _refresh_differing_views(serving: Sessions, following: Sessions, until: Instant) -> ViewStamps:
-    """Compares all materialized views in full, and refreshes those that differ.
-
-    Returns the stamps that the serving server's views had before the comparison.
-    """
-    serving_stamps = {database: _view_stamps(serving[database], until) for database in following}
-    for database, session in following.items():
-        following_stamps = _view_stamps(session, until)
-        for name, stamp in serving_stamps[database].items():
-            is_equally_populated = name in following_stamps and following_stamps[name].populated == stamp.populated
-            if not is_equally_populated:
-                _refresh_view(session, name, stamp.populated, until)
-            elif stamp.populated and not _has_same_rows(serving[database], session, name, until):
-                _refresh_view(session, name, populated=True, until=until)
-    return serving_stamps
-
-
-def _has_same_rows(serving_session: Connection, following_session: Connection, view: str, until: Instant) -> bool:
-    digest_query = rows.DIGEST.format(view)
-    return serving_session.row(digest_query, None, until) == following_session.row(digest_query, None, until)
-
-
-def _view_stamps(conn: Connection, until: Instant) -> dict[str, ViewStamp]:
-    """Returns the stamp of each materialized view in the session's database."""
-    stamps = {}
-    for name, size, populated, filenode, rows_changed in conn.rows(_VIEWS, None, until):
-        digest = rows.digest(conn, Table(name, size, latest_first=""), until) if populated else ()
-        stamps[str(name)] = ViewStamp(populated, filenode, rows_changed, digest)
-    return stamps
-
-
-def _refresh_view(conn: Connection, name: str, populated: bool, until: Instant) -> None:
-    """Refreshes a materialized view, or empties it if it is not to be `populated`. Raises ServerError."""
-    try:
-        conn.rows(f"REFRESH MATERIALIZED VIEW {name} WITH {'' if populated else 'NO '}DATA", None, until)
-    except ServerError as error:
-        message = f"the new content of the materialized view {name} could not be carried over"
-        raise ServerError(
-            message, detail=str(error), hint="Do not refresh it during the upgrade; then try again."
-        ) from error

@@ -41,14 +41,14 @@ class WithoutSchema(Handover):
 
 def test_catching_up_may_take_longer_than_the_deadline():
     server = Publisher(reaches=100)
-    WithoutSchema(server, {"shop": server}, {}).wait_for_low_lag(24 * HOUR)
+    WithoutSchema(server, {"shop": server}, {}, server).wait_for_low_lag(24 * HOUR)
     assert server.hours == 100
 
 
 def test_the_deadline_counts_from_the_last_progress():
     server = Publisher(reaches=50)
     with pytest.raises(ServerError, match="did not get all changes"):
-        WithoutSchema(server, {"shop": server}, {}).wait_for_low_lag(24 * HOUR)
+        WithoutSchema(server, {"shop": server}, {}, server).wait_for_low_lag(24 * HOUR)
     assert server.hours == 50 + 25
 
 
@@ -61,7 +61,7 @@ def test_a_handover_that_keeps_clients_waiting_for_too_long_says_so(hours, said)
     server = Publisher(reaches=100)
     server.row = fail_after_a_while
     with pytest.raises(ServerError, match=said):
-        Handover(server, {"shop": server}, {}).transfer_last_changes(5)
+        Handover(server, {"shop": server}, {}, server).transfer_last_changes(5)
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_a_subscription_stays_until_the_last_commits_are_delivered(monkeypatch, 
     server = Publisher(reaches=100)
     following = SimpleNamespace(rows=lambda *_: [(7 if server.hours < worker_ends_in_hour else 8,)])
     control = SimpleNamespace(cleanly_stopped=is_clean)
-    handover = Handover(server, {}, {"shop": following}, read_control=lambda: control, _last_workers=frozenset({7}))
+    handover = Handover(server, {}, {"shop": following}, server, read_control=lambda: control, _last_workers=frozenset({7}))
     with pytest.raises(ServerError, match=refusal) if refusal else nullcontext():
         handover.drop_subscriptions(2 * HOUR)
     assert subscriber.unsubscribe.called == (not refusal)
