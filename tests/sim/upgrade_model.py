@@ -118,7 +118,13 @@ class LiveUpgrade:
 
     follow_for_rollback = follow
 
-    def watch(self, until: float) -> None:
+    def has_private_port(self) -> bool:
+        return bool(self._local.model.conf and self._local.model.conf.private_port)
+
+    def choose_private_port(self) -> int:
+        return 50432
+
+    def watch(self, until: float, source: Upstream | None, report_missing: object) -> None:
         while not self._local.cancelled() and self._local.is_running():
             sleep(0.2)
 

@@ -94,6 +94,8 @@ class JobState:
     """The job failed only because the server that it started is not up yet."""
     upgrade: UpgradeProgress | None = None
     """The member key shows this progress, if the job is a part of a live upgrade."""
+    missing: str | None = None
+    """What the former major version lacks for a rollback, as the job that watches it has found; None until that is known."""
     taken: Owns | None = None
     """What the job has come to own while it ran. It is None if the job still owns what its kind declares."""
     progressed_at: Instant | None = field(default=None, compare=False)

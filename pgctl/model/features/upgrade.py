@@ -123,6 +123,8 @@ class UpgradePlan(NamedTuple):
     """Live: AUTOMATIC or FORCED in the plan of a fallback, whose `leader` is the lost primary; otherwise empty."""
     timeline: int = 0
     """The old version's last timeline, from UPGRADED on; 0 if it was not recorded."""
+    missing: str = ""
+    """Live: what the new version has and the keeper lacks, such as a new table; empty if nothing is known to be missing."""
 
     @property
     def open(self) -> bool:
@@ -236,6 +238,7 @@ class UpgradePlan(NamedTuple):
             new=self.old,
             step=step,
             fault="",
+            missing="",
             copies=(),
             copied=(),
             claimed=False,
@@ -262,6 +265,9 @@ class UpgradePlan(NamedTuple):
         if self.method == LIVE:
             return None if self.fault else self.with_fault(why)
         return self._replace(step=Step.GIVEN_UP, fault=why[:_MAX_FAULT_LENGTH])
+
+    def with_missing(self, missing: str) -> "UpgradePlan":
+        return self._replace(missing=missing[:_MAX_FAULT_LENGTH])
 
     def with_fault(self, why: str) -> "UpgradePlan":
         """Returns the plan with `why` as its `fault`. A rollback thereby ends: the finished upgrade's plan is restored."""

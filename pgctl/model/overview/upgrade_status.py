@@ -40,6 +40,15 @@ def keeper_state(picture: Picture) -> str:
     return f"is {show_bytes(lag_bytes)} behind" if lag_bytes else "follows"
 
 
+def broken_rollback(cluster: Cluster) -> str | None:
+    """Says why the member that is kept for a rollback does not have everything; None if no reason is known."""
+    plan = cluster.upgrade
+    keeper_clause = f"{plan.keeper} keeps PostgreSQL {plan.former}"
+    if plan.keeper and plan.fault and plan.rollback_step != Step.FOLLOWING:
+        return f"{keeper_clause}, and does not follow: {plan.fault}"
+    return f"{keeper_clause}, and does not have everything: {plan.missing}" if plan.keeper and plan.missing else None
+
+
 def progress(cluster: Cluster) -> str | None:
     """Returns what each member does for the upgrade, and the replication lag; None if there is neither."""
     parts = [f"{member.name}: {member.upgrade}" for member in cluster.members if member.upgrade is not None]

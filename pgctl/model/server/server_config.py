@@ -96,6 +96,8 @@ class ServerConfig:
     """The other members' slots. The WAL that they retain is given up if a full disk keeps the server from starting."""
     closed: bool = False
     """Clients are kept out: pg_hba.conf admits only the agents' roles, and default_transaction_read_only is on."""
+    private_port: int = 0
+    """If not 0, the server listens on this port instead of its own, and only at the address that the agent uses."""
     handing_over: bool = False
     """The primary is about to stop for another major version. Every login but pgctl's waits, whatever pg_hba.conf says."""
     read_only: bool = False

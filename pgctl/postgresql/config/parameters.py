@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.server.server_state import ControlData
 from pgctl.model.settings import managed_parameters
+from pgctl.model.values import addresses
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.pg_options import Options
 from pgctl.primitives.units import parse_bool
@@ -50,6 +51,12 @@ def managed(instance: Instance, major: int) -> dict[str, str]:
     }
 
 
+def private_address(instance: Instance, conf: ServerConfig) -> dict[str, str]:
+    """Returns the managed parameters that differ for a server which clients must not find."""
+    host = addresses.local_host_name(instance.section.listen_hosts)
+    return {"listen_addresses": host, "port": str(conf.private_port)} if conf.private_port else {}
+
+
 def role_of(conf: ServerConfig) -> str:
     """Returns the role whose `parameters_<role>` and `pg_hba_<role>` count."""
     if not conf.standby:
@@ -71,7 +78,7 @@ def for_main_file(instance: Instance, conf: ServerConfig, major: int) -> dict[st
     result["wal_keep_size"] = managed_parameters.wal_keep_size(
         instance.options.parameters.get("wal_keep_size"), instance.options.parameters.get("wal_keep_segments")
     )
-    result |= managed(instance, major)
+    result |= managed(instance, major) | private_address(instance, conf)
     if conf.sync_names is not None:  # None leaves the parameter to the operator, and an empty text removes it
         result.pop("synchronous_standby_names", None)
         if conf.sync_names:

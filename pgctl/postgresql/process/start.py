@@ -40,7 +40,7 @@ Recovering = Callable[[], object] | None
 
 def managed_parameters(instance: Instance, conf: ServerConfig) -> dict[str, str]:
     """Returns the parameters on the postmaster's command line; a standby's are raised to what pg_control asks for."""
-    managed = parameters.managed(instance, files.known_major(instance.data_dir))
+    managed = parameters.managed(instance, files.known_major(instance.data_dir)) | parameters.private_address(instance, conf)
     return parameters.raised_to_control_data(managed, controldata.read(instance)) if conf.standby else managed
 
 

@@ -81,7 +81,7 @@ class StateReader:
         notes = self._notes.read(instance, probed)
         state = replace(
             probed,
-            port=notes.port,
+            port=None if probed.is_read_only_subscriber else notes.port,  # clients must not learn a private port
             # A rewind would destroy data that are marked to be kept.
             can_rewind=probed.can_rewind and not notes.is_marked_to_set_aside,
             rejected_parameters=configuration.rejected,

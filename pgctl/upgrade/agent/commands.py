@@ -16,7 +16,6 @@ from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.view import View, was_read, with_reading
 from pgctl.model.features.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
 from pgctl.model.members.member import MemberName
-from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Seconds
@@ -27,6 +26,7 @@ from pgctl.upgrade.operations import CheckHost, RollBack, Upgrade
 from pgctl.upgrade.rules import assignment, fallback
 
 _POSSIBLE = Reply(200, "it is possible")
+_UNDONE_NOTICED_WITHIN = 10.0
 _NO_STANDBY = "no standby both streams and may become the leader"
 
 
@@ -100,21 +100,26 @@ def fall_back(executor: CommandExecutor, command: Command[DryRun], view: View) -
     return _write_plan(executor, view.cluster, fallback_plan, message=fallback_plan.fault)
 
 
-def check_rollback(services: SharedServices, command: Command[DryRun]) -> str:
-    """Asks the servers whether a rollback is possible."""
-    former_server = _require_rollback_server(services.store.read(budget=Seconds(10.0)), services.published_state.last_view)
-    on_server.live_upgrade(services.server).check_rollback(former_server, command.deadline)
+def check_rollback(services: SharedServices, _command: Command[DryRun]) -> str:
+    """Says whether a rollback is possible. The keeper gets some seconds to notice that a change has been undone."""
+    give_up_at = services.clock.now() + _UNDONE_NOTICED_WITHIN
+    while (cluster := services.store.read(budget=Seconds(10.0))).upgrade.missing and services.clock.now() < give_up_at:
+        services.clock.sleep(Seconds(0.5))
+    view = services.published_state.last_view
+    _require_rollback(cluster, view)
+    if any(not slot.active for slot in view.server.slots if cluster.upgrade.keeps_slot(slot.name)):
+        raise Refused(409, f"{cluster.upgrade.keeper} does not follow at the moment: its server log says why")
     return "the cluster could roll back"
 
 
 def roll_back(executor: CommandExecutor, command: Command[RollBack], view: View) -> Reply:
     """Requests the rollback to the former version, whose server has received all writes since the upgrade."""
     cluster = executor.read_cluster()
-    _require_rollback_server(cluster, view)
+    _require_rollback(cluster, view)
     copies = assignment.standbys_able_to_clone(
         cluster, leaders=(view.me, cluster.upgrade.keeper), members_with_space=command.body.copies
     )
-    plan = cluster.upgrade.reversed(Step.FOLLOWING)._replace(by=command.requested_by, copies=copies)
+    plan = cluster.upgrade.reversed(Step.PUBLISHED)._replace(by=command.requested_by, copies=copies)
     return _write_plan(executor, cluster, plan, f"rollback to PostgreSQL {plan.to} requested")
 
 
@@ -166,8 +171,8 @@ def _write_plan(executor: CommandExecutor, cluster: Cluster, plan: UpgradePlan, 
     return Reply(202, message)
 
 
-def _require_rollback_server(cluster: Cluster, view: View) -> Upstream:
-    """Returns the server that the cluster can roll back to now. Raises Refused."""
+def _require_rollback(cluster: Cluster, view: View) -> None:
+    """Raises Refused unless the cluster can roll back now."""
     plan = cluster.upgrade
     if (why := _general_blocker(cluster, view)) is not None:
         raise Refused(409, why)
@@ -177,7 +182,8 @@ def _require_rollback_server(cluster: Cluster, view: View) -> Upstream:
     server = upstreams.member_as_upstream(view, member, slot=False) if member is not None else None
     if plan.rollback_step != Step.FOLLOWING or server is None:
         raise Refused(409, f"{plan.keeper} does not follow" + (f": {plan.fault}" if plan.fault else ""))
-    return server
+    if plan.missing:
+        raise Refused(409, f"{plan.keeper} does not have everything: {plan.missing}. Undo that, or stay with this version")
 
 
 def _running_major(view: View) -> int:

@@ -137,20 +137,34 @@ def build(steps: Steps, job: BuildUpgrade) -> None:
 def follow(steps: Steps, job: FollowUpgrade) -> None:
     """Starts the local server if it is down, and subscribes it to the primary, which has another major version."""
     server = steps.server
+    upgrade = live_upgrade(server)
+    # A closed subscriber leaves its usual port, because after a refused login libpq would try no further host.
+    if server.is_running() and upgrade.has_private_port() != job.conf.closed:
+        server.stop(StopMode.FAST, deadline=steps.after(_STEP_TIMEOUT), patient=True)
     if not server.is_running():
         if job.timeline:  # 0 means that the data stay on their timeline
             data_upgrade(server).begin_timeline(job.timeline, steps.after(_STEP_TIMEOUT))
-        steps.start(job.conf, steps.after(_STEP_TIMEOUT))
+        private_port = upgrade.choose_private_port() if job.conf.closed else 0
+        steps.start(replace(job.conf, private_port=private_port), steps.after(_STEP_TIMEOUT))
     if job.is_former_version:
         live_upgrade(server).follow_for_rollback(job.source, steps.after(_STEP_TIMEOUT))
     else:
         live_upgrade(server, partial(_report_progress, steps)).follow(job.source, steps.after(_LONG_STEP_TIMEOUT))
 
 
-def watch(steps: Steps, _job: WatchUpgrade) -> None:
+def watch(steps: Steps, job: WatchUpgrade) -> None:
     """Watches the apply workers of the local subscriber, and fails if replication stops while the server runs."""
+    reported: str | None = None
+
+    def report_missing(missing: str) -> None:
+        nonlocal reported
+        if missing != reported:
+            reported = missing
+            steps.change(lambda state: replace(state, missing=missing))
+            steps.wake()
+
     try:
-        live_upgrade(steps.server).watch(steps.after(_SHORT_STEP_TIMEOUT))
+        live_upgrade(steps.server).watch(steps.after(_SHORT_STEP_TIMEOUT), job.source, report_missing)
     except ServerError:
         if not steps.cancelled() and steps.server.is_running():  # the rules start a server that has ended
             raise

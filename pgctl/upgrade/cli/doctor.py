@@ -18,6 +18,7 @@ from pgctl.verdict.reading import Reading
 def broken_rollback(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports that the cluster cannot roll back, although its live upgrade was requested with that possibility."""
     plan = cluster.upgrade
+    is_broken = upgrade_status.broken_rollback(cluster) or (plan.fault and plan.rollback_step != Step.FOLLOWING)
     if plan.keeper and plan.step == Step.DONE and upgrade_status.is_unreachable(reading.picture, plan.keeper):
         yield Finding(
             f"{plan.keeper} keeps PostgreSQL {plan.former} for a rollback, and is unreachable",
@@ -25,7 +26,7 @@ def broken_rollback(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             f"start {plan.keeper} again, or give up the rollback with `{reading.command('upgrade', '--finish')}`",
             plan.keeper,
         )
-    elif plan.fault and plan.rollback_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(reading.picture)):
+    elif is_broken and (problem := cluster_view.rollback_state(reading.picture)):
         yield Finding(
             problem, "the DCS has this in its record of the upgrade", reading.command("upgrade", "--finish"), plan.keeper
         )

@@ -132,6 +132,8 @@ def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
         Step.UPGRADED: f"{plan.new_primary} becomes the leader with PostgreSQL {plan.to}.",
         Step.DONE: f"{plan.new_primary} accepts writes with PostgreSQL {plan.to}.",
     }
+    if plan.is_rollback:
+        lines[Step.PUBLISHED] = f"{plan.new_primary} restarts with PostgreSQL {plan.to}, so that the others can reach it."
     if (lost_primary_note := upgrade_status.lost_primary_advice(cluster)) is not None:
         yield lost_primary_note
     elif plan.fault and plan.revocable:

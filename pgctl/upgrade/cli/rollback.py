@@ -41,8 +41,8 @@ def describe_possibility(cluster: Cluster, former_major: int, keep_rollback: boo
         return f"After that there is no rollback.{hint}"
     warning = " Until then no member can take over from the new leader." if len(cluster.members) == 2 else ""
     return (
-        f"{leader} keeps PostgreSQL {former_major}, read-only, and follows: `{command} --back` rolls back to it with "
-        f"everything written since, until `{command} --finish` makes it a standby.{warning}"
+        f"{leader} keeps PostgreSQL {former_major}, closed to clients, and follows: `{command} --back` rolls back to it "
+        f"with everything written since, until `{command} --finish` makes it a standby.{warning}"
     )
 
 
@@ -125,7 +125,8 @@ def forecast_fallback(cluster: Cluster) -> Announcement:
     loss = f"what {plan.new_primary} has written, and {plan.leader} has not received"
     steps = (
         f"{plan.leader} is promoted with PostgreSQL {plan.former}. The cluster loses {loss}.",
-        "Sequences are moved past the values in their columns. Materialized views may be stale.",
+        *([f"{plan.leader} does not have everything: {plan.missing}."] if plan.missing else []),
+        "Sequences skip up to 100 000 values, so that none is used twice. Materialized views may be stale.",
         f"If {plan.new_primary} returns, its data are set aside, and it becomes a standby.",
     )
     writes = WritesWait(f"Writes will resume when {plan.leader} is promoted.")

@@ -76,7 +76,7 @@ class Comparison:
         for database, relation, stamp in unverified:
             if relation.is_view:
                 self._compare_at_rest(database, relation, deadline())
-            if relation.is_view or self.compare_table(database, relation, deadline()):
+            if relation.is_view or self._compare_table(database, relation, deadline()):
                 self._equal_at[database, relation.name] = stamp
             meter.count_table(relation.bytes)
 
@@ -86,7 +86,15 @@ class Comparison:
             self._compare_at_rest(database, relation, until)
             self._equal_at[database, relation.name] = stamp
 
-    def compare_table(self, database: str, table: Relation, until: Instant) -> bool:
+    def compare_altered(self, until: Instant) -> None:
+        """Compares the tables that a statement has altered, and that were not compared since. Raises as the others."""
+        for database, relation, stamp in self.unverified(until):
+            known = self._equal_at.get((database, relation.name))
+            is_new = stamp.is_altered and (known is None or known.catalog_xids != stamp.catalog_xids)
+            if is_new and not relation.is_view and self._compare_table(database, relation, until):
+                self._equal_at[database, relation.name] = stamp
+
+    def _compare_table(self, database: str, table: Relation, until: Instant) -> bool:
         """Returns True if the rows are the same, and False if that stays unknown. Raises Difference, and ServerError."""
         is_small = table.bytes <= _SMALL_TABLE_BYTES
         if is_small and self._has_same_digest(database, table, until):

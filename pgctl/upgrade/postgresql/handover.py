@@ -98,14 +98,6 @@ class Handover:
                 return
         raise ServerError("the other version does not keep up with the writes", hint="Try again when there are fewer.")
 
-    def require_ready(self, until: Instant) -> None:
-        """Raises ServerError unless the subscriber has the same objects, and all its apply workers run. Changes nothing."""
-        self._wait_for_same_objects(until)
-        # Each published database has one apply worker.
-        if len(self._read_apply_workers(until)) < len(self.following):
-            hint = "Its server log says why; it tries again every few seconds."
-            raise ServerError("the other version does not follow at the moment", hint=hint)
-
     def require_same_objects(self, until: Instant) -> None:
         """Raises ServerError for objects that the other version does not have, and cannot get."""
         comparison.require_no_unreplicated_objects(self.serving.items(), until)

@@ -9,23 +9,25 @@ For a rollback the roles are reversed: the former primary then follows the new v
 A `Connect` is a function that opens a session in the named database.
 """
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
 from pgctl.model.server.server_config import ServerConfig, Upstream
-from pgctl.postgresql import conninfo, files, programs
+from pgctl.postgresql import conninfo, files, listening, programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import clone
 from pgctl.postgresql.process import controldata, leftovers
 from pgctl.postgresql.sql import connection
-from pgctl.primitives.errors import NotBegun, ServerError
+from pgctl.primitives.errors import NotBegun, ServerError, explained
 from pgctl.primitives.units import Instant, Seconds, show_bytes
 from pgctl.upgrade.objects import IS_USER_RELATION
 from pgctl.upgrade.postgresql import build, definitions, directories, publisher, sessions, subscriber, unreplicated, watch
 from pgctl.upgrade.postgresql.handover import Handover
 from pgctl.upgrade.postgresql.meter import Meter, Report
+from pgctl.upgrade.postgresql.rollback_watch import RollbackWatch
 from pgctl.upgrade.postgresql.sessions import Connect
 from pgctl.upgrade.postgresql.watch import Watch
 
@@ -70,21 +72,34 @@ class LiveUpgrade:
         self._wait_for_workers(len(subscription_start.databases), until)
         self._analyze(until)
 
-    def watch(self, until: Instant) -> None:
+    def watch(self, until: Instant, source: Upstream | None, report_missing: Callable[[str], None]) -> None:
         """Watches the apply workers of the local subscriber until the job is cancelled or the server ends.
 
-        `until` limits only the login. Raises ServerError if replication has stopped.
+        `source` is the new version's primary if the local server is kept for a rollback (`rollback_watch`). `until` limits
+        only the login. Raises ServerError if replication has stopped.
         """
-        connect_local = self._connect_local(until)
-        with connect_local(_DEFAULT_DATABASE) as conn:
-            watcher = Watch(self.instance, conn)
+        with self._connect_local(until)(_DEFAULT_DATABASE) as conn, ExitStack() as stack:
+            watchers: list[Watch | RollbackWatch] = [Watch(self.instance, conn)]
+            if source is not None:
+                watchers.append(stack.enter_context(closing(RollbackWatch(self.instance, source, report_missing))))
             try:
                 while not self.instance.cancelled():
-                    watcher.poll()
+                    for watcher in watchers:
+                        watcher.poll()
                     self.instance.clock.sleep(_POLL_INTERVAL)
             except ServerError:
                 if not conn.closed:  # a closed session means that the server has ended, which is no error here
                     raise
+
+    def has_private_port(self) -> bool:
+        """Returns whether the running server listens on another port than the one at which clients look for it."""
+        return listening.read(self.instance).port != self.instance.section.port
+
+    def choose_private_port(self) -> int:
+        """Returns a port that is free now. Raises ServerError."""
+        with explained("could not find a free port", kind=ServerError), socket.socket() as probe:
+            probe.bind(("", 0))
+            return int(probe.getsockname()[1])
 
     def prepare_rollback(self, new_primary: Upstream, until: Instant) -> None:
         """Publishes the new version's changes, and records its schema locally. Raises ServerError."""
@@ -130,11 +145,6 @@ class LiveUpgrade:
                 unreplicated.advance_sequences(conn, until)
         for _, conn in sessions.in_each_database(connect_local, until):
             subscriber.unsubscribe(conn, until)
-
-    def check_rollback(self, former_server: Upstream, until: Instant) -> None:
-        """Checks that the former version follows, and has the same schema. Changes nothing. Raises ServerError."""
-        with self.handover(former_server, until, is_rollback=True) as handover:
-            handover.require_ready(until)
 
     @contextmanager
     def handover(self, new_primary: Upstream, until: Instant, *, is_rollback: bool = False) -> Iterator[Handover]:

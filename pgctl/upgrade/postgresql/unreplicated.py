@@ -71,8 +71,10 @@ def _advance_transaction_ids(serving: Sessions, following: Sessions, until: Inst
 _SEQUENCES = """
 SELECT oid::regclass::text, quote_literal(oid::regclass::text) FROM pg_class
 WHERE relkind = 'S' AND relpersistence <> 't' ORDER BY oid"""
-_SET_SEQUENCES = """SELECT setval(name::regclass, value, called)
-FROM unnest(%s::text[], %s::bigint[], %s::boolean[]) s(name, value, called)"""
+_SET_SEQUENCES = """SELECT setval(seqrelid, value, called)
+FROM unnest(%s::text[], %s::bigint[], %s::boolean[]) s(name, value, called) JOIN pg_sequence ON seqrelid = to_regclass(name)
+WHERE value BETWEEN seqmin AND seqmax AND (NOT called OR value IS DISTINCT FROM pg_sequence_last_value(seqrelid))"""
+"""Sets the sequences that differ. One that was created or altered on the serving server alone does not stop the others."""
 _SEQUENCES_PER_QUERY = 500
 
 
@@ -117,9 +119,15 @@ FROM pg_sequence, {sequence} s, (SELECT {aggregate}({column}) AS used FROM {tabl
 WHERE seqrelid = %s::regclass AND used BETWEEN seqmin AND seqmax AND used {comparison} last_value"""
 """Sets the sequence to the furthest value in the column, if that is within its bounds and not behind its last value."""
 
+_SKIP_VALUES = """SELECT setval(seqrelid, (last_value + seqincrement * least(100000, div(remaining, 100)))::bigint)
+FROM pg_sequence, {sequence} s,
+  div(CASE WHEN seqincrement > 0 THEN seqmax ELSE seqmin END::numeric - last_value, seqincrement) remaining
+WHERE seqrelid = {literal}::regclass"""
+"""Skips far more values than clients use between two copies, but at most a hundredth of those that are left."""
+
 
 def advance_sequences(session: Connection, until: Instant) -> None:
-    """Moves each sequence past the values in the columns that use it.
+    """Moves each sequence past the values in the columns that use it, and past those drawn since it was last copied.
 
     This takes the place of `copy_sequences` when the serving server is lost.
     """
@@ -132,6 +140,8 @@ def advance_sequences(session: Connection, until: Instant) -> None:
             comparison=">=" if is_ascending else "<=",
         )
         session.rows(statement, [sequence], until)
+    for sequence, literal in session.rows(_SEQUENCES, None, until):
+        session.rows(_SKIP_VALUES.format(sequence=sequence, literal=literal), None, until)
 
 
 def _escape_percent(name: str) -> str:

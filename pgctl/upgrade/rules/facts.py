@@ -52,7 +52,8 @@ def upgraded_here(view: ReadView) -> bool:
 @fact("this member is to get the new major version first", "this member is not about to get a new major version", show_plan)
 def to_be_upgraded_first(view: ReadView) -> bool:
     """Holds on the new primary once the leader has created its publications, so that no change can be missed."""
-    return live.is_new_primary(view) and view.cluster.upgrade.step == Step.PUBLISHED
+    upgrade = view.cluster.upgrade
+    return live.is_new_primary(view) and upgrade.step == Step.PUBLISHED and not upgrade.is_rollback
 
 
 @fact(

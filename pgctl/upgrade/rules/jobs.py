@@ -62,7 +62,10 @@ class BuildUpgrade(Job, name="build upgrade", owns=Owns.DATA, backs_off=False):
 
 
 class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=False):
-    """Starts the local server with `conf`, which accepts no writes, and subscribes it to `source`, of another version."""
+    """Starts the local server with `conf`, which accepts no writes, and subscribes it to `source`, of another version.
+
+    A running server is restarted if it admits clients and `conf` is closed, or the other way round.
+    """
 
     source: Upstream = Upstream("", "", 0)
     conf: ServerConfig = ServerConfig(standby=False)
@@ -74,6 +77,9 @@ class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=
 
 class WatchUpgrade(Job, name="watch logical replication", owns=Owns.NOTHING, backs_off=False):
     """Watches the logical replication into the local server until it is cancelled, and fails if replication stops."""
+
+    source: Upstream | None = None
+    """If the local server is kept for a rollback: the new version's primary, with which the job keeps comparing it."""
 
 
 class FallBack(Job, name="fall back", owns=Owns.SERVER):

@@ -52,7 +52,7 @@ from pgctl.ha.types.effects import (
 from pgctl.ha.types.jobs import Job, Stop
 from pgctl.ha.types.rule import Plan as CyclePlan
 from pgctl.ha.types.view import ReadView, View
-from pgctl.model.features.upgrade import FORMAT, LIVE, SLOT_PREFIX, Step, UpgradePlan
+from pgctl.model.features.upgrade import LIVE, SLOT_PREFIX, Step, UpgradePlan
 from pgctl.model.members.member import slot_name
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.server.server_state import ABSENT_STANDBY, Phase, Slot
@@ -127,6 +127,12 @@ def has_succeeded(view: View, kind: type[Job]) -> bool:
     return view.job is not None and isinstance(view.job.job, kind) and view.job.ended and view.job.ok
 
 
+def has_subscribed(view: View, *, closed: bool) -> bool:
+    """Whether a job has just made the local server follow, either `closed` to clients or open to them."""
+    job = view.job.job if view.job is not None else None
+    return has_succeeded(view, FollowUpgrade) and isinstance(job, FollowUpgrade) and job.conf.closed == closed
+
+
 def blocker(view: ReadView) -> str | None:
     """Returns why the leader cannot continue the upgrade, or None if it can."""
     upgrade = open_plan(view)
@@ -137,7 +143,7 @@ def blocker(view: ReadView) -> str | None:
         return f"{upgrade.new_primary}, which was to get the new version, is gone"
     # Only a member on the latest timeline may take over. So for a rollback, the member with the former version must be on
     # a later timeline than this leader.
-    if upgrade.is_rollback and (new_primary.timeline or 0) <= (view.server.timeline or 0):
+    if upgrade.is_rollback and new_primary.timeline and new_primary.timeline <= (view.server.timeline or 0):
         return (
             f"{upgrade.new_primary} does not yet run on a later timeline than {view.me}, and could not take over; "
             "try again shortly"
@@ -189,8 +195,8 @@ def reason_to_cancel_job(view: ReadView) -> str | None:
         case BuildUpgrade() | FollowUpgrade():
             # The member is no longer to follow another version, and there is a leader that it can clone instead.
             return _UPGRADE_IS_OVER if not _is_subscriber(view) and in_place.leader_serves(view) else None
-        case WatchUpgrade():
-            return _reason_to_stop_watching(view)
+        case WatchUpgrade() as job:
+            return _reason_to_stop_watching(view, job)
         case _:
             return None
 
@@ -209,14 +215,15 @@ def _reason_to_cancel_leader_job(view: ReadView, job: Job) -> str | None:
     return upgrade.fault or blocker(view)
 
 
-def _reason_to_stop_watching(view: ReadView) -> str | None:
+def _reason_to_stop_watching(view: ReadView, job: WatchUpgrade) -> str | None:
     """Returns why this member is to stop watching its apply workers, or None."""
     upgrade = view.cluster.upgrade
     if upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me:
         # The new primary first acquires the leader lock. Cancelling the job must not delay that.
         return _UPGRADE_IS_OVER if view.leads else None
     if _is_subscriber(view) and in_place.leader_serves(view):
-        return None
+        is_keeper = upgrade.keeper == view.me
+        return None if is_keeper == (job.source is not None) else "a rollback begins or has ended"
     # Without a serving leader the apply workers fail, and that must not end the upgrade.
     return "there is no primary to follow"
 
@@ -231,17 +238,13 @@ def subscriber_conf(view: ReadView) -> ServerConfig:
 
     The server admits clients read-only, because libpq tries no further host after a refused login.
     """
-    conf = upstreams.primary_conf(view)
-    if view.cluster.upgrade.format < FORMAT:
-        # An agent of an earlier release takes part, whose own commits on this server would wait for ABSENT_STANDBY forever.
-        # So the server is closed to clients instead.
-        return replace(conf, closed=True, sync_names="")
-    return replace(conf, read_only=True, sync_names=ABSENT_STANDBY)
+    return replace(upstreams.primary_conf(view), read_only=True, sync_names=ABSENT_STANDBY)
 
 
 def _new_version_conf(view: ReadView) -> ServerConfig:
     """Returns the configuration of the new version's server until the handover. Its WAL must not reach the archive yet."""
-    return replace(subscriber_conf(view), archive=False)
+    is_rollback = view.cluster.upgrade.is_rollback  # then nothing must ever be restored from that WAL
+    return replace(subscriber_conf(view), archive=is_rollback, discard_log=is_rollback)
 
 
 def next_job(view: ReadView) -> Job | None:
@@ -254,6 +257,8 @@ def next_job(view: ReadView) -> Job | None:
     member = view.cluster.member(upgrade.new_primary)
     new_primary = upstreams.member_as_upstream(view, member, slot=False) if member is not None else None
     if upgrade.step != Step.FOLLOWING or upgrade.unfinished_copies or new_primary is None:
+        return None
+    if upgrade.is_rollback and member is not None and not member.timeline:  # `blocker` needs it, and the server restarts
         return None
     timeout = view.settings.stop_timeout
     keep_rollback = upgrade.rollback_member != "" and not upgrade.is_rollback
@@ -358,18 +363,20 @@ def follow(view: ReadView) -> CyclePlan:
     """
     upgrade = view.cluster.upgrade
     leader = upstreams.leader_upstream(view)
-    if upgrade.step == Step.PUBLISHED and has_succeeded(view, FollowUpgrade):
+    if upgrade.step == Step.PUBLISHED and has_subscribed(view, closed=False):
         following_upgrade = upgrade._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
         return reconcile.extend_plan(reconcile.publish_only(view), in_place.write_plan(view, following_upgrade))
     is_following = view.server.phase is Phase.PRIMARY and upgrade.step == Step.FOLLOWING
     if is_following:
-        return reconcile.extend_plan(waiting.wait_soon(view), *start_watching(view))
+        return reconcile.extend_plan(waiting.wait_soon(view), *_start_watching(view))
     if view.server.phase is Phase.STANDBY:
         return leave_recovery(view)
     # The job needs a leader to subscribe to, and a server that either runs or is down.
     if leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return waiting.wait_soon(view)
-    return server_jobs.start_job(view, FollowUpgrade(source=leader, conf=_new_version_conf(view)))
+    begins_rollback = upgrade.is_rollback and upgrade.step == Step.PUBLISHED
+    job = FollowUpgrade(source=leader, conf=_new_version_conf(view), is_former_version=begins_rollback)
+    return server_jobs.start_job(view, job)
 
 
 def leave_recovery(view: ReadView) -> CyclePlan:
@@ -377,7 +384,7 @@ def leave_recovery(view: ReadView) -> CyclePlan:
     return server_jobs.start_job(view, Stop(timeout=view.settings.stop_timeout), "it stops, to leave recovery")
 
 
-def start_watching(view: ReadView) -> tuple[StartJob, ...]:
+def _start_watching(view: ReadView) -> tuple[StartJob, ...]:
     """Returns the effect that starts to watch the apply workers, unless a job runs or the leader does not serve.
 
     Without a serving leader the workers fail, and that must not end the upgrade.

@@ -1,11 +1,11 @@
 """This module keeps a rollback from a live upgrade possible, and decides when it no longer is. It is pure.
 
-After the handover the former leader, the plan's `keeper`, starts its server again on its old data, read-only, and subscribes
-to the new version. The rollback itself is a live upgrade whose new primary has its version already, so its steps are in
-`live`.
+After the handover the former leader, the plan's `keeper`, starts its server again on its old data, and subscribes to the new
+version. Its roles and rights are those of the handover, so it lets no client in. The rollback itself is a live upgrade whose
+new primary has its version already, so its steps are in `live`.
 
 In the plan in the DCS, `rollback_step` is FOLLOWING while the keeper follows, empty while it has yet to subscribe (again),
-and GIVEN_UP once no rollback is possible. `fault` says why the keeper does not follow.
+and GIVEN_UP once no rollback is possible. `fault` says why the keeper does not follow, and `missing` what it lacks.
 
 Invariant. The former version never keeps the new one from serving, and never accepts writes before its data is authoritative
 again.
@@ -30,7 +30,7 @@ from pgctl.ha.replication import upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import slot_changes
 from pgctl.ha.slots.wanted_slots import PHYSICAL
-from pgctl.ha.types.effects import SetSlots, StartJob
+from pgctl.ha.types.effects import SetSlots, StartJob, WriteUpgrade
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import Plan as CyclePlan
 from pgctl.ha.types.view import ReadView, View, was_read
@@ -40,7 +40,7 @@ from pgctl.model.server.server_state import Phase
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules import in_place, live
-from pgctl.upgrade.rules.jobs import FollowUpgrade, UnpublishUpgrade
+from pgctl.upgrade.rules.jobs import FollowUpgrade, UnpublishUpgrade, WatchUpgrade
 
 RETRY_AFTER = 30.0
 """Seconds until the former version tries again to follow the new one."""
@@ -118,17 +118,18 @@ def keep_following(view: ReadView) -> CyclePlan:
     retries = view.recall(Retries)
     if why := live.job_failure(view):
         return _record_failure_and_retry(view, retries, why)
-    is_recorded_as_following = upgrade.rollback_step == Step.FOLLOWING and not upgrade.fault
-    if live.has_succeeded(view, FollowUpgrade) and not is_recorded_as_following:
+    # Every watch begins with the job that subscribes, which also closes a server that a cancelled rollback has opened.
+    if live.has_subscribed(view, closed=True):
         following_plan = upgrade._replace(rollback_step=Step.FOLLOWING, fault="")
-        return reconcile.extend_plan(reconcile.publish_only(view), in_place.write_plan(view, following_plan))
+        writes = () if upgrade.rollback_step == Step.FOLLOWING else (in_place.write_plan(view, following_plan),)
+        watch = (StartJob(WatchUpgrade(source=leader)),) if leader is not None else ()
+        return reconcile.extend_plan(reconcile.publish_only(view), *writes, *watch)
     if view.server.phase is Phase.PRIMARY and _leader_has_reached(view, view.server.timeline):
         return server_jobs.start_job(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
     if view.server.phase is Phase.STANDBY:
         return live.leave_recovery(view)
-    # This is the steady state: the server follows, and is only watched.
-    if upgrade.rollback_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
-        return reconcile.extend_plan(reconcile.publish_only(view), *_drop_unwanted_slots(view), *live.start_watching(view))
+    if view.running is not None and upgrade.rollback_step == Step.FOLLOWING:  # the steady state: the server is only watched
+        return reconcile.extend_plan(reconcile.publish_only(view), *_record_missing(view), *_drop_unwanted_slots(view))
     return _subscribe(view, leader, retries)
 
 
@@ -143,7 +144,7 @@ def _subscribe(view: ReadView, leader: Upstream | None, retries: Retries) -> Cyc
     if leader is None or not in_place.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return waiting.wait_soon(view)
     # `discard_log` keeps this server's WAL out of the archive, because nothing must be restored from it.
-    conf = replace(live.subscriber_conf(view), discard_log=True)
+    conf = replace(live.subscriber_conf(view), closed=True, discard_log=True)
     job = FollowUpgrade(source=leader, conf=conf, is_former_version=True, timeline=_timeline_to_begin(view))
     return server_jobs.start_job(view, job, f"PostgreSQL {upgrade.former} follows {leader.name}")
 
@@ -156,6 +157,14 @@ def _record_failure_and_retry(view: ReadView, retries: Retries, why: str) -> Cyc
     retry_at = Instant(view.now + RETRY_AFTER)
     view_with_retry = replace(view, memory=view.memory.put(retries._replace(retry_at=retry_at)))
     return reconcile.extend_plan(reconcile.publish_only(view_with_retry), *writes, reason=why, alarm=True)
+
+
+def _record_missing(view: ReadView) -> tuple[WriteUpgrade, ...]:
+    """Returns the write that tells everybody what the former version lacks, if the watching job has found that changed."""
+    upgrade = view.cluster.upgrade
+    missing = view.running.missing if view.running is not None else None
+    updated_plan = upgrade if missing is None else upgrade.with_missing(missing)
+    return () if updated_plan == upgrade else (in_place.write_plan(view, updated_plan),)
 
 
 def _drop_unwanted_slots(view: ReadView) -> tuple[SetSlots, ...]:

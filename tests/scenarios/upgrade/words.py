@@ -1,6 +1,7 @@
 """What the scenarios of major upgrades say, beside the words of `reader`. The plan itself is the core's: `upgrade` there.
 
 job prepare-upgrade|upgrade|publish|unpublish|build|follow|watch|hand-over|copy-upgrade|fall-back
+job keep-following|keep-watching [lacking]     the same for a rollback; the watch has found a table to be missing
 server ... prepared                            a data directory of the new version is prepared beside this one
 server ... copy  |  half-copy                  a clone of the new version lies beside this data directory
 server ... yields                              the data are marked to yield to those of the other version
@@ -11,6 +12,7 @@ from dataclasses import replace
 
 from pgctl.ha.types import effects
 from pgctl.ha.types.jobs import Job, Owns, Rebuild
+from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.model.server.server_state import RUNNING, Phase
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.server.transitions import Operation
@@ -27,6 +29,8 @@ JOBS: dict[str, Job] = {
     "build": jobs.BuildUpgrade(to=17),
     "follow": jobs.FollowUpgrade(),
     "watch": jobs.WatchUpgrade(),
+    "keep-following": jobs.FollowUpgrade(conf=ServerConfig(standby=False, closed=True)),
+    "keep-watching": jobs.WatchUpgrade(source=Upstream("b", "", 0)),
     "fall-back": jobs.FallBack(),
     "hand-over": jobs.HandOverUpgrade(),
     "copy-upgrade": jobs.CopyUpgrade(to=17),
@@ -47,6 +51,8 @@ def job(draft: Draft, words: Words) -> None:
     """A handover that succeeded has stopped the server."""
     if draft.job.ok and isinstance(draft.job.job, jobs.HandOverUpgrade):
         draft.job = replace(draft.job, taken=Owns.SERVER)
+    if words.flag("lacking"):
+        draft.job = replace(draft.job, missing="table public.t")
 
 
 def memory(draft: Draft, words: Words) -> None:
@@ -65,7 +71,9 @@ def word(effect: object) -> str | None:
         case effects.StartJob(Rebuild(own_wal=True) as rebuild) if rebuild.identifier:
             return f"StartJob {rebuild.name} {rebuild.source.name} setting its data aside"
         case effects.StartJob(jobs.FollowUpgrade(conf=conf) as follow) if conf.read_only:
-            return f"StartJob {follow.name} read-only, commits wait for {conf.sync_names}"
+            return f"StartJob {follow.name} {'closed' if conf.closed else 'read-only'}, commits wait for {conf.sync_names}"
+        case effects.WriteUpgrade(plan) if plan.missing:
+            return f"WriteUpgrade {plan.step} missing {plan.missing}"
         case effects.WriteUpgrade(plan) if plan.claimed or plan.fallback:
             how = "claimed" if plan.claimed else f"{plan.fallback} fallback"
             return f"WriteUpgrade {plan.step} to {plan.new_primary} {how}"
