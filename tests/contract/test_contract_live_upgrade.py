@@ -280,13 +280,16 @@ def test_only_tables_with_a_replica_identity_are_published_and_a_copy_keeps_no_o
     assert alone.sql(names) == [("plain",)], "as when the step is repeated"
 
 
-def test_sequences_pass_the_values_that_replication_brought(alone: Member) -> None:
+def test_sequences_pass_the_values_that_replication_brought_and_skip_more(alone: Member) -> None:
     alone.sql('INSERT INTO public.plain (id) VALUES (40); CREATE TABLE public."100%" (n int)')
     alone.sql(
         "CREATE SEQUENCE public.down INCREMENT -1; ALTER TABLE public.\"100%\" ALTER n SET DEFAULT nextval('public.down')"
     )
     alone.sql('INSERT INTO public."100%" VALUES (-9); INSERT INTO public."Ident ity" OVERRIDING SYSTEM VALUE VALUES (1)')
+    alone.sql("CREATE SEQUENCE public.short MAXVALUE 999")
     with open_on(alone)("") as conn:
         unreplicated.advance_sequences(conn, soon())
-    sequences = ("plain_id_seq", "down", '"Ident ity_The Id_seq"', "untouched")
-    assert [alone.sql(f"SELECT nextval('public.{name}')")[0][0] for name in sequences] == [41, -10, 6, 7]
+    sequences = ("plain_id_seq", "down", '"Ident ity_The Id_seq"', "untouched", "short")
+    assert [alone.sql(f"SELECT nextval('public.{name}')")[0][0] for name in sequences] == [
+        100_041, -100_010, 500_006, 100_008, 11
+    ]  # fmt: skip

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Self
 
 import psycopg2
@@ -434,12 +435,20 @@ class Cluster:
         for name in self.replicas():
             self.wait(f"{name} has replayed all", lambda name=name: self.query(name, done) == [(True,)])
 
+    def port(self, name: str) -> int:
+        """The port of a member's server. One that is kept for a rollback listens on a private one."""
+        node = self.plan.node(name)
+        data_dir = Path(self.plan.data_dir(node))
+        with suppress(OSError, IndexError, ValueError):
+            if (data_dir / "pgctl.yields.json").exists():
+                return int((data_dir / "postmaster.pid").read_text().split("\n")[3])
+        return node.port
+
     def connect(self, name: str, database: str = "postgres", *, timeout: int = 3, password: str = "") -> Connection:
         """An autocommit session on one member's server. Raises psycopg2.OperationalError."""
-        node = self.plan.node(name)
         session = psycopg2.connect(
             host="127.0.0.1",
-            port=node.port,
+            port=self.port(name),
             user=plans.SUPERUSER,
             dbname=database,
             connect_timeout=timeout,

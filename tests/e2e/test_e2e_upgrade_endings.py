@@ -135,6 +135,6 @@ def test_an_operator_falls_back_after_it_accepted_writes(ready: Cluster, to: int
     assert ready.leader() is None
     done = ready.pgctl("upgrade", "--back", "--force", timeout=200)
     assert done.returncode == 0 and ready.wait_leader() == leader, done
-    assert ready.query(leader, "INSERT INTO item DEFAULT VALUES RETURNING id") == [(51,)]
+    assert ready.query(leader, "INSERT INTO item DEFAULT VALUES RETURNING id") == [(100051,)]
     ready.heal(200)
     assert to not in {version(ready, name) for name in ready.names} and not left_over(ready)

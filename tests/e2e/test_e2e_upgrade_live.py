@@ -53,6 +53,7 @@ def test_a_cluster_is_upgraded_live_and_nothing_is_lost(ready: Cluster, to: int)
 
 APPLICATION = """
 CREATE ROLE app LOGIN PASSWORD 'app'; GRANT CREATE ON SCHEMA public TO app;
+CREATE SEQUENCE invoice; GRANT USAGE ON invoice TO app;
 CREATE UNLOGGED TABLE cache AS SELECT 1 AS stale;
 CREATE TABLE ddl_log (id serial PRIMARY KEY, tag text);
 CREATE FUNCTION log_ddl() RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER AS
@@ -79,9 +80,15 @@ def test_the_cluster_returns_to_its_former_version_with_everything_written_since
         assert "Subscriber" in shown and f"{leader} keeps PostgreSQL {former}" in shown, shown
         with pytest.raises(psycopg2.Error, match="read-only"):
             ready.query(leader, "CREATE TABLE refused (id int)")
+        with pytest.raises(psycopg2.Error, match="Connection refused"):
+            all_hosts(ready, [leader], target_session_attrs="any")
+        with pytest.raises(psycopg2.Error, match="pg_hba.conf"):
+            psycopg2.connect(host="127.0.0.1", port=ready.port(leader), user="app", password="app", dbname="postgres")
         with closing(all_hosts(ready, (leader, new))) as session, session.cursor() as cursor:
             cursor.execute("CREATE TABLE made_since AS SELECT 1 AS no_key; UPDATE made_since SET no_key = 2")
-        writer.wait_more(20)
+            cursor.execute("SELECT nextval('invoice') FROM generate_series(1, 100)")
+        ready.wait("status says what it lacks", lambda: "table public.made_since" in ready.pgctl("status").stdout)
+        ready.wait("it has the sequence", lambda: ready.query(leader, "SELECT last_value FROM invoice") == [(100,)])
         refused = ready.pgctl("upgrade", "--back", "--force", timeout=120)
         assert refused.returncode == 1 and "table public.made_since" in refused.stderr, refused.stdout + refused.stderr
         assert ready.leader() == new

@@ -76,7 +76,7 @@ def run(cluster: Cluster, name: str, program: str, *words: str, major: int = 0, 
     """Runs one of PostgreSQL's programs on a member's server: that of the running version, or of `major`."""
     place = cluster.plan.bin_dir
     place = re.sub(r"(?<=/)\d\d(?=/bin)", str(major), place) if major else place
-    environment = {**os.environ, "PGHOST": "127.0.0.1", "PGPORT": str(cluster.plan.node(name).port), **more}
+    environment = {**os.environ, "PGHOST": "127.0.0.1", "PGPORT": str(cluster.port(name)), **more}
     done = subprocess.run([Path(place, program), *words], env=environment, capture_output=True, cwd=cwd, timeout=900)
     return (done.stdout if program == "pg_dump" else done.stderr).decode(errors="replace")
 

@@ -6,6 +6,7 @@ shared fragments of SQL, such as `HAS_KEY`, call the table's row in pg_class `c`
 Source: PostgreSQL 17, pg_upgrade (check.c says in its messages what it refuses) and 29.8 Logical Replication, Restrictions.
 """
 
+from pgctl.upgrade import changed_functions
 from pgctl.upgrade.objects import (
     HAS_DATA,
     HAS_INDEX,
@@ -98,6 +99,15 @@ QUERIES = {
 """These run in every database. Each returns rows of an object's name and a detail about it."""
 SINCE = {"database-collation": 15}
 """Query → the first major version on which it can run."""
+
+
+def queries(running: int, to: int) -> dict[str, str]:
+    """Returns `QUERIES`, and those that depend on the two major versions."""
+    return QUERIES | {
+        "outdated-indexes": changed_functions.indexes_query(running, to),
+        "outdated-values": changed_functions.columns_query(running, to),
+    }
+
 
 SERVER = """SELECT current_setting('server_version_num')::int, current_setting('wal_level'),
   sum(pg_database_size(oid))::bigint,

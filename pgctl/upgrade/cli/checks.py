@@ -168,6 +168,20 @@ CHECKS = (
         databases.changed_collations,
     ),
     Check(
+        "reindex",
+        _WARNING,
+        Method.IN_PLACE,
+        "Until then queries are slower without them, and INSERT ON CONFLICT fails on a unique one.",
+        databases.outdated_indexes,
+    ),
+    Check(
+        "stored-values",
+        _WARNING,
+        Method.BOTH,
+        "Searches miss some of their rows, and no REINDEX corrects that.",
+        databases.outdated_values,
+    ),
+    Check(
         "programs-apart",
         _WARNING,
         Method.BOTH,

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sized
 from typing import NamedTuple
 
 from pgctl.model.values.pg_syntax import quoted
-from pgctl.primitives.units import show_count
+from pgctl.primitives.units import show_bytes, show_count
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.objects import KEEPS_REPLICATION_SINCE, OBJECT_KINDS, PRIMARY_KEY_DETAIL, Fix, ObjectKind, show_names
 from pgctl.verdict.finding import Finding
@@ -216,6 +216,28 @@ def changed_collations(reading: Reading) -> Iterator[Finding]:
             show_names([f"{row.name}: {row.detail}" for row in (*default_collation, *other_collations)]),
             f"{reindex}, then {' and, for each, '.join(refresh_statements)}",
         )
+
+
+def outdated_indexes(reading: Reading) -> Iterator[Finding]:
+    """Reports the indexes whose keys the new version computes differently, with what their rebuild has to read."""
+    for database in reading.databases:
+        if rows := database.rows("outdated-indexes"):
+            size = show_bytes(sum(int(row.detail or 0) for row in rows))
+            yield Finding(
+                f"{database.name} has indexes that PostgreSQL {reading.to} must rebuild, by reading about {size}",
+                show_names([row.name for row in rows]),
+                "the upgrade runs REINDEX once the new version serves; a live upgrade does that before",
+            )
+
+
+def outdated_values(reading: Reading) -> Iterator[Finding]:
+    for database in reading.databases:
+        if rows := database.rows("outdated-values"):
+            yield Finding(
+                f"{database.name} has stored values that PostgreSQL {reading.to} computes differently",
+                show_names([row.name for row in rows]),
+                "afterwards compute them again: by an UPDATE of all rows, or by REFRESH for a materialized view",
+            )
 
 
 def dropped_slots(reading: Reading) -> Iterator[Finding]:

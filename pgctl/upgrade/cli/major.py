@@ -30,9 +30,14 @@ from pgctl.upgrade.rules import assignment
 
 _BYTES_PER_SECOND = 100 * 1024**2
 """Bytes that a typical disk and network copy in a second."""
-_COSTLY_CHECKS = ("unlogged", "physical-slot", "archive")
+_COSTLY_CHECKS = ("unlogged", "physical-slot", "archive", "reindex", "stored-values")
 """These checks warn of something that the upgrade gives up."""
-_ARCHIVE_GAP = Cost("a gap in the WAL archive")
+_FIXED_COSTS = {
+    "archive": Cost("a gap in the WAL archive"),
+    "reindex": Cost("slower queries until some indexes are rebuilt"),
+    "stored-values": Cost("that searches miss rows until stored values are computed again"),
+}
+"""Check → its cost, if that is not the loss of what the finding names."""
 CLEANUP_AFTER_RESUME = "The cluster is in maintenance mode, so the agents clean up only after `pgctl resume`."
 _LOSS_IN_FIRST_SECONDS = "No data will be lost, unless the new leader's host is lost in its first seconds."
 _WAIT_IN_PLACE = WritesWait(
@@ -69,8 +74,7 @@ def with_costly_findings(announcement: Announcement, obstacles: Iterable[Obstacl
     """Returns the announcement with a warning and a cost for each thing that this method does not carry over."""
     findings = [finding for finding, way in obstacles if way in (method, Method.BOTH) and finding.check in _COSTLY_CHECKS]
     warnings = tuple(f"{finding.problem}: {finding.evidence}. {finding.risk}" for finding in findings)
-    # The evidence of a stuck archive changes with every reading, which must not count as another cost.
-    costs = (_ARCHIVE_GAP if finding.check == "archive" else Cost(f"the loss of {finding.evidence}") for finding in findings)
+    costs = dict.fromkeys(_FIXED_COSTS.get(finding.check, Cost(f"the loss of {finding.evidence}")) for finding in findings)
     return announcement._replace(warnings=warnings, costs=(*announcement.costs, *costs))
 
 

@@ -9,7 +9,7 @@ from pgctl.cli.output import prompt
 from pgctl.cli.procedures import member_operations
 from pgctl.cli.procedures.consent import Proposal
 from pgctl.cli.session import Login
-from pgctl.model.features.upgrade import FORCED, Step, UpgradePlan
+from pgctl.model.features.upgrade import FORCED, IN_PLACE, Step, UpgradePlan
 from pgctl.model.overview.announcement import Announcement, leader_premise
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import RequestRefused
@@ -102,6 +102,8 @@ def _propose_move(announcement: Announcement, move: Move, question: str) -> Prop
     announcement = _resting_on(announcement, move.cluster, question, major_run.title(move.cluster.scope, move.plan))
     if not move.plan.is_rollback:
         advice = f"Once PostgreSQL {move.plan.to} serves, gather its statistics with {post_upgrade.ANALYZE_COMMAND}."
+        if move.plan.method == IN_PLACE:
+            advice += f" {post_upgrade.REINDEX_ADVICE}."
         announcement = announcement._replace(changes=(*announcement.changes, post_upgrade.STATISTICS), if_unfinished=advice)
     return Proposal(announcement, move)
 

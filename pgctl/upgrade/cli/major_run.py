@@ -255,7 +255,8 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
         consent.extend_to_leader(context, cluster)  # no leader needs the former version any more
     plan = cluster.upgrade
     # Extensions are not updated while a rollback is possible. So do it now, also if the rollback was given up earlier.
-    if plan.step == Step.DONE and plan.rollback_step and not plan.is_rollback:
+    # After an upgrade in place, the command may have been ended before it had rebuilt all indexes.
+    if plan.step == Step.DONE and (plan.method == IN_PLACE or (plan.rollback_step and not plan.is_rollback)):
         for line in post_upgrade.run(context, cluster, login, context.warn, statistics=False):
             context.print_message(line)
     with context.outbox.requesting(Change(REMOVAL, advice=major.finish_advice(cluster.scope))):

@@ -1,4 +1,4 @@
-"""Updates extensions and gathers planner statistics once a new major version accepts writes.
+"""Rebuilds indexes, updates extensions and gathers planner statistics once a new major version serves.
 
 Source: PostgreSQL 18, pg_upgrade (Post-upgrade processing) and vacuumdb --analyze-in-stages.
 """
@@ -9,13 +9,16 @@ from collections.abc import Callable, Iterator
 from pgctl.cli.changes.record import Change, Outcome
 from pgctl.cli.context import CommandContext
 from pgctl.cli.session import Login, Session, SqlError
+from pgctl.model.features.upgrade import IN_PLACE
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.pg_syntax import quoted
 from pgctl.primitives.errors import OutcomeUnknown, TimeIsUp
+from pgctl.upgrade import changed_functions
 from pgctl.upgrade.cli import read
 
 STATISTICS = "the planner's statistics"
 ANALYZE_COMMAND = "`vacuumdb --all --analyze-in-stages`"
+REINDEX_ADVICE = "`pgctl upgrade --finish` rebuilds the indexes that still need that"
 
 _QUERY_TIMEOUT = 60.0
 _DATABASES = "SELECT datname FROM pg_catalog.pg_database WHERE datallowconn AND datname <> 'template0' ORDER BY 1"
@@ -41,7 +44,7 @@ def run(
     extensions: bool = True,
     statistics: bool = True,
 ) -> Iterator[str]:
-    """Updates the extensions and analyzes the tables of every database, and yields a line for each step. Raises TimeIsUp.
+    """Does these steps in every database, and yields a line for each. Raises TimeIsUp.
 
     After an SQL error it calls `warn` with what the operator has left to do. With `extensions=False` the extensions keep
     their versions, because a former major version that follows for a rollback does not have the new ones.
@@ -51,6 +54,9 @@ def run(
         with connect("postgres") as session:
             databases = [str(row[0]) for row in session.run(_DATABASES, context.budget(_QUERY_TIMEOUT)).rows]
             ((major,),) = session.run(_VERSION, context.budget(_QUERY_TIMEOUT)).rows
+        if cluster.upgrade.method == IN_PLACE:  # a live upgrade has done that before its handover
+            for database in databases:
+                yield from _rebuild_indexes(context, connect, database, int(str(major)))
         if extensions:
             for database in databases:
                 yield from _update_extensions(context, connect, database)
@@ -60,6 +66,8 @@ def run(
         if context.seconds_until_timeout() <= 0:
             raise TimeIsUp("--timeout has expired", detail=error.message) from None
         todo = f"Run {ANALYZE_COMMAND}" if statistics else "Run ALTER EXTENSION ... UPDATE"
+        if cluster.upgrade.method == IN_PLACE:
+            todo += f". {REINDEX_ADVICE}"
         warn(f"{'extensions and statistics' if statistics else 'extensions'} are left to you: {error}. {todo}.")
 
 
@@ -78,6 +86,19 @@ def _analyze_in_stages(
                         context.outbox.observe(Outcome.UNFINISHED)
                         raise SqlError(error.detail) from None
             yield f"ANALYZE has gathered {quality} statistics for the planner."
+
+
+def _rebuild_indexes(context: CommandContext, connect: Callable[[str], Session], database: str, major: int) -> Iterator[str]:
+    with connect(database) as session:
+        query = changed_functions.invalidated_query(major)
+        for index, is_concurrent in session.run(query, context.budget(_QUERY_TIMEOUT)).rows:
+            subject = f"index {index} in the database {database}"
+            yield f"The {subject} is being rebuilt. No query uses it meanwhile."
+            try:
+                with context.outbox.requesting(Change(f"the rebuild of the {subject}", advice=f"{REINDEX_ADVICE}.")):
+                    _run_change(context, session, f"REINDEX INDEX {'CONCURRENTLY ' if is_concurrent else ''}{index}")
+            except SqlError as error:
+                yield f"The {subject} could not be rebuilt, and stays invalid: {error}"
 
 
 def _update_extensions(context: CommandContext, connect: Callable[[str], Session], database: str) -> Iterator[str]:

@@ -36,7 +36,7 @@ def read_for_checks(context: CommandContext, cluster: Cluster, to: int, login: L
     major = running_version // 10000
     if to <= major:
         raise UsageError(f"{cluster.scope} runs PostgreSQL {major}", hint=f"Give a later version, such as --to {major + 1}.")
-    databases = tuple(_read_database(connect, name, major) for name in _as_strings(open_databases))
+    databases = tuple(_read_database(connect, name, major, to) for name in _as_strings(open_databases))
     limits = {str(name): (int(str(value)), int(str(in_use))) for name, value, in_use in limit_rows}
     return Reading(
         scope=cluster.scope,
@@ -122,13 +122,13 @@ def _connect_to_default_database(connect: Callable[[str], Session], leader: str)
     raise PgctlError(f"could not look into the databases of {leader}", detail=problem, hint=hint)
 
 
-def _read_database(connect: Callable[[str], Session], name: str, major: int) -> Database:
+def _read_database(connect: Callable[[str], Session], name: str, major: int, to: int) -> Database:
     """Runs the checks' queries in one database. After an error the result has the rows so far, and the error."""
     rows_by_query: dict[str, tuple[Row, ...]] = {}
     try:
         with connect(name) as session:
             session.run("SET search_path = pg_catalog", _QUERY_TIMEOUT)
-            for query, sql in catalogs.QUERIES.items():
+            for query, sql in catalogs.queries(major, to).items():
                 if major >= catalogs.SINCE.get(query, 0):
                     rows = session.run(sql, _QUERY_TIMEOUT).rows
                     rows_by_query[query] = tuple(Row(str(object_name), str(detail or "")) for object_name, detail in rows)

@@ -28,8 +28,11 @@ from pgctl.postgresql.wal import segments
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Instant, show_duration
+from pgctl.upgrade import changed_functions
 from pgctl.upgrade.host_report import PLUGINS_PARAMETER
+from pgctl.upgrade.objects import KEEPS_REPLICATION_SINCE
 from pgctl.upgrade.postgresql import column_marks, directories, empty_data, sessions, trial
+from pgctl.upgrade.postgresql.sessions import Connect
 
 log = logging.getLogger(__name__)
 
@@ -39,7 +42,7 @@ _LOCKS = "max_locks_per_transaction"
 """Both versions need the present value of this parameter, because pg_dump locks every table at once."""
 _OLD_SERVER_SETTINGS = {"archive_mode": "off", "synchronous_standby_names": "", "fsync": "on"}
 """The old server runs with these while pg_upgrade reads it, so that it waits for no archive and no standby."""
-_RECREATE_SLOTS_WITHIN = 60.0
+_ADJUST_WITHIN = 600.0
 _SLOTS = "SELECT database, slot_name, plugin, two_phase, failover FROM pg_replication_slots WHERE slot_type = 'logical'"
 _DROP_SLOT = "SELECT pg_drop_replication_slot(%s)"
 _CREATE_SLOT = "SELECT pg_create_logical_replication_slot(%s, %s, false, %s, %s)"
@@ -136,7 +139,7 @@ class DataUpgrade:
                 new = self._run_pg_upgrade(until)
                 log.info("pg_upgrade done  took=%s", show_duration(instance.clock.now() - started_at, compact=True))
                 self._continue_timeline(new, control, max(timeline, control.last_timeline + 1), until)
-                _recreate_logical_slots(new)
+                _adjust_new_data(new, files.known_major(instance.data_dir))
                 directories.copy_extra_files(instance.data_dir.resolve(), new.data_dir)
                 directories.sync_new_data(instance)
                 last_check()
@@ -215,24 +218,27 @@ def _check_with_pg_upgrade(old: Instance, new: Instance, owner: str, until: Inst
         raise NotBegun("pg_upgrade objects", detail=errors.replace("\n", "; "))
 
 
-def _recreate_logical_slots(instance: Instance) -> None:
-    """Recreates the logical slots of the stopped new version at the end of its WAL. Raises ServerError.
+def _adjust_new_data(new: Instance, former_major: int) -> None:
+    """Does in the stopped new version what pg_upgrade has left undone, before any client sees it. Raises ServerError."""
+    until = new.after(_ADJUST_WITHIN)
+    invalidation = changed_functions.invalidation(former_major, files.known_major(new.data_dir))
+    with trial.socket_directory() as directory, trial.private_server(new, directory, listening.read(new).port, until):
+        connect = sessions.connect_local(new, until, directory)
+        for _, conn in sessions.in_each_database(connect, until):
+            conn.rows(invalidation, None, until)
+        _recreate_logical_slots(connect, until)
+
+
+def _recreate_logical_slots(connect: Connect, until: Instant) -> None:
+    """Recreates the logical slots of the new version at the end of its WAL. Raises ServerError.
 
     From version 17 on pg_upgrade carries them over, if their consumers have confirmed all changes. But the new timeline
     removes the WAL in which they begin. So each is recreated before any client writes, and begins where its consumer
     stopped. Source: PostgreSQL 18, pg_upgrade.c, create_logical_replication_slots.
     """
-    if not os.listdir(instance.data_dir / "pg_replslot"):
-        return
-    until = instance.after(_RECREATE_SLOTS_WITHIN)
-    with (
-        trial.socket_directory() as directory,
-        trial.private_server(instance, directory, listening.read(instance).port, until),
-    ):
-        connect = sessions.connect_local(instance, until, directory)
-        with connect("") as conn:
-            slots = conn.rows(_SLOTS, None, until)
-        for database, name, *properties in slots:
-            with connect(database) as conn:
-                conn.rows(_DROP_SLOT, [name], until)
-                conn.rows(_CREATE_SLOT, [name, *properties], until)
+    with connect("") as conn:
+        slots = conn.rows(_SLOTS, None, until) if conn.server_version // 10000 >= KEEPS_REPLICATION_SINCE else []
+    for database, name, *properties in slots:
+        with connect(database) as conn:
+            conn.rows(_DROP_SLOT, [name], until)
+            conn.rows(_CREATE_SLOT, [name, *properties], until)

@@ -23,6 +23,7 @@ from pgctl.postgresql.process import controldata, leftovers
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import NotBegun, ServerError, explained
 from pgctl.primitives.units import Instant, Seconds, show_bytes
+from pgctl.upgrade import changed_functions
 from pgctl.upgrade.objects import IS_USER_RELATION
 from pgctl.upgrade.postgresql import build, definitions, directories, publisher, sessions, subscriber, unreplicated, watch
 from pgctl.upgrade.postgresql.handover import Handover
@@ -61,13 +62,17 @@ class LiveUpgrade:
         build.upgrade_standby(self.instance, conf, self._connect_remote(source, until), major, until)
 
     def follow(self, source: Upstream, until: Instant) -> None:
-        """Subscribes the running new version to the serving server, and runs ANALYZE. Raises ServerError."""
+        """Rebuilds the new version's outdated indexes, subscribes it to the serving server, and runs ANALYZE.
+
+        Raises ServerError.
+        """
         subscription_start = build.read_start(self.instance)
         connect_local = self._connect_local(until)
         serving_sessions = partial(sessions.in_each_database, self._connect_remote(source, until), until)
         recorded_schema = build.read_schema(self.instance)
         # DDL is not replicated, so the serving server must still have the schema from which the local data were made.
         sessions.retry(self.instance.clock, partial(definitions.require_unchanged, recorded_schema, serving_sessions, until))
+        self._rebuild_indexes(until)
         subscriber.subscribe(connect_local, partial(self._conninfo, source, until), subscription_start, until)
         self._wait_for_workers(len(subscription_start.databases), until)
         self._analyze(until)
@@ -252,6 +257,16 @@ class LiveUpgrade:
                         self.instance, f"not all of the {database_count} databases are followed", hint
                     )
                 clock.sleep(_POLL_INTERVAL)
+
+    def _rebuild_indexes(self, until: Instant) -> None:
+        """Rebuilds the indexes that were marked as invalid after pg_upgrade. Each renews the deadline."""
+        deadline = sessions.renewable_deadline(self.instance.clock, until)
+        query = changed_functions.invalidated_query(files.known_major(self.instance.data_dir))
+        for database in sessions.databases(self._connect_local(until), until):
+            with self._connect_local(deadline())(database) as conn:
+                for index, _ in conn.rows(query, None, deadline()):
+                    self._meter().begin(f"rebuilding the index {index}")
+                    conn.rows(f"REINDEX INDEX {index}", None, deadline())
 
     def _analyze(self, until: Instant) -> None:
         """Gathers statistics, and watches the apply workers meanwhile. Each table renews the deadline."""

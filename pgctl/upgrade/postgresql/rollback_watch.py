@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 _ANSWER_WITHIN = Seconds(60.0)
 _COMPARE_WITHIN = Seconds(3600.0)
 _MIN_PAUSE = 1.0
-_PAUSE_FACTOR = 10
+_PAUSE_FACTOR = 4
 """After a task the next one of its kind waits so many times as long as it took, which limits the load on the primary."""
 _FULL_CHECK_EVERY = 30.0
 """Seconds between two checks of the databases that are not published, in which no session stays open."""
@@ -50,12 +50,13 @@ class RollbackWatch:
         """Does the tasks that are due. After an error nothing is reported, and a later call tries again."""
         clock = self.instance.clock
         for task in (self._copy, self._check):
-            started_at = clock.now()
-            if started_at < self._due_at.get(task.__name__, 0.0):
+            if clock.now() < self._due_at.get(task.__name__, 0.0):
                 continue
             pause = _MIN_PAUSE
             try:
-                task(self._comparison or self._connect())
+                servers = self._comparison or self._connect()
+                started_at = clock.now()
+                task(servers)
                 pause = max(pause, (clock.now() - started_at) * _PAUSE_FACTOR)
             except ServerError as error:
                 if str(error) != self._last_error and not self.instance.cancelled():
