@@ -20,18 +20,14 @@ class AgentRelease(NamedTuple):
 
     running: str = ""
     installed: str = ""
-    """Empty for an agent from before 1.0, which does not report it."""
+    """Empty if the agent does not report it."""
     problem: str = ""
     """Why pgctl cannot restart this agent."""
 
     @property
-    def is_before_1_0(self) -> bool:
-        return self.running.startswith("0.")
-
-    @property
     def outdated(self) -> bool:
         """Whether another release is installed. An agent from before 1.0 does not say, and counts as outdated."""
-        return self.running != self.installed if self.installed else self.is_before_1_0
+        return self.running != self.installed if self.installed else self.running.startswith("0.")
 
     def __str__(self) -> str:
         newer = f"{self.installed} is installed" if self.installed else f"this is {pgctl.__version__}"

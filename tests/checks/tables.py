@@ -132,7 +132,6 @@ RESTRICTED = (
             "cli/demo/supervisor.py",
             "setup/installation.py",
             "setup/proxy/watcher.py",
-            "upgrade/agent/own_restart.py",
         ),
         "only a program's main file exits; all others raise or return",
     ),

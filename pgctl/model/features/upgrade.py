@@ -30,7 +30,7 @@ FORMAT = 2
 """The version of the protocol of live upgrades, as the plan records it.
 
 From version 2 on, `new_primary` sets `claimed` before it acquires the leader lock. So a plan without `claimed` proves that
-`new_primary` has accepted no write. Also, a server that follows another major version admits clients read-only.
+`new_primary` has accepted no write.
 """
 AUTOMATIC = "automatic"
 """The kind of fallback that the agents begin, because the lost primary never accepted a write."""
@@ -116,7 +116,7 @@ class UpgradePlan(NamedTuple):
     rollback_step: str = ""
     """Live: empty until the keeper has subscribed, then FOLLOWING; GIVEN_UP once no rollback is possible."""
     format: int = 0
-    """Live: `FORMAT`. An agent of an earlier release drops the field, so that all follow the earlier protocol."""
+    """Live: `FORMAT`. A plan that was stored without it does not show whether `new_primary` has accepted writes."""
     claimed: bool = False
     """Live: `new_primary` has announced that it will acquire the leader lock, so it may have accepted writes."""
     fallback: str = ""

@@ -21,8 +21,8 @@ from pgctl.upgrade import operations
 from pgctl.upgrade.rules.jobs import HandOverUpgrade, UpgradeData
 
 _ANSWER_WITHIN = Seconds(5.0)
-_CANNOT_BE_ASKED = (HTTPStatus.BAD_REQUEST, HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
-"""An agent of an earlier release answers so, or one that refuses this member's login. Its member key has to do then."""
+_CANNOT_BE_ASKED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+"""An agent answers so if it refuses this member's login. Its member key has to do then."""
 
 
 def why_not_stop(services: SharedServices, job: Job) -> str | None:

@@ -100,7 +100,7 @@ def upgrade(
         permission.check_leader(context, current, schema.RESTART if is_minor else operations.UPGRADE.path)
     scope = current.scope
     if is_minor:
-        return _upgrade_minor(context, scope, login, dry_run=read_only, force=force)
+        return _upgrade_minor(context, scope, dry_run=read_only, force=force)
     if cancel:
         return _cancel(context, current, dry_run=read_only, force=force)
     if finish:
@@ -181,9 +181,9 @@ def _finish(context: CommandContext, scope: str, login: Login, *, dry_run: bool,
     return member_operations.report(context, _once_serving(context, major_run.finish(context, cluster, login), cluster))
 
 
-def _upgrade_minor(context: CommandContext, scope: str, login: Login, *, dry_run: bool, force: bool) -> CommandOutput:
+def _upgrade_minor(context: CommandContext, scope: str, *, dry_run: bool, force: bool) -> CommandOutput:
     """Restarts the servers, agents and etcd that do not run what is installed, and turns on new behaviours of proxies."""
-    upgrade = MinorUpgrade(context, scope, login, dry_run=dry_run)
+    upgrade = MinorUpgrade(context, scope, dry_run=dry_run)
     if dry_run:
         announcement, plan = upgrade.propose()
         if plan.has_work:
@@ -192,7 +192,7 @@ def _upgrade_minor(context: CommandContext, scope: str, login: Login, *, dry_run
         plan = consent.obtain(context, upgrade.propose, force=force, ask=upgrade.ask)
     if not plan.has_work:
         return member_operations.report(context, (), already_printed=True)
-    results = minor_run.run(context, plan.cluster, plan.installed, plan.members, login)
+    results = minor_run.run(context, plan.cluster, plan.installed, plan.members)
     if member_operations.have_succeeded(results):
         results += etcd.restart_all(context, plan.cluster, plan.etcd_hosts)
     if plan.proxy_changes and member_operations.have_succeeded(results):

@@ -22,7 +22,7 @@ Hosts = Mapping[str, EtcdHost]
 def read(context: CommandContext, cluster: Cluster) -> Hosts:
     """Asks each member about the etcd on its host, by a dry run of the restart.
 
-    The result is empty with an external DCS, and with older agents.
+    The result is empty with an external DCS.
     """
     results = member_operations.send(context, cluster.members, RESTART_ETCD, DryRun(True), _PROBE_TIMEOUT)
     hosts = {result.member: _parse_host(result) for result in results}

@@ -221,10 +221,7 @@ def _report_lack_of_space(reading: Reading, names: Iterable[str], needed_bytes: 
 
 
 def members_with_replaceable_data(reading: Reading) -> tuple[str, ...]:
-    """Returns the members whose data directory can be replaced by another version's.
-
-    `host.fixed` says why it cannot, as on a mount point. An older agent does not report that, and its member is included.
-    """
+    """Returns the members whose data directory can be replaced by another version's, which a mount point cannot."""
     return tuple(name for name, host in reading.hosts_with_binaries.items() if not host.fixed)
 
 

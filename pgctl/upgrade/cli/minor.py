@@ -8,7 +8,6 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.cli.context import CommandContext
-from pgctl.cli.session import Login
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.members.member import Member, State
 from pgctl.model.overview import agent_advice, forecast
@@ -32,7 +31,7 @@ class InstalledSoftware(NamedTuple):
     """This is what is installed on the members' hosts, compared with what runs there."""
 
     hosts: Hosts
-    """Each member's report, or why it gave none. Agents from before 1.0 that pgctl can restart are not asked for one."""
+    """Each member's report, or why it gave none."""
     agents: OutdatedAgents
     """The agents that run another release of pgctl than the one installed on their host."""
 
@@ -47,15 +46,10 @@ class InstalledSoftware(NamedTuple):
         return tuple(name for name, host in self.hosts.items() if isinstance(host, HostReport) and host.restart_changes)
 
 
-def read_installed(context: CommandContext, cluster: Cluster, login: Login) -> InstalledSoftware:
-    """Asks the members which binaries and which release of pgctl they have.
-
-    An agent from before 1.0 that can be restarted is not asked for its binaries. It would import the code for its report
-    from the later release that is installed, and fail.
-    """
-    outdated_agents = agents.read_outdated(context, cluster, login)
-    excluded = [name for name in agents.restartable(outdated_agents) if outdated_agents[name].is_before_1_0]
-    return InstalledSoftware(read.read_hosts(context, cluster, excluded=excluded), outdated_agents)
+def read_installed(context: CommandContext, cluster: Cluster) -> InstalledSoftware:
+    """Asks the members which binaries and which release of pgctl they have."""
+    outdated_agents = agents.read_outdated(context, cluster)
+    return InstalledSoftware(read.read_hosts(context, cluster), outdated_agents)
 
 
 class Plan(NamedTuple):
@@ -128,12 +122,7 @@ def _host_blockers(installed: InstalledSoftware) -> tuple[str, ...]:
     """Returns a blocker for each member that has not reported its binaries, or has none."""
     blockers = []
     for name, host in installed.hosts.items():
-        is_agent_before_1_0 = name in installed.agents and installed.agents[name].is_before_1_0
-        if isinstance(host, str) and is_agent_before_1_0:
-            blockers.append(
-                f"the agent of {name} runs an earlier release, and fails to name its binaries: restart it on its host"
-            )
-        elif isinstance(host, str):
+        if isinstance(host, str):
             blockers.append(f"{name} does not say which binaries it has: {host}")
         elif not host.bin_dir:
             blockers.append(

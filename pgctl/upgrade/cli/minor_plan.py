@@ -11,7 +11,6 @@ from pgctl.cli.operations.restart.restart_turn import RestartOptions
 from pgctl.cli.output import prompt
 from pgctl.cli.procedures import member_operations
 from pgctl.cli.procedures.consent import Proposal
-from pgctl.cli.session import Login
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import RequestRefused, UsageError
@@ -37,10 +36,9 @@ class Work(NamedTuple):
 class MinorUpgrade:
     """Has the two functions that `consent.obtain` needs. It remembers a "no" to the changes of the proxies."""
 
-    def __init__(self, context: CommandContext, scope: str, login: Login, *, dry_run: bool) -> None:
+    def __init__(self, context: CommandContext, scope: str, *, dry_run: bool) -> None:
         self._context = context
         self._scope = scope
-        self._login = login
         self._dry_run = dry_run
         self._has_reported = False
         self._may_change_proxies = True
@@ -50,7 +48,7 @@ class MinorUpgrade:
         """Returns what is to be done. Raises RequestRefused for a blocker, except in a dry run."""
         context = self._context
         cluster = context.read_cluster(self._scope)
-        installed = minor.read_installed(context, cluster, self._login)
+        installed = minor.read_installed(context, cluster)
         plan = _plan_restarts(context, cluster, installed)
         etcd_hosts = etcd.read(context, cluster)
         etcd_names = etcd.hosts_to_restart(etcd_hosts)

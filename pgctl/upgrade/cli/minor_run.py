@@ -19,7 +19,6 @@ from pgctl.cli.procedures import member_operations, outcome
 from pgctl.cli.procedures.member_operations import MemberResult
 from pgctl.cli.procedures.procedure import Again, Observation, SentRequest, Step, TimeUp, Wait
 from pgctl.cli.procedures.runner import Runner
-from pgctl.cli.session import Login
 from pgctl.model.overview import agent_advice, pictures
 from pgctl.model.stored.cluster import Cluster
 from pgctl.upgrade import outdated
@@ -32,7 +31,7 @@ _HEALTHY_WITHIN = 120.0
 
 
 def run(
-    context: CommandContext, cluster: Cluster, installed: InstalledSoftware, announced: Collection[str], login: Login
+    context: CommandContext, cluster: Cluster, installed: InstalledSoftware, announced: Collection[str]
 ) -> list[MemberResult]:
     """Restarts each of the `announced` members in turn and prints the result. Stops at the first failure."""
     runner = Runner(context, cluster)
@@ -41,14 +40,14 @@ def run(
         nonlocal installed
         context.print_message(member_operations.describe(turn.result))
         if turn.result.outcome in SUCCESSFUL:
-            installed = minor.read_installed(context, runner.seen.keys, login)
+            installed = minor.read_installed(context, runner.seen.keys)
 
     def choose_step(seen: Observation, earlier_turns: Sequence[Turn]) -> Step[Turn] | None:
         plan = minor.make_plan(seen.picture, installed, announced)
         if seen.keys.leader_name in plan.names and cluster.leader_name not in announced:
             blocker = f"{seen.keys.leader_name} has become the leader, and no switchover was announced"
             plan = plan._replace(blockers=(*plan.blockers, blocker))
-        return next_step(plan, installed, login, seen, earlier_turns)
+        return next_step(plan, installed, seen, earlier_turns)
 
     turns = runner.run(choose_step, report_and_read_again)
     if turns:
@@ -56,9 +55,7 @@ def run(
     return _merge_results_by_member([turn.result for turn in turns])
 
 
-def next_step(
-    plan: minor.Plan, installed: InstalledSoftware, login: Login, seen: Observation, turns: Sequence[Turn]
-) -> Step[Turn] | None:
+def next_step(plan: minor.Plan, installed: InstalledSoftware, seen: Observation, turns: Sequence[Turn]) -> Step[Turn] | None:
     """Returns the step that restarts the next member, or None after the last one or after a failure.
 
     If both the server and the agent of a member are outdated, the server is restarted first and by itself, because that
@@ -73,9 +70,7 @@ def next_step(
         return UpgradeLeader(member, options, turns, later_members, blockers=plan.blockers)
     if member.name in (*installed.outdated_servers, *installed.unreported):
         return UpgradeStandby(member, options, turns, later_members, blockers=plan.blockers)
-    return UpgradeAgent(
-        member, options, turns, later_members, blockers=plan.blockers, agent=installed.agents[member.name], login=login
-    )
+    return UpgradeAgent(member, options, turns, later_members, blockers=plan.blockers, agent=installed.agents[member.name])
 
 
 @dataclass(frozen=True)
@@ -134,7 +129,6 @@ class UpgradeAgent(_UpgradeStep):
 
     agent: AgentRelease = field(kw_only=True)
     """What the agent has reported of its release before the restart."""
-    login: Login = field(kw_only=True)
     max_earlier_turns: ClassVar[int] = 1
     """The member's server may have had a turn already."""
 
@@ -143,7 +137,7 @@ class UpgradeAgent(_UpgradeStep):
         return Change(agents.restart_title(self.member.name), Outcome.UNDER_WAY, advice)
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
-        refusal = agents.request_restart(context, seen.keys, self.member, self.agent, self.login)
+        refusal = agents.request_restart(context, self.member)
         return (refusal or MemberResult(self.member.name, Outcome.STARTED),)
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Turn:

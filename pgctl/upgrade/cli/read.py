@@ -1,6 +1,6 @@
 """Reads all that the checks need: the leader's databases, and what every member's host has. Changes nothing."""
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from pgctl.cli.context import CommandContext
@@ -137,13 +137,9 @@ def _read_database(connect: Callable[[str], Session], name: str, major: int, to:
     return Database(name, rows_by_query)
 
 
-def read_hosts(
-    context: CommandContext, cluster: Cluster, to: int | None = None, excluded: Collection[str] = ()
-) -> Mapping[str, HostReport | str]:
+def read_hosts(context: CommandContext, cluster: Cluster, to: int | None = None) -> Mapping[str, HostReport | str]:
     """Returns each member's report on version `to`, by default the running one, or the reason why it gave none."""
-    members = sorted(
-        (member for member in membership.with_silent(cluster) if member.name not in excluded), key=lambda member: member.name
-    )
+    members = sorted(membership.with_silent(cluster), key=lambda member: member.name)
     # Only the report on another major version runs pg_upgrade --check, which may take minutes.
     operation = operations.CHECK_HOST if to else replace(operations.CHECK_HOST, usually_within=_MINOR_REPORT_WITHIN)
     results = member_operations.send(context, members, operation, CheckHost(to))
@@ -154,7 +150,4 @@ def _report_or_reason(result: member_operations.MemberResult) -> HostReport | st
     """Returns the report in an agent's answer, or else a text that says why there is none."""
     if result.is_not_implemented:
         return "it runs Patroni, or an older pgctl"
-    if result.status == 500:
-        # An agent of an earlier release imports the code for its report only now, and fails if an update has replaced it.
-        return f"{result.text}. If it still runs an earlier release than is installed, restart it: pgctl upgrade"
     return result.read(operations.CHECK_HOST) or result.text or str(result.outcome)

@@ -11,8 +11,7 @@ data before it acquires that lock. The former leader falls back by itself only f
 the plan are conditional, so the DCS refuses one of them. The fallback reverses the plan, which makes the former version's
 data authoritative in one write. The other members then leave the promotion to the former leader, which has the most WAL.
 
-The premises are those of `ha.yielding`, and that the new primary claims its data. An agent of an earlier release does not.
-It drops the plan's `format`, and then no fallback is automatic.
+The premises are those of `ha.yielding`, and that the new primary claims its data.
 """
 
 from dataclasses import replace

@@ -10,11 +10,7 @@ import pytest
 
 import pgctl
 from pgctl.agent.system import updates
-from pgctl.model.overview import pictures
 from pgctl.upgrade.agent import own_restart
-from pgctl.upgrade.cli import minor
-from pgctl.upgrade.outdated import AgentRelease
-from tests.unit.agent import site
 from tests.unit.cli.fake_cluster import FakeCluster
 from tests.unit.cli.recorded import silent
 from tests.unit.upgrade.cli.installations import installed, reports, restarts, updated
@@ -93,11 +89,10 @@ def test_an_agent_that_nothing_would_start_again_is_named_and_left_running(prod:
     assert not done and "b: the agent runs pgctl 1.0.0" in result.stdout and "lacks Restart=always" in result.stdout
 
 
-def test_an_agent_from_before_1_that_pgctl_cannot_restart_is_no_internal_error() -> None:
-    hosts = {"b": "internal error"}
-    found = minor.InstalledSoftware(hosts, {"b": AgentRelease("0.1.0", problem="systemd does not run it")})
-    blocker = minor.make_plan(pictures.draw(site.cluster("a", "b", leader="a")), found).blockers[-1]
-    assert blocker.endswith("restart it on its host") and "internal" not in blocker
+def test_an_agent_that_does_not_know_the_request_to_restart_is_named_and_left_running(prod: FakeCluster) -> None:
+    installed(prod)
+    reports(prod, "b", version="0.1.0")
+    assert "b: the agent runs pgctl 0.1.0" in (said := prod.run("upgrade", "--force").stdout) and "on its host" in said
 
 
 @pytest.mark.parametrize(
