@@ -57,6 +57,8 @@ def fix(reading: Reading, name: str, blocker: Blocker) -> str:
     answer = reading.answer_by_name.get(name)
     if blocker.reason is Reason.UNREACHABLE and (answer is None or not answer.answered):
         return agent_advice.for_unreachable_agent(cluster, name, reading.answers)
+    if blocker.reason is Reason.WRONG_DATA and cluster.upgrade.is_upgrade_subscriber(name):
+        return f"{name} follows with another major version: {reading.how_to_end_upgrade()}, which makes it eligible again"
     if blocker.reason is Reason.WITHDRAWN and (way_out := waits.way_out(reading, name)):  # only its agent knows why
         return way_out
     is_partitioned = answer is not None and reading.cannot_read_dcs(answer)

@@ -382,15 +382,24 @@ class Reading:
         standbys = (member for member in membership.with_silent(cluster) if member.name != self.last_leader)
         return any(member.drained or not member.tags.nofailover for member in standbys)
 
+    def how_to_end_upgrade(self) -> str | None:
+        """Returns how a major upgrade ends, or the possibility of its rollback; None if there is neither."""
+        plan = self.picture.cluster.upgrade
+        if plan.open:
+            return f"wait until the change to PostgreSQL {plan.to} has ended"
+        return f"give up the rollback with `{self.command('upgrade', '--finish')}`" if plan.keeper else None
+
     def once_all_run(self, remedy: str) -> str:
         """Returns the advice to update the members. It must wait for any that has a fault, because each is restarted."""
         members = self.picture.members.values()
         down = {each.name for each in members if each.source is Source.NONE or each.member.state != State.RUNNING}
         down |= {each.name for each in self.picture.standbys if each.lacks_stream}
         down |= {each.name for each in self.answers if not each.answered or self.cannot_read_dcs(each)}
+        action = f"run `{remedy}`" if remedy.startswith("pgctl ") else remedy
+        if (end_of_upgrade := self.how_to_end_upgrade()) is not None:
+            return f"{end_of_upgrade}, and then {action}"
         if not down:
             return remedy
-        action = f"run `{remedy}`" if remedy.startswith("pgctl ") else remedy
         return f"wait until {show_list(sorted(down))} {'is' if len(down) == 1 else 'are'} back, and {action}"
 
     def command_to_update_servers(self) -> str:

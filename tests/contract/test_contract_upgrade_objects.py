@@ -113,7 +113,7 @@ def hand_over(stack: ExitStack, serving: Member, first: Member) -> Handover:
     one, other = open_on(serving), open_on(first)
     names = sessions.databases(one, soon())
     here = {name: stack.enter_context(one(name)) for name in names}
-    return Handover(CLOCK, here, {"postgres": stack.enter_context(other("postgres"))})
+    return Handover(CLOCK, here, {"postgres": stack.enter_context(other("postgres"))}, stack.enter_context(one("")))
 
 
 def test_views_passwords_and_transaction_ids_are_carried_over_there_and_back(pair: tuple[Member, Member]) -> None:

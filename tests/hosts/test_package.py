@@ -1,4 +1,4 @@
-"""Three hosts get this package over the last one before 1.0, and then over itself as a later release.
+"""Three hosts get this package over the last release, and then over itself as a later release.
 
 An application writes all the while. Each time `status` names the agents, and one `pgctl upgrade` restarts them all with one
 switchover.
@@ -22,7 +22,7 @@ dpkg-deb -Znone --build {place}/later {place}/later.deb"""
 
 @pytest.mark.only_ipv4("once is enough")
 def test_one_upgrade_restarts_what_a_new_package_has_outdated(hosts):
-    db1, db2, db3 = hosts.boot(package=Path(script("scripts/hosts-deb.sh 4c53d842")))
+    db1, db2, db3 = hosts.boot(package=Path(script("scripts/hosts-deb.sh ae2f61ff")))
     hosts.set_up()
     application = Application(hosts)
     settings = db1.run("pgctl show-config")
@@ -30,13 +30,13 @@ def test_one_upgrade_restarts_what_a_new_package_has_outdated(hosts):
     log.info("an agent is restarted only where the package is installed")
     processes = [host.run(_PROCESSES) for host in hosts]
     db1.install()
-    assert re.search("db2: the agent runs.*no later release", as_one_line(db1, "pgctl upgrade --check"))
+    await_update(db1, "the agent of db1 still runs")
 
     log.info("the package restarts no agent, no server and no etcd")
     db2.install()
     db3.install()
     assert [host.run(_PROCESSES) for host in hosts] == processes
-    assert "Update: the agents of db1, db2 and db3 still run pgctl 0.1.0" in as_one_line(db1, "pgctl status")
+    await_update(db1, "the agents of db1, db2 and db3 still run pgctl")
     upgrade(db1, db1, application, settings)
 
     log.info("a later release, and PostgreSQL's program replaced as apt does it")

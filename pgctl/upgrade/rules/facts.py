@@ -30,10 +30,11 @@ def show_plan(view: ReadView) -> str:
     return f"that to PostgreSQL {upgrade.to} is {upgrade.step}" + (f": {upgrade.fault}" if upgrade.fault else "")
 
 
-@fact("an upgrade in place can still be given up", "no upgrade can be given up", show_plan)
+@fact("the server was stopped for an upgrade that can still be given up", "no upgrade can be given up", show_plan)
 def upgrade_revocable(view: ReadView) -> bool:
+    """A live upgrade survives a crash of the primary, but not a handover that has failed: each attempt stops the writes."""
     upgrade = view.cluster.upgrade
-    return upgrade.method == IN_PLACE and upgrade.revocable
+    return upgrade.revocable and (upgrade.method == IN_PLACE or (in_place.has_stop_failed(view) and not upgrade.fault))
 
 
 @fact(

@@ -36,7 +36,7 @@ from pgctl.ha.facts import server as server_facts
 from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade
-from pgctl.ha.types.jobs import Rebuild
+from pgctl.ha.types.jobs import Owns, Rebuild
 from pgctl.ha.types.rule import Plan as CyclePlan
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View
@@ -50,7 +50,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal import timelines
 from pgctl.primitives.units import show_bytes
 from pgctl.upgrade.rules import assignment
-from pgctl.upgrade.rules.jobs import DropUpgradeCopy, PrepareUpgrade, UpgradeData
+from pgctl.upgrade.rules.jobs import DropUpgradeCopy, HandOverUpgrade, PrepareUpgrade, UpgradeData
 from pgctl.verdict import availability
 
 WAITS_FOR_DCS = "it waits: the DCS accepts no writes"
@@ -139,7 +139,7 @@ def write_plan(view: ReadView, upgrade: UpgradePlan) -> WriteUpgrade:
 
 def _write_given_up(view: ReadView, why: str) -> tuple[WriteUpgrade, ...]:
     """Returns the write that closes a plan which can still be given up, if there is one."""
-    abandoned_plan = open_plan(view).abandoned(why)
+    abandoned_plan = view.cluster.upgrade.abandoned(why)
     return () if abandoned_plan is None else (write_plan(view, abandoned_plan),)
 
 
@@ -149,16 +149,23 @@ def give_up(view: ReadView) -> CyclePlan:
     return reconcile.extend_plan(reconcile.leader_routine(view), *_write_given_up(view, why), reason=why, alarm=True)
 
 
+def has_stop_failed(view: View) -> bool:
+    """Whether a job has just failed that had stopped the primary for another version."""
+    ended = view.ended
+    if ended is None or ended.ok:
+        return False
+    return isinstance(ended.job, UpgradeData) or (isinstance(ended.job, HandOverUpgrade) and ended.owns is not Owns.NOTHING)
+
+
 def give_up_and_start(view: ReadView) -> CyclePlan:
     """Gives up the upgrade while the server is down. The old version's data is intact, and nothing was written meanwhile.
 
-    If pg_upgrade has just failed, or the DCS accepts no writes, the server starts at once, because neither a pause nor the
-    DCS must keep it down. Otherwise the core's rules decide in the next cycle whether it may start.
+    If pg_upgrade or a handover has just failed, or the DCS accepts no writes, the server starts at once: neither a pause nor
+    the DCS must keep it down. Otherwise the core's rules decide in the next cycle whether it may start.
     """
     why = view.recall(Retries).last_failure or "the agent ended meanwhile"
-    has_just_failed = view.ended is not None and isinstance(view.ended.job, UpgradeData)
     cannot_close_plan = unwritable_dcs.is_suspected(view) and not server_facts.failed_recently(view)
-    if (has_just_failed or cannot_close_plan) and not server_facts.lease_nearly_out(view):
+    if (has_stop_failed(view) or cannot_close_plan) and not server_facts.lease_nearly_out(view):
         return reconcile.extend_plan(server_jobs.restart_in_place(view), *_write_given_up(view, why), reason=why, alarm=True)
     return CyclePlan(_write_given_up(view, why), view.memory, wake_in=0.0, reason=why, alarm=True)
 

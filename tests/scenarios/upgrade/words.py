@@ -48,8 +48,8 @@ def server(draft: Draft, words: Words) -> None:
 
 
 def job(draft: Draft, words: Words) -> None:
-    """A handover that succeeded has stopped the server."""
-    if draft.job.ok and isinstance(draft.job.job, jobs.HandOverUpgrade):
+    """A handover that succeeded has stopped the server, and so has one that failed `late`."""
+    if (words.flag("late") or draft.job.ok) and isinstance(draft.job.job, jobs.HandOverUpgrade):
         draft.job = replace(draft.job, taken=Owns.SERVER)
     if words.flag("lacking"):
         draft.job = replace(draft.job, missing="table public.t")

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
@@ -12,12 +11,9 @@ from pgctl.ha.types.view import JobState, View
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.documents.cluster_documents import read_upgrade, write_upgrade
 from pgctl.model.features.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
-from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.failsafe import Ping, Promise
-from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
-from pgctl.upgrade.agent import on_server
 from pgctl.upgrade.rules.jobs import HandOverUpgrade
 from tests.unit.agent.command_client import Asked, CommandClient, view
 
@@ -66,8 +62,9 @@ def test_an_order_to_go_back_turns_the_plan_of_an_upgrade_and_to_finish_ends_the
     assert "does not follow: it broke" in refusal(kept._replace(fault="it broke"), {"way": "back"})
     assert "no member keeps" in refusal(following._replace(rollback_step=Step.GIVEN_UP), {"way": "back"})
     assert "`pgctl upgrade --finish` ends that" in refusal(following, {"to": 18, "way": "live"})
+    assert "does not have everything: table t" in refusal(following._replace(missing="table t"), {"way": "back"})
     answer, stored = order("POST", following, {"way": "back"})
-    assert answer is not None and answer.status == 202 and stored == following.reversed(Step.FOLLOWING)
+    assert answer is not None and answer.status == 202 and stored == following.reversed(Step.PUBLISHED)
     answer, stored = order("DELETE", following)
     assert answer is not None and answer.status == 202 and stored == following._replace(rollback_step=Step.GIVEN_UP)
     answer, stored = order("DELETE", following._replace(rollback_member="", rollback_step=Step.GIVEN_UP, fault="it broke"))
@@ -126,21 +123,14 @@ def test_a_fallback_is_forced_only_while_nobody_else_takes_over(client: CommandC
     assert (stored.to, stored.new_primary, stored.new, stored.fallback) == (15, "a", "1", FORCED) and stored.unclaimed
 
 
-def test_whether_the_cluster_could_roll_back_is_asked_of_its_servers(client: CommandClient, monkeypatch) -> None:
-    def check(former, until):
-        assert former == Upstream("b", "10.0.0.2", 5432, None)
-        if errors:
-            raise errors.pop()
-
-    errors = [ServerError("the schema has changed")]
-    monkeypatch.setattr(on_server, "live_upgrade", lambda server: SimpleNamespace(check_rollback=check))
+def test_a_rollback_is_possible_while_the_former_version_follows_and_has_everything(client: CommandClient) -> None:
     asked = Asked(store=client.executor.store)
     asked.services.published_state.last_view = view()
     client.write("leader", "a")
     client.write("members/b", '{"state":"running","conn_url":"postgres://10.0.0.2:5432/postgres"}')
     kept = UpgradePlan(17, LIVE, Step.DONE, "b", "1", "2", new_primary="a", former=15, rollback_member="b")
     following = kept._replace(rollback_step=Step.FOLLOWING)
-    for plan, status in ((kept, 409), (following, 503), (following, 200)):
+    for plan, status in ((kept, 409), (following._replace(missing="table t"), 409), (following, 200)):
         client.write("upgrade", write_upgrade(plan))
         assert asked.reply("/upgrade", {"way": "back", "dry_run": True}).status == status
         assert read_upgrade(client.shared_store.rows["upgrade"].value) == plan

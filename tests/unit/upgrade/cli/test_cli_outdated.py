@@ -41,6 +41,13 @@ def test_an_update_waits_for_members_that_are_down(prod: FakeCluster) -> None:
     assert "b is unreachable" in refused.stderr and "pgctl restart" not in refused.stderr
 
 
+def test_an_update_waits_for_the_end_of_a_rollback(prod: FakeCluster) -> None:
+    reports(prod, "a", version="1.0.0", installed="1.1.0")
+    prod.put("upgrade", {"to": 17, "way": "live", "step": "done", "leader": "b", "first": "a", "back": "b", "former": 15})
+    said = " ".join(prod.run("status").stdout.split())
+    assert "give up the rollback with `pgctl upgrade prod --finish`, and then run `pgctl upgrade prod`" in said
+
+
 @pytest.mark.parametrize("obstacle", ["Patroni", "no candidate"])
 def test_upgrade_is_not_advised_where_it_would_be_refused(prod: FakeCluster, obstacle: str) -> None:
     reports(prod, "a", version="1.0.0", installed="1.1.0", new_binaries=True)

@@ -39,7 +39,9 @@ def database(monkeypatch):
         )
 
     session = MagicMock(**{"__exit__.return_value": False})
-    session.__enter__().run.return_value = QueryResult(("",), ((17,),), "SELECT 1")
+    session.__enter__().run.side_effect = lambda sql, _: QueryResult(
+        ("",), () if "indisvalid" in sql else ((17,),), "SELECT"
+    )
     monkeypatch.setattr(read, "read_for_checks", read_for_checks)
     monkeypatch.setattr(read, "read_archive", lambda *_: None)
     monkeypatch.setattr(read, "leader_connector", lambda *_: lambda _: session)
