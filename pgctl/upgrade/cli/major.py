@@ -275,7 +275,7 @@ def conclusion(cluster: Cluster) -> tuple[str, ...]:
     if plan.fallback:
         todo.append("Refresh the materialized views.")
     if plan.keeper:
-        todo.append(f"{cluster_view.rollback_state(pictures.draw(cluster))}. Run no DDL until you have decided.")
+        todo.append(f"{cluster_view.rollback_state(pictures.draw(cluster))}. A change of the schema prevents the rollback.")
     else:
         todo.append(f"Once all is well, {finish} removes the former version's files.")
     if not plan.is_rollback:

@@ -45,7 +45,7 @@ def test_an_update_waits_for_the_end_of_a_rollback(prod: FakeCluster) -> None:
     reports(prod, "a", version="1.0.0", installed="1.1.0")
     prod.put("upgrade", {"to": 17, "way": "live", "step": "done", "leader": "b", "first": "a", "back": "b", "former": 15})
     said = " ".join(prod.run("status").stdout.split())
-    assert "give up the rollback with `pgctl upgrade prod --finish`, and then run `pgctl upgrade prod`" in said
+    assert "give up the rollback with `pgctl upgrade prod --finish`, and then restart the agents" in said
 
 
 @pytest.mark.parametrize("obstacle", ["Patroni", "no candidate"])
