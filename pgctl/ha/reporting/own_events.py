@@ -135,7 +135,9 @@ def _record_unwatched_end(view: View, events: OwnEvents) -> OwnEvents:
     server = view.server
     was_primary = server.phase in (Phase.STOPPING, Phase.DOWN) and divergence.was_primary(server.control)
     if was_primary and view.missed_deadline is not None:
-        return events._replace(last_running_phase=Phase.PRIMARY)  # so that `_record_stop_without_job` records it
+        was_closed = was_read(view) and _completes_live_upgrade(view)  # so its stop has ended no writes
+        # `_record_stop_without_job` records it.
+        return events._replace(last_running_phase=Phase.STANDBY if was_closed else Phase.PRIMARY)
     crash = incidents.crash_before_boot(view)
     return events if crash is None else _with_event(events, crash)
 
@@ -182,7 +184,9 @@ def _correct_lock_event_time(view: View, events: OwnEvents) -> OwnEvents:
     is_still_closed = lock_event.what == EventKind.UPGRADE and view.leads and view.server.is_read_only_subscriber
     if lock_event.what != EventKind.LEAD and not is_still_closed:
         return events._replace(lock_event_needs_time=False)
-    corrected_event = lock_event._replace(at=event_time(view))
+    # If the probe hangs, the view has an earlier state of the server, which may have been opened since.
+    seen_at = Instant(min(view.now, view.server.read_at or view.now)) if is_still_closed else view.now
+    corrected_event = lock_event._replace(at=max(lock_event.at, event_time(view, seen_at)))
     if lock_event.refused is not None:
         since_stamp = (leader_change.time_of(corrected_event) - leader_change.time_of(lock_event)).total_seconds()
         downtime_so_far = WriteDowntime(round(lock_event.refused.min_s + max(0.0, since_stamp), 3), None)
@@ -368,11 +372,16 @@ def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None
     return None if leader_changed_since_due else f"{view.me} had become the leader before it was due"
 
 
+def _completes_live_upgrade(view: ReadView) -> bool:
+    """Returns whether a live upgrade has handed over to this member, whose server has not accepted writes yet."""
+    upgrade = view.cluster.upgrade
+    return upgrade.method == LIVE and upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me
+
+
 def _as_upgrade_event(view: ReadView, lock_event: Event) -> Event:
     """Returns the event of a lock or a promotion, turned into the upgrade's event if it completes a live upgrade."""
     upgrade = view.cluster.upgrade
-    completes_live_upgrade = upgrade.method == LIVE and upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me
-    if not completes_live_upgrade:
+    if not _completes_live_upgrade(view):
         return lock_event
     why = f"{'back ' if upgrade.is_rollback else ''}to PostgreSQL {upgrade.to}"
     refused = WriteDowntime(round(view.since(view.recall(Vacancy).since), 3), None)

@@ -205,7 +205,11 @@ def causes_are_true(record: Record) -> Seen:
         if not led:
             yield f"{each}, but {former} was never the leader"
             continue
-        since = max((began.at for began in _of(record, WritesBegan, former) if began.at < opening.at), default=led[0])
+        # A promotion by hand begins no time as the leader, so the stop before it stays the cause.
+        stints = (
+            began for began in _of(record, WritesBegan, former) if began.how != "promoted by hand" or began.at < led[-1]
+        )
+        since = max((began.at for began in stints if began.at < opening.at), default=led[0])
         ends = [end.how for end in _of(record, WritesEnded, former) if since <= end.at <= opening.at + CLOSE]
         stop_jobs = (job for job in _of(record, JobStarted, former) if job.job == "Stop")
         stops = [stop for stop in (*stop_jobs, *_of(record, ServerKilled, former)) if since <= stop.at <= opening.at]
