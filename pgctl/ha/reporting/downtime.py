@@ -122,7 +122,9 @@ def observe(view: View) -> Outage:
     may_accept_writes = server.phase in (Phase.PRIMARY, Phase.HUNG) or _others_may_accept_writes(view)
     if may_accept_writes:
         return Outage(last_accepted_at=outage.last_accepted_at)
-    if view.ended is not None and view.ended.ok and view.ended.job.makes_writable:  # it has failed again before this probe
+    ended = view.ended
+    # The server has failed again before this probe, or before its promotion was seen to end.
+    if ended is not None and (ended.ok or ended.irrevocable) and ended.job.makes_writable:
         outage = outage._replace(may_have_served_until=server_seen_at(view))
     return outage._replace(is_recovering=server.phase is Phase.STARTING and not server.standby_signal and not view.busy)
 

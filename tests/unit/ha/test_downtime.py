@@ -8,7 +8,7 @@ import pytest
 from pgctl.ha.reporting import downtime, leader_loss
 from pgctl.ha.reporting.downtime import Commits, Outage
 from pgctl.ha.reporting.leader_loss import LeaderLoss
-from pgctl.ha.types.jobs import Restart, StartPrimary, StartStandby
+from pgctl.ha.types.jobs import Promote, Restart, StartPrimary, StartStandby
 from pgctl.ha.types.view import JobState
 from pgctl.ha.vacancy import Vacancy
 from pgctl.model.server.server_state import Phase
@@ -37,6 +37,16 @@ def test_a_server_that_recovers_by_itself_may_have_served_between_two_cycles(fir
     start = JobState(StartPrimary(), down.now, ended=True, ok=True)
     started = replace(down, now=down.now + 1, job=start, memory=down.memory.put(downtime.observe(down)))
     assert downtime.ended_at(started, started.now) == (least, 13.0)
+
+
+@pytest.mark.parametrize(("irrevocable", "least"), [(False, 11.0), (True, 1.0)])
+def test_a_server_that_crashes_at_the_end_of_its_promotion_may_have_served(irrevocable, least):
+    down = reader.read(["host a", "leader a", 'server down control "in production"'])
+    promotion = JobState(Promote(), down.now - 1, ended=True, irrevocable=irrevocable)
+    down = replace(down, job=promotion, memory=down.memory.put(Outage(down.now - 12, down.now - 10)))
+    start = JobState(StartPrimary(), down.now, ended=True, ok=True)
+    started = replace(down, now=down.now + 1, job=start, memory=down.memory.put(downtime.observe(down)))
+    assert downtime.ended_at(started, started.now).min_s == least
 
 
 @pytest.mark.parametrize(("lease_left", "is_outage"), [(-1.0, True), (5.0, False)])
