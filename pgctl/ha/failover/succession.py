@@ -70,8 +70,14 @@ def objection(view: ReadView) -> Objection | None:
 
     # With these votes, every set of standbys that could confirm a commit of the predecessor has one that no longer will.
     is_outvoted = view.cluster.synchronous and view.server.phase is Phase.STANDBY and candidates.standing(view).elected
-    # A primary whose agent answers is about to acquire the lock again, or to stop. Only a request passes it over.
-    if (primaries := _primaries_with_agent(view)) and not (is_outvoted and failover_requests.is_due_for_this_member(view)):
+    is_requested = failover_requests.is_due_for_this_member(view)
+    # The predecessor has stopped for the requested member, so a server that was promoted by hand does not come between them.
+    has_handed_over = name is not None and failover_requests.is_due(view) and _is_retired(view, name)
+    seconds = failover_requests.GRACE - vacancy.duration(view)
+    is_promoted_by_hand = view.server.phase is Phase.PRIMARY and not view.cluster.upgrade.open
+    if has_handed_over and is_promoted_by_hand and not is_requested and seconds > 0:
+        return Objection(f"{name} has handed over to another member", seconds)
+    if (primaries := _primaries_with_agent(view)) and not (is_requested and (is_outvoted or has_handed_over)):
         return Objection(f"{show_list(primaries)} still runs as a primary")
     if name is None or is_outvoted or remote_primary.standby_cluster(view) is not None:
         return None
@@ -162,6 +168,8 @@ def _is_retired(view: ReadView, name: str) -> bool:
     plan = view.cluster.upgrade
     if plan.open and plan.handed_over and not plan.fallback and (plan.leader, plan.new_primary) == (name, view.me):
         return True  # it has recorded that in the DCS, after its shutdown
+    if name in _primaries_with_agent(view) or view.predecessor is PredecessorState.PRIMARY:
+        return False
     answer = _answer_of(view, name)
     if answer is not None and answer.has_probed:
         if answer.state in DOWN_STATES or (answer.state == State.STOPPING and not view.recall(Vacancy).was_paused_primary):
@@ -170,7 +178,7 @@ def _is_retired(view: ReadView, name: str) -> bool:
         # a server that hangs, or starts over after the crash of a backend, may become a primary again too.
         has_noticed = answer.report.cluster_unlocked is not False
         is_settled = answer.reachable or not view.recall(Vacancy).was_paused_primary
-        if has_noticed and is_settled and name not in _primaries_with_agent(view):
+        if has_noticed and is_settled:
             return True
     elif view.predecessor in (PredecessorState.STANDBY, PredecessorState.SHUT_DOWN):
         # An agent that is merely silent may be promoting or restarting that server, for as long as its lease lasts.
