@@ -6,7 +6,7 @@ from pgctl.ha.failover import crash_recovery
 from tests.sim import remedies
 from tests.sim.generators import NAMES
 from tests.sim.modes import Mode
-from tests.sim.record import WritesBegan, WritesEnded
+from tests.sim.record import JobStarted, WritesBegan, WritesEnded
 from tests.sim.remedies import cost
 
 pytestmark = pytest.mark.sim
@@ -30,9 +30,10 @@ def test_a_remedy_shortens_the_outage_that_it_is_for(remedy, seed):
 
 
 def failover_downtime(outcome):
-    (promotion,) = promotions(outcome)
-    ends = (event.at for event in outcome.record.events if isinstance(event, WritesEnded))
-    return promotion.at - max(at for at in ends if at < promotion.at)
+    """It counts until the promotion begins. How long that takes is drawn, and one in ten is slow."""
+    events = outcome.record.events
+    (promotion,) = (event for event in events if isinstance(event, JobStarted) and event.job == "Promote")
+    return promotion.at - max(event.at for event in events if isinstance(event, WritesEnded) and event.at < promotion.at)
 
 
 @pytest.mark.parametrize("seed", [0, 7, 14])
