@@ -26,7 +26,7 @@ def _without_secrets(value: object, path: tuple[str, ...]) -> object:
         return quoting.HIDDEN
     if isinstance(value, Mapping):
         if key_path == "bootstrap.dcs":
-            return secret_settings.for_access_files(value)
+            return secret_settings.without_secrets(value)
         return {str(name): _without_secrets(inner, (*path, str(name))) for name, inner in value.items()}
     if isinstance(value, list | tuple):
         return [_without_secrets(item, path) for item in value]

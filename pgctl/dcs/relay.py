@@ -135,7 +135,7 @@ def _public_value(key: str, value: str) -> str | None:
         config = cluster_documents.read_config(value)
         if config is None:
             return "unreadable"  # not JSON either, so the client sees the fault, but no secret that the text may hold
-        return cluster_documents.write_config(secret_settings.for_access_files(config))
+        return cluster_documents.write_config(secret_settings.without_secrets(config))
     if key == keys.BACKUP:
         return _public_backups(value)
     if key == keys.EVENTS:

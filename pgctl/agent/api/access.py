@@ -170,6 +170,14 @@ class Access:
             return UNKNOWN_HOST_NAME_FOR_READS
         return None
 
+    def may_see_secrets(self, requester: Requester) -> bool:
+        """Returns whether `requester` is an administrator, who could get at the secrets in the settings anyway."""
+        if requester.grant is not None or (self._commands_need_certificate and not requester.has_certificate):
+            return False
+        if self._credentials_by_level:
+            return self._account_level(requester.authorization) is Level.ADMINISTER
+        return self.knows_requesters or requester.is_local
+
     def _refusal_by_account(self, requester: Requester, needed: Level) -> Reply | None:
         """Returns the refusal unless the requester has logged in to an account of at least the needed level."""
         if not requester.authorization:

@@ -144,8 +144,8 @@ class RequestHandler:
 
         `balancer_state` is what HAProxy believes of this member, such as `UP` or `DOWN`, if its check says so.
         """
-        if requester.grant is not None:
-            request = replace(request, has_access_file=True)
+        if request.endpoint == schema.CONFIG:
+            request = replace(request, may_see_secrets=self.options.access.may_see_secrets(requester))
         # The answer to a *held* health check is delayed until it differs from what HAProxy believes.
         is_held = bool(balancer_state) and request.is_health_check and "wait" in request.query
         if balancer_state and request.role_check:

@@ -61,8 +61,8 @@ class HttpRequest:
     """What its sender may do: `operate`, `read` or `log in`."""
     has_current_lsn: bool = False
     """Whether the published WAL positions were renewed for it."""
-    has_access_file: bool = False
-    """The client has sent a token that the cluster has granted, in place of an account's password."""
+    may_see_secrets: bool = False
+    """The client may see the secrets in the settings."""
     premises: Premises | None = None
     all_handlers: Handlers = field(default=(), repr=False, compare=False)
     """The handlers of all operations: those of the core, and of the agent's features."""
@@ -232,8 +232,8 @@ def _stored_document(request: HttpRequest, snapshot: AgentSnapshot, now: Instant
         recorded = last_known_cluster(snapshot) if request.endpoint == schema.CLUSTER else None
         return _dcs_not_read_reply(snapshot) if recorded is None else _json_reply(503, documents.write_cluster(recorded))
     cluster = snapshot.cluster
-    if request.has_access_file and request.endpoint == schema.CONFIG and cluster.config is not None:
-        cluster = cluster._replace(config=secret_settings.for_access_files(cluster.config))
+    if request.endpoint == schema.CONFIG and cluster.config is not None:
+        cluster = cluster._replace(config=secret_settings.for_client(cluster.config, is_trusted=request.may_see_secrets))
     document = _DOCUMENTS[request.endpoint](cluster)
     if document is None:
         return Reply(502, "the DCS holds no usable configuration")
@@ -310,7 +310,7 @@ _DOCUMENTS: Mapping[str, Callable[[Cluster], object]] = {
         event_text.document(cluster.event_history, event)
         for event in sorted(cluster.event_history.events, key=lambda event: event.at)
     ],
-    schema.CONFIG: lambda cluster: None if cluster.config is None else secret_settings.for_accounts(cluster.config),
+    schema.CONFIG: lambda cluster: cluster.config,
 }
 """These functions make the documents that come from the last reading of the DCS alone."""
 _GET_ROUTES: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant], Reply]] = {

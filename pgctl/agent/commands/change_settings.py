@@ -67,7 +67,8 @@ def change(
         new_settings = config_owners.permitted_document(current_settings, requested_settings, change_kind)
     except RequestRefused as error:
         return Reply(409, f"{error.message}. {error.hint}")
-    success = Reply(200, json_values.dump(secret_settings.for_accounts(new_settings)), JSON)
+    shown_settings = secret_settings.for_client(new_settings, is_trusted=command.may_name_programs)
+    success = Reply(200, json_values.dump(shown_settings), JSON)
     if cluster.config is not None and merge.equal_as_text(cluster.config, new_settings):
         return success  # nothing changes, so there is nothing to check or to write
     if (refusal := _refuse_change(command, ask_server, current_settings or {}, new_settings)) is not None:

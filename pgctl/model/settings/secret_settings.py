@@ -1,7 +1,7 @@
 """Hides the secrets in the cluster's settings, and keeps their placeholders from being stored. Pure.
 
-An *access file* lets a person or a job use the REST API from another host. Such a client sees a *placeholder* for each
-secret, and may send it back in edited settings.
+A client of the REST API that is no administrator sees a *placeholder* for each secret, and may send it back in edited
+settings.
 
 `quoting` decides what a secret is. This module adds only the URLs of `notify`, each of which is a secret as a whole.
 """
@@ -21,18 +21,17 @@ HIDDEN_URL = "https://hidden.invalid"
 _SECRET_URLS = ("url", "heartbeat")
 
 
-def for_accounts(document: Document) -> Document:
-    """Returns the settings for a client of the REST API that does not use an access file.
-
-    Clients of Patroni expect them complete, so only the URLs of alerts are hidden.
-    """
+def for_client(document: Document, *, is_trusted: bool) -> Document:
+    """Returns the settings for a client of the REST API. From one that is trusted, only the URLs of alerts are hidden."""
+    if not is_trusted:
+        return without_secrets(document)
     notify = json_values.fields(document.get("notify"))
     hidden = {key: HIDDEN for key in _SECRET_URLS if notify.get(key)}
     return {**document, "notify": {**notify, **hidden}} if hidden else document
 
 
-def for_access_files(document: Document) -> Document:
-    """Returns the settings for a client that has only an access file, with a placeholder for each secret."""
+def without_secrets(document: Document) -> Document:
+    """Returns the settings with a placeholder for each secret."""
     return json_values.fields(hide(document, ()))
 
 

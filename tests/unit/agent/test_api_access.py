@@ -73,6 +73,20 @@ def test_an_account_may_what_its_level_says(who: str, may: tuple[int | None, ...
     assert tuple(each and each.status for each in found) == may
 
 
+@pytest.mark.parametrize(
+    ("section", "who", "is_local", "may"),
+    [
+        *((ACCOUNTS, who, True, who == "a") for who in ("a", "o", "r", "")),
+        (SECRET, "", True, False),
+        (RestSection(), "", True, True),
+        (RestSection(), "", False, False),
+    ],
+)
+def test_only_an_administrator_sees_the_secrets_in_the_settings(section, who, is_local, may) -> None:
+    authorization = "Basic " + base64.b64encode(f"{who}:{who}".encode()).decode() if who else ""
+    assert Access(section).may_see_secrets(Requester("192.0.2.1", authorization, is_local=is_local)) is may
+
+
 def test_the_previous_password_counts_while_it_is_configured() -> None:
     changed = Credentials("o", "new", previous_password="old")
     for password, level in (("new", Level.OPERATE), ("old", Level.OPERATE), ("", Level.NOTHING)):

@@ -43,7 +43,7 @@ def hba(*lines):
     ids=str,
 )
 def test_a_secret_is_hidden_and_survives_being_written_back(stored):
-    shown = secret_settings.for_access_files(stored)
+    shown = secret_settings.without_secrets(stored)
     assert "4711" not in str(shown) and settings_document.errors(shown) == settings_document.errors(stored)
     for change in Change.EDIT, Change.REPLACEMENT, Change.UNPAIRING:
         assert config_owners.permitted_document(stored, {**shown, "ttl": 40}, change) == {**stored, "ttl": 40}
@@ -62,7 +62,7 @@ def test_a_secret_is_hidden_and_survives_being_written_back(stored):
     ],
 )
 def test_other_settings_are_shown_and_stored_as_they_are(document):
-    assert secret_settings.for_access_files(document) == secret_settings.restore(document, {}) == document
+    assert secret_settings.without_secrets(document) == secret_settings.restore(document, {}) == document
 
 
 def test_a_line_may_move_but_gets_no_secret_if_it_is_changed_or_ambiguous():
@@ -93,6 +93,6 @@ def test_an_event_has_no_secret_number():
 
 def test_the_lines_of_pg_hosts_are_hidden_because_one_may_have_a_passphrase():
     stored = {"postgresql": {"pg_hosts": ['* a.crt a.key "" "echo sesame"', "b b.crt b.key"]}}
-    shown = secret_settings.for_access_files(stored)
+    shown = secret_settings.without_secrets(stored)
     assert shown == {"postgresql": {"pg_hosts": ["(hidden)", "(hidden)"]}}
     assert secret_settings.restore(shown, stored) == stored

@@ -92,7 +92,7 @@ def test_one_member_sends_the_heartbeat_and_only_while_clients_can_write():
 
 def test_the_heartbeat_url_is_hidden_and_survives_a_write_back():
     stored = {"notify": {"heartbeat": "https://example.org/s3cr3t"}}
-    shown = secret_settings.for_accounts(stored)
+    shown = secret_settings.for_client(stored, is_trusted=True)
     assert "s3cr3t" not in str(shown) and secret_settings.restore(shown, stored) == stored
 
 
