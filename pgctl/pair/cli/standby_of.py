@@ -25,7 +25,7 @@ from pgctl.model.settings import pair_setting
 from pgctl.model.settings.pair_setting import Address, Pair
 from pgctl.model.values import addresses, json_values
 from pgctl.pair import networks, operations
-from pgctl.pair.cli import pair_again
+from pgctl.pair.cli import pair_again, source_parameters
 from pgctl.pair.operations import Admit
 from pgctl.pair.rules import following
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PeerError, PgctlError, RequestRefused, UsageError
@@ -55,8 +55,6 @@ _NOT_BELOW_PRIMARY = (
     "max_wal_senders",
 )
 """A standby does not start if one of these parameters is lower than on its primary."""
-_COPIED_PARAMETERS = ("TimeZone", "DateStyle", "default_text_search_config")
-"""Parameters that change what applications read, and that a replication login may see."""
 
 
 def options(command: F) -> F:
@@ -302,9 +300,9 @@ class PlainServerOrigin(_StandbyOrigin):
         slot = pair_setting.SLOT
         try:
             with session.Session(*self._host_and_port, self._login) as source:
-                names = ("server_version_num", *_NOT_BELOW_PRIMARY, *_COPIED_PARAMETERS)
-                source_parameters = {name: _show_parameter(source, name) for name in names}
-                bin_dir = _require_bin_dir(_major_version(int(source_parameters.pop("server_version_num"))))
+                shown = source_parameters.read_shown(source, _ANSWER_WITHIN)
+                major = _major_version(int(shown["server_version_num"]))
+                bin_dir = _require_bin_dir(major)
                 _create_slot(self._context, source, slot)
         except session.SqlError as error:
             hba_line = f"host replication {self._login.username} ADDRESS/32 md5"
@@ -312,7 +310,8 @@ class PlainServerOrigin(_StandbyOrigin):
             raise PgctlError(f"cannot replicate from {self._source}", detail=error.message, hint=hint) from error
         self._config_entries = self._entries_to_follow_source(slot)
         self._context.print_message(f"{self._source} keeps WAL for this cluster in the slot {slot}. Drop it if you give up.")
-        parameters = _merge_parameters(dict(member.parameters), source_parameters)
+        copied = source_parameters.to_copy(shown, source_parameters.read_defaults(bin_dir, major))
+        parameters = _merge_parameters(dict(member.parameters) | copied, shown)
         return member._replace(bin_dir=bin_dir, parameters=parameters, pg_hba=self._adapt_pg_hba(member.pg_hba))
 
     def _entries_to_follow_source(self, slot: str) -> dict[tuple[str, ...], object]:
@@ -364,9 +363,7 @@ def _create_slot(context: CommandContext, source: session.Session, slot: str) ->
             raise
 
 
-def _merge_parameters(
-    own_parameters: Mapping[str, str], source_parameters: Mapping[str, str]
-) -> tuple[tuple[str, str], ...]:
+def _merge_parameters(own_parameters: Mapping[str, str], shown: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
     """Returns the new cluster's parameters. A standby does not start with lower limits than its primary's."""
-    limits = {name: str(max(int(source_parameters[name]), int(own_parameters.get(name, 0)))) for name in _NOT_BELOW_PRIMARY}
-    return tuple({**own_parameters, **source_parameters, **limits}.items())
+    limits = {name: str(max(int(shown[name]), int(own_parameters.get(name, 0)))) for name in _NOT_BELOW_PRIMARY}
+    return tuple({**own_parameters, **limits}.items())
