@@ -25,6 +25,12 @@ from pgctl.model.values import addresses
 from pgctl.primitives.errors import UsageError
 from pgctl.setup.cli import outcome
 
+_TABLE_AND_PARTITIONS = (
+    "WITH RECURSIVE t(o) AS (SELECT 'TABLE'::regclass UNION SELECT inhrelid FROM pg_inherits, t WHERE inhparent = o) "
+    "SELECT '-t' || o FROM t"
+)
+"""Yields options for pg_dump, whose -t leaves out the rows of partitions. --table-and-children needs PostgreSQL 16."""
+
 
 @options.command("recover")
 @options.cluster
@@ -117,8 +123,10 @@ def _describe_usage(recovery: Recovery) -> tuple[str, ...]:
     scope = recovery.cluster.scope
     member = recovery.member
     host, port = addresses.host_port(member.conn_url or "") or ("HOST", 5432)
+    source = f"-h {host} -p {port} -U OWNER -d DATABASE"
     return (
         f"read it:       pgctl query {scope} -m {member.name} -d DATABASE -c 'SELECT ...'",
-        f"copy a table:  pg_dump -h {host} -p {port} -U OWNER -t TABLE DATABASE | pgctl psql {scope} -d DATABASE",
+        f'copy a table:  psql {source} -At -c "{_TABLE_AND_PARTITIONS}" \\',
+        f"                 | xargs -rd '\\n' pg_dump {source} | pgctl psql {scope} -d DATABASE",
         f"when done:     pgctl reinit {scope} {member.name}    (it is a standby again)",
     )
