@@ -23,7 +23,10 @@ FILE_OPTIONS = {
     "known_hosts": "repo1-sftp-known-host",
 }
 """The credentials that pgBackRest reads from files: the name of each on a member → the option with its path."""
-BLOCK_INCREMENTS = ("2.46", "block incremental backups")
+BLOCK_INCREMENTS = ("2.50", "block incremental backups")
+"""Versions from 2.46 on accept them too, but can read a block short when they restore it."""
+SAFE_ASYNCHRONOUS_FETCH = "2.59"
+"""With an earlier pgBackRest an asynchronous archive-get can fail at a timeline switch."""
 SAFE_BLOCK_INCREMENTS = "2.54.2"
 """An earlier pgBackRest can write block increments that do not restore, as after bundles were turned off."""
 _NEWER_OPTIONS = {

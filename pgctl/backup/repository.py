@@ -10,7 +10,7 @@ import json
 import os
 import re
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path, PurePath
 from types import MappingProxyType
 from typing import NamedTuple
@@ -131,7 +131,7 @@ class Repository(NamedTuple):
 
 
 def require_block_increments(version_output: Sequence[str]) -> None:
-    """Raises ServerError if the output of `pgbackrest version` is that of one which would hang on block increments."""
+    """Raises ServerError if the output of `pgbackrest version` is that of one which cannot restore block increments."""
     for installed in re.findall(r"pgBackRest (\d\S*)", "\n".join(version_output)):
         _require_version(installed, *kinds.BLOCK_INCREMENTS)
 
@@ -178,14 +178,26 @@ def directory_for(ordinal: Ordinal, first_directory: Path) -> Path:
 
 
 def render_files(
-    repository: Repository, directory: PurePath, server: Mapping[str, object], *, read_only: bool = False
+    repository: Repository,
+    directory: PurePath,
+    server: Mapping[str, object],
+    *,
+    read_only: bool = False,
+    read_version: Callable[[], str | None] = lambda: None,
 ) -> dict[str, str]:
-    """Returns name → text of the files in `directory`, in the order of writing. `server` has the options of the stanza."""
+    """Returns name → text of the files in `directory`, in the order of writing. `server` has the options of the stanza.
+
+    `read_version` returns pgBackRest's version, if it is known. It is called only if an option depends on that.
+    """
     global_options = _global_options(repository, directory)
     sections: dict[str, Mapping[str, object]] = {"global": global_options}
     for command, defaults in _command_defaults(repository, global_options).items():
         remaining_defaults = {key: value for key, value in defaults.items() if key not in global_options}
         sections[f"global:{command}"] = {**remaining_defaults, **repository.options_only_for(command)}
+    fetching = sections["global:archive-get"]
+    is_asynchronous = {**global_options, **fetching}.get("archive-async") == "y"
+    if is_asynchronous and backups.is_older(read_version() or "0", kinds.SAFE_ASYNCHRONOUS_FETCH):
+        sections["global:archive-get"] = {**fetching, "archive-async": "n"}
     sections[STANZA] = server
     # The read-only mark is a stop file of pgBackRest, which refuses to run while its lock-path has one.
     if read_only:  # a stop file in the usual lock-path would also keep WAL from being fetched

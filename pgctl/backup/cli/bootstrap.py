@@ -15,7 +15,7 @@ from typing import Any
 import click
 
 from pgctl.backup import former, origin, repository
-from pgctl.backup.cli import from_backup, questions
+from pgctl.backup.cli import from_backup, new_cluster, questions
 from pgctl.backup.kinds import RepositoryOptions
 from pgctl.backup.repository import Repository
 from pgctl.cli import options
@@ -98,7 +98,8 @@ def _write_pgbackrest_config(source: Repository, data_dir: Path) -> Path:
     The directory is not removed, because the server's restore_command needs it after this command has ended.
     """
     config_dir = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))
-    for name, text in repository.render_files(source, config_dir, {"pg1-path": data_dir}).items():
+    texts = repository.render_files(source, config_dir, {"pg1-path": data_dir}, read_version=new_cluster.installed_version)
+    for name, text in texts.items():
         _write_durably(config_dir / name, text)
     return config_dir
 

@@ -387,7 +387,9 @@ class FromBackup(Origin):
         before the last step, which starts it. Steps that are only `shown` by a dry run hold no secret.
         """
         server = {"pg1-path": self._member.data_dir, "pg1-port": self._member.port}
-        texts = repository.render_files(self._repository, self._directory, server)
+        texts = repository.render_files(
+            self._repository, self._directory, server, read_version=new_cluster.installed_version
+        )
         all_steps: list[Step] = [Command(("mkdir", "-p", "-m", "700", str(self._directory)))]
         all_steps += [File(str(self._directory / name), "(secret)" if shown else text) for name, text in texts.items()]
         for step in steps[:-1]:

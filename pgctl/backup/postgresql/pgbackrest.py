@@ -135,7 +135,9 @@ class PgBackRest:
             hint = "Create it, for the user who runs PostgreSQL. It may be a link to another disk."
             raise ServerError(f'could not create "{self.directory}"', detail=error.strerror or "", hint=hint) from error
         server = {"pg1-path": self.instance.data_dir.absolute(), "pg1-port": section.port}
-        texts = repository.render_files(self.repository, self.directory, server, read_only=self.is_read_only())
+        texts = repository.render_files(
+            self.repository, self.directory, server, read_only=self.is_read_only(), read_version=self._version_if_known
+        )
         for name, text in texts.items():
             files.write_if_changed(self.directory / name, text, 0o600)
         for name in kinds.FILE_OPTIONS.keys() - self.repository.key_files.keys():  # of a former repository
@@ -181,6 +183,12 @@ class PgBackRest:
     def _read_version(self) -> str:
         last_line = self._run(["pgbackrest", "version"], contents.ANSWER_WITHIN)[-1]  # such as "pgBackRest 2.45"
         return last_line.rpartition(" ")[2]
+
+    def _version_if_known(self) -> str | None:
+        try:
+            return self._read_version()
+        except ServerError:
+            return None
 
     def why_blocks_are_unsafe(self) -> str | None:
         """Returns why this host must not write the block increments that the options ask for, or None."""

@@ -76,10 +76,20 @@ def test_an_option_of_one_command_reaches_no_other(command):
 def test_block_increments_need_a_pgbackrest_that_has_them():
     options, command_options = tuning.read_options(["repo-block=y"])
     keys = Repository("/r", "", options, command_options=command_options)
-    keys.require_program("2.46")
+    keys.require_program("2.50")
     with pytest.raises(ServerError, match="does not know block incremental backups"):
-        keys.require_program("2.45")
+        keys.require_program("2.49")
     assert tuning.read_options(["repo-block=n"]) == ({}, {})
+
+
+@pytest.mark.parametrize("option", ["archive-async=y", "archive-get:archive-async=y"])
+@pytest.mark.parametrize(("version", "is_off"), [("2.58.0", True), (None, True), ("2.59.0", False)])
+def test_wal_is_fetched_asynchronously_only_by_a_pgbackrest_that_can_cross_timelines(option, version, is_off):
+    options, command_options = tuning.read_options([option])
+    keys = Repository("/r", "", options, command_options=command_options)
+    text = repository.render_files(keys, PurePath("/d"), {}, read_version=lambda: version)["pgbackrest.conf"]
+    assert ("[global:archive-get]\narchive-async=n\n" in text) is is_off
+    assert text.count("archive-async=n") == is_off
 
 
 def test_a_members_files_keep_the_digest_and_the_users_options_win():

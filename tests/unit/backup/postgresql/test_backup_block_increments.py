@@ -54,7 +54,7 @@ def member_with(tmp_path, version):
 
 @pytest.mark.parametrize(
     ("version", "target", "is_refused"),
-    [("2.45", 150, False), ("2.45", 250, True), ("2.45", 350, True), ("2.46", 350, False)],
+    [("2.45", 150, False), ("2.45", 250, True), ("2.49", 350, True), ("2.50", 350, False)],
 )
 def test_a_recovery_is_refused_before_the_question_and_before_its_first_change(
     tmp_path, monkeypatch, version, target, is_refused
