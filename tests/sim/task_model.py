@@ -69,6 +69,7 @@ SUBSTITUTES = (
     (own_restart, "updates", SimpleNamespace(installed_version=lambda: pgctl.__version__)),
     (etcd_program, "restart", lambda *_, **__: EtcdHost()),
     (databases.Databases, "renew_catalogs", nothing),
+    (databases.Databases, "read_collations_of_standby", nothing),
     (host, "updates", SimpleNamespace(installed_version=str, is_replaced=_are_binaries_replaced)),
     (
         proxies,
