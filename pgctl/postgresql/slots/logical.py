@@ -13,6 +13,7 @@ a write, so it is asked to do it at once. Source: PostgreSQL 16, 49.2.2 Replicat
 
 import logging
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 
 from pgctl.model.server.server_config import LogicalPlan, LogicalResult, Upstream, WantedSlot
@@ -36,6 +37,7 @@ _CREATE = "SELECT pg_create_logical_replication_slot(%s, %s)"
 _CREATE_FAILOVER = "SELECT pg_create_logical_replication_slot(%s, %s, false, false, true)"
 _DROP_IF_PROMOTED = "SELECT pg_drop_replication_slot(%s) WHERE NOT pg_is_in_recovery()"
 """If a standby is promoted while it creates a slot, that slot begins too late for its consumer, and must not be used."""
+_ADVANCE = "SELECT end_lsn FROM pg_replication_slot_advance(%s, %s::pg_lsn)"
 _CONFIRMED = "SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = %s"
 _RESTART_LSNS = """
 SELECT slot_name, restart_lsn FROM pg_replication_slots
@@ -104,16 +106,15 @@ def _change_local_slots(
     instance: Instance, plan: LogicalPlan, broken: list[tuple[str, Lsn | None]], stopped: Stopped
 ) -> list[str]:
     """Advances, marks and creates slots. Returns a line for each failure, and adds the unusable slots to `broken`."""
-    advances: list[Step] = [
-        (f"advance logical slot {slot.name}", partial(_advance, instance, slot, target_lsn, broken, stopped))
-        for slot, target_lsn in plan.advance
-    ]
     changes: list[Step] = []
     for name in plan.make_failover:
         changes.append((f"mark logical slot {name} for failover", partial(_enable_failover, instance, name)))
     for slot in plan.create:
         changes.append((f"create logical slot {slot.name}", partial(_create, instance, slot, plan.leader)))
-    failures = physical_slots.try_each(advances, logging.DEBUG, stopped)
+    failures = []
+    for database in dict.fromkeys(slot.database for slot, _ in plan.advance):
+        targets = [(slot.name, target_lsn) for slot, target_lsn in plan.advance if slot.database == database]
+        failures += _advance_in_database(instance, database, targets, broken, stopped)
     return failures + physical_slots.try_each(changes, logging.INFO, stopped)
 
 
@@ -174,26 +175,45 @@ def _connect_local(instance: Instance, database: str | None, timeout_s: float) -
     return connection.local(instance, "slots", deadline, database=database or "", timeout=Seconds(timeout_s)), deadline
 
 
+def _advance_in_database(
+    instance: Instance,
+    database: str | None,
+    targets: list[tuple[str, Lsn]],
+    broken: list[tuple[str, Lsn | None]],
+    stopped: Stopped,
+) -> list[str]:
+    """Advances the slots of one database in one session, as logins are costly. Returns a line for each failure."""
+    with ExitStack() as stack:
+        sessions: list[Connection] = []
+
+        def advance(name: str, target_lsn: Lsn) -> None:
+            if not sessions or sessions[-1].closed:  # a timeout closes the session
+                sessions.append(stack.enter_context(_connect_local(instance, database, _ADVANCE_TIMEOUT_S)[0]))
+            _advance(instance, sessions[-1], name, target_lsn, broken, stopped)
+
+        steps = [(f"advance logical slot {name}", partial(advance, name, target_lsn)) for name, target_lsn in targets]
+        return physical_slots.try_each(steps, logging.DEBUG, stopped)
+
+
 def _advance(
-    instance: Instance, slot: WantedSlot, target_lsn: Lsn, broken: list[tuple[str, Lsn | None]], stopped: Stopped
+    instance: Instance, conn: Connection, name: str, target_lsn: Lsn, broken: list[tuple[str, Lsn | None]], stopped: Stopped
 ) -> None:
     """Advances the slot in steps. An interrupted statement achieves nothing, so a slot far behind would never catch up.
 
     Adds to `broken` a slot that can never be advanced again: its WAL is gone, or the server has invalidated it.
     """
-    conn, deadline = _connect_local(instance, slot.database, _ADVANCE_TIMEOUT_S)
-    with conn:
-        while (confirmed := _confirmed_lsn(conn, slot.name, deadline)) < target_lsn and not stopped():
-            deadline = instance.after(_ADVANCE_TIMEOUT_S)
-            step_lsn = Lsn(min(target_lsn, confirmed + _ADVANCE_STEP_BYTES))
-            try:
-                conn.rows(physical_slots.ADVANCE, [slot.name, lsns.show(step_lsn)], deadline)
-            except QueryFailed as error:
-                if error.sqlstate in _SLOT_UNUSABLE:
-                    broken.append((slot.name, confirmed or None))  # 0 means that it has no position
-                raise
-            if _confirmed_lsn(conn, slot.name, deadline) <= confirmed:
-                return  # the slot has not moved, so the loop would never end
+    confirmed = _confirmed_lsn(conn, name, instance.after(_ADVANCE_TIMEOUT_S))
+    while confirmed < target_lsn and not stopped():
+        step_lsn = Lsn(min(target_lsn, confirmed + _ADVANCE_STEP_BYTES))
+        try:
+            (reached,) = conn.row(_ADVANCE, [name, lsns.show(step_lsn)], instance.after(_ADVANCE_TIMEOUT_S))
+        except QueryFailed as error:
+            if error.sqlstate in _SLOT_UNUSABLE:
+                broken.append((name, confirmed or None))  # 0 means that it has no position
+            raise
+        if lsns.parse(reached) <= confirmed:
+            return  # the slot has not moved, so the loop would never end
+        confirmed = lsns.parse(reached)
 
 
 def _confirmed_lsn(conn: Connection, name: str, deadline: Instant) -> Lsn:

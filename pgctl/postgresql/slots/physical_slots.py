@@ -28,7 +28,7 @@ _CREATE = (
     "SELECT pg_create_physical_replication_slot(%s, %s)"
     " WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = %s)"
 )
-ADVANCE = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
+_ADVANCE = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
 _ALL_IN_USE = "53400"
 """The SQLSTATE with which the server says that max_replication_slots is reached."""
 _CREATE_ON_UPSTREAM_WITHIN = 1.0
@@ -54,7 +54,7 @@ def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan,
         *((f"clear the xmin of {name}", partial(_clear_xmin, instance, name, deadline)) for name in plan.clear_xmin),
     ]
     advances: list[Step] = [
-        (f"advance {name}", partial(conn.rows, ADVANCE, [name, lsns.show(target_lsn)], deadline))
+        (f"advance {name}", partial(conn.rows, _ADVANCE, [name, lsns.show(target_lsn)], deadline))
         for name, target_lsn in plan.advance
     ]
     failures = try_each(changes, log_level=logging.INFO)
