@@ -66,7 +66,7 @@ def undeclared_slots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
                 continue
             drop = reading.command("query", "-r", "leader", "-c", f"SELECT pg_drop_replication_slot($${slot.name}$$)")
             yield Finding(
-                f"the replication slot {slot.name} on {answer.name} has no consumer, and retains WAL",
+                f"the replication slot {slot.name} on {answer.name} has no consumer",
                 f"{evidence}. It is given up before the disk fills, or transaction IDs run out",
                 f"if its consumer will be back, run `{keep}`. Otherwise run `{drop}`",
                 answer.name,

@@ -37,8 +37,8 @@ STATUS = Status(
     failsafe_ttl=30,
     confirmed={"pg2": LAG + 8},
     current_site="north",
-    consumers=Consumers("pg1", 2, awaited=("pg2",), logical=("audit",), physical=("barman",)),
     conn_url="postgres://192.0.2.1:5432/postgres",
+    consumers=Consumers("pg1", 2, awaited=("pg2",), logical=("audit",), physical=("barman",), claimed=2),
 )
 SYNC = SyncState("pg1", ("pg2", "pg3"), quorum=1)
 HISTORY = History((HistoryLine(1, LAG, "no recovery target specified", LATER, "pg1"),), known=True)

@@ -101,6 +101,7 @@ def for_status(view: ReadView) -> Consumers:
         awaited=awaited_standbys.for_status(view),
         logical=tuple(slot.name for slot in unknown if slot.type == wanted_slots.LOGICAL),
         physical=tuple(slot.name for slot in unknown if slot.type == wanted_slots.PHYSICAL),
+        claimed=view.cluster.timeline_claim.timeline,
     )
 
 
@@ -153,8 +154,10 @@ def _has_all_wal(view: ReadView, *, ends_with_shutdown: bool) -> bool:
 def _is_on_last_timeline(view: ReadView) -> bool:
     """Returns whether no other server may have been a primary on a later timeline than this one's."""
     claim = view.cluster.timeline_claim
-    claimed_by_another = claim.timeline if claim.member != view.me else 0
-    last_timeline = max(view.cluster.history.timeline, claimed_by_another)
+    consumers = view.cluster.status.consumers
+    # An earlier claim shows nothing: a member that is restored only to be inspected makes one too.
+    is_new_claim = consumers.timeline > 0 and claim.timeline > consumers.claimed and claim.member != view.me
+    last_timeline = max(view.cluster.history.timeline, consumers.timeline, claim.timeline if is_new_claim else 0)
     return last_timeline <= (view.server.timeline or last_timeline) and not view.server.restored_to
 
 

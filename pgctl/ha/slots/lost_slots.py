@@ -60,7 +60,8 @@ def observe(view: View) -> KnownSlots:
     if view.settings.pair is not None and view.settings.standby_cluster is not None:
         return KnownSlots(frozenset(defined), of_this_primary, timeline)  # a consumer may have used any on the partner
     of_cluster = of_cluster.union(status.slots, status.lost_slots, of_this_primary)
-    unknown = _lost_unknown_slots(view, previous, of_this_primary).difference(view.settings.slots)
+    # A lost slot that is removed from the settings is forgotten, and does not become an unknown one.
+    unknown = _lost_unknown_slots(view, previous, of_this_primary).difference(view.settings.slots, previous.of_cluster)
     return KnownSlots(of_cluster.intersection(defined), of_this_primary, timeline, unknown)
 
 

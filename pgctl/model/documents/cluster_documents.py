@@ -71,6 +71,7 @@ def _read_consumers(document: Mapping[str, object]) -> Consumers:
         awaited=json_values.texts(document.get("awaited")),
         logical=json_values.texts(document.get("logical")),
         physical=json_values.texts(document.get("physical")),
+        claimed=json_values.integer(document.get("claimed")) or 0,
     )
 
 

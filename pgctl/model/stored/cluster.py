@@ -30,6 +30,8 @@ class Consumers(NamedTuple):
     logical: tuple[str, ...] = ()
     """The logical slots that have had a consumer, and that no setting names. `physical` has the other such slots."""
     physical: tuple[str, ...] = ()
+    claimed: int = 0
+    """The highest timeline that was claimed while that primary ran. No server has become a primary on it."""
 
 
 class Status(NamedTuple):

@@ -18,12 +18,12 @@ from contextlib import ExitStack, contextmanager, suppress
 from pgctl.model.server.server_config import StreamsToStop, Subscriptions
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, observations
-from pgctl.postgresql.sql.connection import Connection
+from pgctl.postgresql.sql.connection import Connection, SessionRefused
 from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 
-_CONNECT_WITHIN = 2.0
+_CONNECT_WITHIN = 3.0
 _STOP_WITHIN = 10.0
 _SET_ARGUMENTS = """
 SELECT set_config('pgctl.slots', %s::text[]::text, false), set_config('pgctl.subscriptions', %s, false),
@@ -69,6 +69,7 @@ BEGIN
     END LOOP;
 END $$"""
 _STOPPED_SUBSCRIPTIONS = f"SELECT subname FROM pg_subscription s WHERE {observations.IS_STOPPED} ORDER BY 1"
+_ENABLED_SUBSCRIPTIONS = "SELECT subname FROM pg_subscription WHERE subenabled"
 _LOGICAL_SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'"
 
 
@@ -101,10 +102,15 @@ def stopping_at_promotion(instance: Instance, streams: StreamsToStop) -> Iterato
 
 
 def stop_after_restore(instance: Instance, host: str) -> None:
-    """Stops all streams of data that have gone back in time. Raises ServerError if a subscription might start."""
-    with _connect(instance, host) as conn:
+    """Stops all streams of data that have gone back in time. Raises ServerError."""
+    try:
+        conn = _connect(instance, host)
+    except SessionRefused as error:  # the data are from before the agent's role was made, and may still be inspected
+        log.error("could not stop the logical slots and subscriptions of the restored data: %s", error)
+        return
+    with conn:
         slots = tuple(name for (name,) in conn.rows(_LOGICAL_SLOTS, None, instance.after(_STOP_WITHIN)))
-        if slots or conn.rows("SELECT FROM pg_subscription WHERE subenabled", None, instance.after(_STOP_WITHIN)):
+        if slots or conn.rows(_ENABLED_SUBSCRIPTIONS, None, instance.after(_STOP_WITHIN)):
             _stop(instance, conn, StreamsToStop(slots, Subscriptions.ALL))
 
 

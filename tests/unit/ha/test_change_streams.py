@@ -131,6 +131,14 @@ def test_a_shutdown_checkpoint_proves_nothing_if_a_primary_may_have_run_since():
         assert stopped(view, ends_with_shutdown=True) == EVERYTHING
 
 
+def test_a_timeline_that_was_claimed_while_the_primary_ran_loses_nothing():
+    claim = TimelineClaim(2, "c")
+    status = member_key.status(cycle(in_cluster(member_a(Phase.PRIMARY, "a", slots=SLOTS), timeline_claim=claim), FEED))
+    for consumers in status.consumers._replace(primary="b"), Consumers():  # Patroni and earlier releases write none
+        view = in_cluster(candidate(), timeline_claim=claim, status=status._replace(consumers=consumers))
+        assert stopped(view, ends_with_shutdown=True) == NOTHING
+
+
 def test_a_failover_slot_continues_on_a_standby_that_its_consumer_has_waited_for():
     synchronized = replace(FEED, failover=True, synced=True)
     assert stopped(candidate(synchronized, awaited=("a",)))[0] == ()
@@ -178,6 +186,8 @@ def test_a_placeholder_stays_until_an_operator_drops_it_or_allows_the_gap():
     assert (plan(lost).drop, created(lost), lost_slots.names(lost)) == ((), [], ("feed",))
     allowed = cycle(in_cluster(lost, settings=Settings(slots=SLOTS, allow_gaps=("feed",))), PLACEHOLDER)
     assert plan(allowed).drop == ("feed",) and created(cycle(allowed)) == created(cycle(lost)) == ["feed"]
+    removed = cycle(in_cluster(cycle(lost, PLACEHOLDER), settings=Settings()), PLACEHOLDER)
+    assert (plan(removed).drop, lost_slots.names(removed)) == (("feed",), ())
 
 
 @pytest.mark.parametrize("slots", [SLOTS, {}])
