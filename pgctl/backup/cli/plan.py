@@ -331,6 +331,8 @@ def _with_handover(announcement: Announcement, recovery: Recovery, plan: Recover
     loss = f"Everything that was written after {target_text} will be lost, up to the moment when {leader} stops."
     if plan is not None and not plan.abandoned_timeline:
         loss += f" That is about {show_bytes(plan.lost_bytes)} of WAL."
+    if cluster.status.consumers.primary:
+        loss += " Any logical slots will be lost, and any subscriptions will be disabled."
     return announcement._replace(
         steps=(
             *announcement.steps,

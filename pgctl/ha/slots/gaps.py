@@ -55,7 +55,7 @@ def observe(view: View) -> ElectionEvidence:
     last_states = {member.state for member in vacancy.known_members if member.name == vacancy.former_leader}
     reported_ends = (peer.report.final_wal_end for peer in view.peers or () if peer.name == _last_primary(view))
     return ElectionEvidence(
-        former_wal_end=next(filter(None, reported_ends), last.former_wal_end),
+        former_wal_end=next(reported_ends, last.former_wal_end),
         has_acknowledged_commits=cluster.synchronous and cluster.sync.lists(view.me) and not may_lack_votes,
         was_restarting=bool(last_states & {State.RESTARTING, State.STARTING}),
     )
@@ -65,7 +65,7 @@ def final_wal_end(view: View) -> WalEnd | None:
     """Returns where the WAL ends, if this member was the last primary, had consumers, and its server no longer writes."""
     server = view.server
     last_read = view.last_read
-    if last_read is None or last_read.status.consumers.primary != view.me or view.lease.held:
+    if last_read is None or last_read.status.consumers.primary != view.me:
         return None
     if server.wal_end is not None:  # it is down, or has not replayed all its WAL
         return server.wal_end if server.wal_end != UNKNOWN_END else None

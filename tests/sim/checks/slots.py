@@ -4,7 +4,7 @@ from math import inf
 
 from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.modes import GONE, KEPT, STRAY, Mode
-from tests.sim.record import Record, WritesBegan
+from tests.sim.record import ActBegan, Record, WritesBegan
 from tests.sim.record_agents import AgentBegan, ConsumerContinued, SlotChanged, SlotMoved
 
 FIRST_CYCLE = 1.0
@@ -45,17 +45,19 @@ def strays_dropped(record: Record) -> Seen:
     for server in record.end.servers:
         for name in sorted(made & {STRAY, GONE}):
             left = name in dict(server.slots)
-            if not (left and name == STRAY and _was_found_by_leader(record, server.member)):
+            if not (left and _was_found_by_leader(record, server.member, name)):
                 yield f"{server.member} still has the slot {name}" if left else HELD
 
 
-def _was_found_by_leader(record: Record, member: str) -> bool:
-    """Returns whether the last primary already had the stray slot when its agent or its time as the primary began."""
-    changes = (each for each in record.events if isinstance(each, SlotChanged) and each.there)
-    made = [each.at for each in changes if (each.member, each.slot) == (member, STRAY)]
+def _was_found_by_leader(record: Record, member: str, slot: str) -> bool:
+    """Returns whether the agent of the last primary may not have seen this slot appear, or the member that it was for."""
     primaries = [each.member for each in record.events if isinstance(each, WritesBegan)]
-    began = [each.at for each in record.events if isinstance(each, AgentBegan | WritesBegan) and each.member == member]
-    return primaries[-1:] == [member] and any(at + FIRST_CYCLE > min(made, default=inf) for at in began)
+    changes = (each for each in record.events if isinstance(each, SlotChanged) and each.there)
+    made_at = min((each.at for each in changes if (each.member, each.slot) == (member, slot)), default=inf)
+    own = [each for each in record.events if isinstance(each, ActBegan | AgentBegan | WritesBegan) and each.member == member]
+    began_later = any(each.at + FIRST_CYCLE > made_at for each in own if not isinstance(each, ActBegan))
+    was_hurt = any(each.at <= made_at <= each.until for each in own if isinstance(each, ActBegan) and not each.order)
+    return primaries[-1:] == [member] and (was_hurt or (began_later and slot == STRAY))
 
 
 def no_gap(record: Record) -> Seen:
