@@ -56,6 +56,8 @@ from pgctl.primitives.units import Instant
 
 COPY_AGAIN_AFTER = 300.0
 """Seconds between two restarts to copy a slot, successful or not."""
+COPY_REST_AFTER = 30.0
+"""The same after a restart that could copy only some of the slots, whose consumers catch up one after the other."""
 
 
 class CopiedSlots(NamedTuple):
@@ -322,7 +324,10 @@ def observe(view: View) -> CopiedSlots:
     """
     remembered = view.recall(CopiedSlots)
     if view.ended is not None and isinstance(view.ended.job, CopySlots):
-        remembered = remembered._replace(next_copy_allowed_at=Instant(view.now + COPY_AGAIN_AFTER))
+        missing = set(view.ended.job.conf.copy_slots) - {slot.name for slot in view.server.slots}
+        is_partial = view.ended.ok and 0 < len(missing) < len(view.ended.job.conf.copy_slots)
+        pause = COPY_REST_AFTER if is_partial else COPY_AGAIN_AFTER
+        remembered = remembered._replace(next_copy_allowed_at=Instant(view.now + pause))
     last_read_view = as_last_read(view)
     if last_read_view is None or view.server.phase not in (Phase.STANDBY, Phase.PRIMARY):
         return remembered

@@ -7,7 +7,7 @@ import pytest
 from pgctl.ha import update_memory
 from pgctl.ha.reporting import member_key
 from pgctl.ha.slots import gaps, logical_slots, lost_slots, slot_changes
-from pgctl.ha.types.jobs import Bootstrap
+from pgctl.ha.types.jobs import Bootstrap, CopySlots
 from pgctl.ha.types.view import JobState, View
 from pgctl.model.documents import cluster_documents
 from pgctl.model.failover import promotion_losses
@@ -172,6 +172,13 @@ def test_a_standby_is_named_as_awaited_only_while_the_server_waits_for_it():
     assert awaited(view := cycle(view, feed, replace(behind, restart_lsn=END))) == (("b",), ("b",))
     assert awaited(view := cycle(view, feed, replace(behind, active=False))) == (("b",), ())
     assert awaited(cycle(view, feed, replace(behind, active=False))) == ((), ())
+
+
+@pytest.mark.parametrize(("names", "pause"), [(("feed",), 300), (("feed", "other"), 30), (("other",), 300)])
+def test_a_standby_that_could_copy_only_some_slots_soon_copies_the_rest(names, pause):
+    ended = JobState(CopySlots(conf=ServerConfig(copy_slots=names)), 0.0, ended=True, ok=True)
+    view = cycle(replace(member_a(Phase.STANDBY, "b"), job=ended), FEED)
+    assert view.recall(logical_slots.CopiedSlots).next_copy_allowed_at == view.now + pause
 
 
 # --- lost slots -------------------------------------------------------------------------------------------------------
