@@ -17,6 +17,7 @@ from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import LockRefusals
 from pgctl.ha.rules.tables import Rulebook
+from pgctl.ha.slots import gaps
 from pgctl.ha.superseded import UnansweredWrite
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync.next_step import OwnSyncWrites
@@ -82,6 +83,7 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
     view = yield from _ask_further_questions(view)
     view = outdated_dcs.with_lost_promotion(view)  # the other members' answers may show what the DCS has lost
     view = succession.with_answers(confirmed_wal.with_answers(view))
+    view = gaps.with_answers(view)
     view = yield from _refresh_lease(view)
 
     decision = decide.decide(view, rulebook)

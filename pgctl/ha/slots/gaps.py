@@ -19,6 +19,7 @@ Without all WAL, a failover slot continues on a standby that its consumer has wa
 continues on a synchronous standby, if its own commits have waited for that.
 """
 
+from dataclasses import replace
 from typing import NamedTuple
 
 from pgctl.ha.slots import awaited_standbys, logical_slots, lost_slots, unknown_slots, wanted_slots
@@ -53,12 +54,21 @@ def observe(view: View) -> ElectionEvidence:
     # In quorum mode only the votes show that a listed standby has every commit, and an operator can overrule those.
     may_lack_votes = cluster.sync.quorum > 0 and cluster.failover_request is not None
     last_states = {member.state for member in vacancy.known_members if member.name == vacancy.former_leader}
-    reported_ends = (peer.report.final_wal_end for peer in view.peers or () if peer.name == _last_primary(view))
     return ElectionEvidence(
-        former_wal_end=next(reported_ends, last.former_wal_end),
+        former_wal_end=last.former_wal_end,
         has_acknowledged_commits=cluster.synchronous and cluster.sync.lists(view.me) and not may_lack_votes,
         was_restarting=bool(last_states & {State.RESTARTING, State.STARTING}),
     )
+
+
+def with_answers(view: View) -> View:
+    """Returns the view with what the last primary has answered in this cycle of an election."""
+    name = _last_primary(view) if was_read(view) and view.cluster.leader is None else None
+    answer = next((peer for peer in view.peers or () if peer.name == name and peer.answered), None)
+    if answer is None:
+        return view
+    evidence = view.recall(ElectionEvidence)._replace(former_wal_end=answer.report.final_wal_end)
+    return replace(view, memory=view.memory.put(evidence))
 
 
 def final_wal_end(view: View) -> WalEnd | None:

@@ -120,7 +120,7 @@ def test_streams_continue_only_on_a_server_that_has_all_wal():
     assert stopped(candidate(), ends_with_shutdown=True) == stopped(candidate(primary="a")) == NOTHING
     for end, expected in (END, NOTHING), (END + 8, EVERYTHING):
         answer = PeerStatus("b", False, report=MemberReport(final_wal_end=WalEnd(1, end)))
-        elected = cycle(replace(candidate(), peers=(answer,)), FEED)
+        elected = gaps.with_answers(replace(candidate(), peers=(answer,)))
         assert stopped(cycle(replace(elected, peers=None), FEED)) == expected
 
 
