@@ -205,9 +205,11 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
     if backup is None:
         oldest = catalog.oldest(cluster_backups, history)
         count = len(cluster_backups) or "no"
+        abandoned = [each.label for each in cluster_backups if not catalog.is_in_history(each, history)]
+        unusable = f"; changes of an abandoned timeline are in {', '.join(abandoned)}" if abandoned else ""
         raise PgctlError(
             f"there is no backup from before {times.to_exact_text(to)}",
-            detail=f"{backup_list.archive}, as {member.name} sees it, has {count} backups of {cluster.scope}",
+            detail=f"{backup_list.archive}, as {member.name} sees it, has {count} backups of {cluster.scope}{unusable}",
             hint=f"The earliest possible recovery target is {_show_local_time(oldest.ended)}." if oldest else "",
         )
     # The WAL from the end of the backup to the leader's last known position.
