@@ -32,7 +32,8 @@ class ResultParameters(Collector):
 
     def collect(self, view: View, trigger: Trigger) -> None:
         instance = self._services.server.configured()
-        main, auto_conf = paths.main(instance), instance.data_dir / "postgresql.auto.conf"
+        main = paths.main(instance)
+        auto_conf = instance.data_dir / "postgresql.auto.conf"
         state = (files.stamp((main, auto_conf)), instance.clock.now() // _INCLUDES_READ_EVERY)
         with suppress(ServerError):  # the observation then expires
             if state != self._read_for or trigger is not Trigger.SCHEDULE:
