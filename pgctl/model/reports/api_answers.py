@@ -25,6 +25,7 @@ class ApiAnswer(StrEnum):
     RESTART_UNFINISHED = "restart not finished"  # the time that has passed follows it
     WITHDRAWN = "the request was withdrawn"
     FORGOTTEN = "forgotten"
+    NOTHING_KEPT = "nothing was kept"
     FILE_REFUSED = "the access file is refused"  # the reason follows it
     ASKS_NO_LOGIN = "this member does not ask who sends an order"  # it is part of a refusal
     OUTCOME_UNKNOWN = "the outcome is not known"  # it is part of an answer that is no refusal

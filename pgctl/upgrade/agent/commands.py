@@ -16,6 +16,7 @@ from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.view import View, was_read, with_reading
 from pgctl.model.features.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
 from pgctl.model.members.member import MemberName
+from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Seconds
@@ -160,7 +161,7 @@ def _write_end_of_rollback(executor: CommandExecutor, cluster: Cluster, requeste
 def remove_former(services: SharedServices, _command: Command[None]) -> str:
     """Removes the data directories of former major versions on this host."""
     removed = on_server.data_upgrade(services.server).remove_former()
-    return f"removed {', '.join(map(str, removed))}" if removed else "nothing was kept"
+    return f"removed {', '.join(map(str, removed))}" if removed else ApiAnswer.NOTHING_KEPT
 
 
 def _write_plan(executor: CommandExecutor, cluster: Cluster, plan: UpgradePlan, message: str) -> Reply:

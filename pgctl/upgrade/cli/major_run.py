@@ -21,6 +21,7 @@ from pgctl.cli.session import Login
 from pgctl.model.features.upgrade import IN_PLACE, Step, UpgradePlan
 from pgctl.model.members.member import Member
 from pgctl.model.overview import upgrade_status
+from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
@@ -262,6 +263,10 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
     with context.outbox.requesting(Change(REMOVAL, advice=major.finish_advice(cluster.scope))):
         reachable = [member for member in cluster.members if member.name not in unreachable]
         results = member_operations.send(context, reachable, operations.FINISH, None)
+        for index, result in enumerate(results):
+            if result.answer is ApiAnswer.NOTHING_KEPT:
+                context.outbox.observe(Outcome.ALREADY, recipient=result.member)
+                results[index] = result._replace(outcome=Outcome.ALREADY)
     context.warn(*(major.describe_skipped_removal(cluster.scope, name) for name in unreachable))
     return [
         result.with_sentence_if(Outcome.DONE, f"The upgrade is finished on {result.member}: {result.text}.")

@@ -360,3 +360,11 @@ def test_an_upgrade_that_has_ended_during_the_question_is_not_cancelled(prod):
     done = UNDER_WAY._replace(step=Step.DONE)
     run = run_command(prod, "upgrade --cancel", at_question=lambda: store(prod, done), is_terminal=True)
     assert run.code == 1 and "too late" in run.stderr, run
+
+
+def test_a_finish_that_finds_nothing_to_remove_has_changed_nothing(prod):
+    given()(prod)
+    for name in "abc":
+        prod.agent(name).answers["DELETE", "/upgrade"] = (200, "nothing was kept")
+    run = run_command(prod, "upgrade --finish -f json")
+    assert run.code == 0 and run.stdout.count('"changed": false') == 3, run
