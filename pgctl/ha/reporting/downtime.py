@@ -29,8 +29,6 @@ MAX_UNCERTAINTY = 600.0
 """If the bounds are more seconds apart than this, the cluster was idle, and the upper bound is left out."""
 QUIET_AFTER = 1.0
 """After this many seconds without a commit, the primary may have stalled."""
-_MAX_SPREAD_OF_EXACT_DOWNTIME = 0.5
-"""An exact downtime stays a single figure if the wait for standbys adds at most so many seconds of uncertainty."""
 
 
 class Outage(NamedTuple):
@@ -168,21 +166,6 @@ def lacks_standbys(view: View) -> bool:
     """Returns whether commits here wait for synchronous standbys that have not connected."""
     confirming = sum(sender.sync_state in ("sync", "quorum") for sender in view.server.senders)
     return needs_standbys(view) and confirming < sync.standbys_needed(view.server.sync_names)
-
-
-def plus_standby_wait(refused: WriteDowntime, waited: WriteDowntime) -> WriteDowntime:
-    """Returns the downtime `refused`, extended by the time for which commits then `waited` for synchronous standbys.
-
-    The wait ended between two probes. If they were close together, an exact downtime stays a single figure.
-    """
-    min_s = refused.min_s + waited.min_s
-    if refused.max_s is None or waited.max_s is None:
-        return WriteDowntime(round(min_s, 3), None)
-    max_s = refused.max_s + waited.max_s
-    if refused.min_s == refused.max_s and max_s - min_s <= _MAX_SPREAD_OF_EXACT_DOWNTIME:
-        middle = round((min_s + max_s) / 2, 3)
-        return WriteDowntime(middle, middle)
-    return WriteDowntime(round(min_s, 3), round(max_s, 3))
 
 
 def _outage_so_far(view: View) -> Outage:

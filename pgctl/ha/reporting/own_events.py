@@ -29,8 +29,8 @@ from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, Kill
 from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Restart, Rewind, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.view import JobState, ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
+from pgctl.model.event_history import completion, leader_change, retention
 from pgctl.model.event_history import events as event_model
-from pgctl.model.event_history import leader_change, retention
 from pgctl.model.event_history.events import (
     AFTER_LEASE,
     AT_AGENT_EXIT,
@@ -582,7 +582,7 @@ def _with_updated_event(events: OwnEvents, event: Event) -> OwnEvents:
 
 def _with_standby_wait(event: Event, waited: WriteDowntime) -> Event:
     assert event.refused is not None
-    return event._replace(refused=downtime.plus_standby_wait(event.refused, waited), waited=waited)
+    return event._replace(refused=completion.plus_standby_wait(event.refused, waited), waited=waited)
 
 
 def _with_event(events: OwnEvents, event: Event) -> OwnEvents:

@@ -17,7 +17,7 @@ from pgctl.ha.types.jobs import Bootstrap, Promote, Rebuild, Restart, StartPrima
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, Lease, RestartRequest
 from pgctl.ha.vacancy import Vacancy
-from pgctl.model.event_history import events, retention
+from pgctl.model.event_history import completion, events, retention
 from pgctl.model.event_history.events import Event, EventHistory, LostWal, Reported, WriteDowntime
 from pgctl.model.features.upgrade import Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName
@@ -532,19 +532,19 @@ def test_a_stop_begins_no_downtime_if_another_timeline_came_in_between(followed:
     stop = Event("2023-11-14T22:00:00.000+00:00", "demotion", "b", noticed=True)
     start = Event("2023-11-14T22:00:01.000+00:00", "start", "b", timeline=followed, shutdown_checkpoint=(1, 80))
     promotion = Event("2023-11-14T22:00:30.000+00:00", "promotion", "b", "b", "b", 3, refused=WriteDowntime(1.0, 40.0))
-    assert event_history._narrowed_downtime(promotion, (stop, start)) == (least, 40.0)
+    assert completion._narrowed_downtime(promotion, (stop, start)) == (least, 40.0)
 
 
 def test_a_stop_that_was_noticed_after_its_failover_begins_no_later_downtime() -> None:
     failover = Event("2023-11-14T21:59:50.000+00:00", "failover", "a", "b", "a", 2, refused=WriteDowntime(1.0, 2.0))
     stop = Event("2023-11-14T22:00:00.000+00:00", "demotion", "b", noticed=True)
     promotion = Event("2023-11-14T22:00:30.000+00:00", "promotion", "b", "", "b", 3, refused=WriteDowntime(1.0, 40.0))
-    assert event_history._narrowed_downtime(promotion, (failover, stop)) == (1.0, 40.0)
+    assert completion._narrowed_downtime(promotion, (failover, stop)) == (1.0, 40.0)
 
 
 def test_a_stop_before_a_resumption_begins_no_later_downtime() -> None:
     stop = Event("2023-11-14T22:00:00.000+00:00", "demotion", "b", noticed=True)
     resumption = Event("2023-11-14T22:00:01.000+00:00", "start", "b", rule="cut.45")
     promotion = Event("2023-11-14T22:00:30.000+00:00", "promotion", "b", "b", "b", 2, refused=WriteDowntime(1.0, 40.0))
-    assert event_history._narrowed_downtime(promotion, (stop,)) == (30.0, 40.0)
-    assert event_history._narrowed_downtime(promotion, (stop, resumption)) == (1.0, 40.0)
+    assert completion._narrowed_downtime(promotion, (stop,)) == (30.0, 40.0)
+    assert completion._narrowed_downtime(promotion, (stop, resumption)) == (1.0, 40.0)
