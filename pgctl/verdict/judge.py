@@ -229,6 +229,9 @@ def _sign_of_unseen_primary(reading: Reading) -> str | None:
             return f"the agent of {leader_answer.name} has not probed its server lately"
         if leader_answer.primary and leader_answer.state == pictures.UNKNOWN:
             return f"the server of {leader_answer.name} has not answered the last query of its agent"
+    witnesses = [answer.name for answer in reading.answers if answer.report.sees_former_primary]
+    if witnesses and (cluster is None or cluster.leader is None):
+        return f"it has just answered {show_list(witnesses)} as a primary"
     leader = reading.picture.members.get(reading.last_leader)
     is_leader_state_known = leader is not None and leader.source is not Source.NONE
     if is_leader_state_known or _is_standby_cluster(reading):
@@ -255,7 +258,7 @@ def _sign_of_primary_without_lock(reading: Reading, last_leader: MemberPicture |
         return "it has lately asked the standbys to continue in failsafe mode"
     recent_answers = (answer for answer in answers if not pictures.is_overdue(reading.picture.cluster, answer))
     if witnesses := [answer.name for answer in recent_answers if answer.report.rule == _AWAITS_OTHER_PRIMARY]:
-        return f"it has just answered {show_list(witnesses)}, or has no fence to stop it"
+        return f"it may run without a fence, which {show_list(witnesses)} cannot rule out"
     if cluster is not None and settings.pause and not answers:
         return "it needs no leader lock in maintenance mode, and no agent answers"
     if _may_run_unseen_in_failsafe_mode(reading, answers):

@@ -197,6 +197,7 @@ def test_a_standby_finds_out_whether_its_former_primary_can_commit(pair: tuple[M
         return beta.server.state_of(alpha.upstream(), identifier, beta.look().lsn, SOON)
 
     assert state_of_alpha() is PredecessorState.PRIMARY
+    assert beta.caught_up(alpha) and beta.server.state_of(None, identifier, None, SOON) is PredecessorState.PRIMARY
     assert alpha.server.state_of(beta.upstream(), identifier, None, SOON) is PredecessorState.STANDBY
     assert beta.server.state_of(alpha.upstream(), "1", None, SOON) is None
 

@@ -7,8 +7,11 @@ import pytest
 from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide
 from pgctl.ha.failover import succession
+from pgctl.ha.replication.progress import Progress
+from pgctl.ha.replication.upstreams import LastUpstream
 from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.vacancy import Vacancy
+from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import PredecessorState
 from tests.scenarios import play, reader
 
@@ -91,3 +94,29 @@ def test_a_primary_with_the_lock_stops_if_sync_names_its_successor(claimed_by, r
     view = reader.read(["host a", "leader a leased", "lease 20", "sync on published b", "server primary timeline 1"])
     claim = view.cluster.timeline_claim._replace(timeline=2, member=claimed_by)
     assert decide.decide(replace(view, cluster=view.cluster._replace(timeline_claim=claim)), RULES).rule == rule
+
+
+def streaming_from_former_leader(state, *, wal_arrives=False):
+    view = view_of(
+        "member a primary; server standby streaming; memory former a leaderless 2; peer a unreachable unserved; "
+        f"predecessor {state}"
+    )
+    progress = view.recall(Progress)._replace(wal_grew_at=view.now if wal_arrives else None)
+    memory = view.memory.put(progress, LastUpstream(Upstream("a", "a", 5432)))
+    return succession.with_answers(replace(view, memory=memory))
+
+
+@pytest.mark.parametrize(("state", "is_awaited"), [("silent", True), ("undisclosed", True), ("standby", False)])
+def test_a_server_that_streams_without_its_agent_is_awaited_unless_it_is_a_standby(state, is_awaited):
+    assert (succession.objection(streaming_from_former_leader(state)) is not None) is is_awaited
+    assert (succession.last_sight_left(streaming_from_former_leader(state, wal_arrives=True)) > 0) is is_awaited
+
+
+def test_a_stream_through_a_firewall_that_rejects_counts_only_while_wal_arrives():
+    assert succession.objection(replace(streaming_from_former_leader("silent"), predecessor=None)) is None
+    assert succession.objection(replace(streaming_from_former_leader("silent", wal_arrives=True), predecessor=None))
+
+
+def test_a_new_agent_that_finds_no_last_leader_in_the_dcs_asks_its_upstream():
+    assert succession.question(view_of("server standby streaming; nopeers")).server is None
+    assert succession.question(view_of("server standby; nopeers")) is None

@@ -256,16 +256,20 @@ class LocalServer:
         self._step(budget)
         return "000000010000000000000002" if self.node.server.incomplete else ""
 
-    def state_of(self, server: Upstream, identifier: str, wal_end: object, budget: float) -> PredecessorState | None:
+    def state_of(self, server: Upstream | None, identifier: str, wal_end: object, budget: float) -> PredecessorState | None:
         self._step(budget)
-        other = self.world.servers[server_name(server)]
+        state = None
+        other = self.world.servers.get(server_name(server) if server else self.model.upstream)
+        if other is None:
+            raise ServerError("a query returned no row")
         if other.still or not self.world.host_runs(other.name) or not self.world.linked(self.node.name, other.name):
             sleep(budget)
+            state = PredecessorState.SILENT
         elif other.running and other.phase not in UP:
             return PredecessorState.UNDISCLOSED
         elif other.running and identifier in ("", other.identifier):
             return PredecessorState.STANDBY if other.standby else PredecessorState.PRIMARY
-        return PredecessorState.SHUT_DOWN if wal_end is not None and self.ends_with_shutdown(wal_end) else None
+        return PredecessorState.SHUT_DOWN if wal_end is not None and self.ends_with_shutdown(wal_end) else state
 
     def sync_names_of(self, upstream: Upstream, budget: float) -> str:
         self._step(budget)

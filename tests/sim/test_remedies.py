@@ -29,10 +29,14 @@ def test_a_remedy_shortens_the_outage_that_it_is_for(remedy, seed):
     assert cost(with_remedy).downtime < cost(without).downtime - 1
 
 
+def start_of_promotion(outcome):
+    """How long the promotion then takes is drawn, and one in ten is slow."""
+    (start,) = (event for event in outcome.record.events if isinstance(event, JobStarted) and event.job == "Promote")
+    return start
+
+
 def failover_downtime(outcome):
-    """It counts until the promotion begins. How long that takes is drawn, and one in ten is slow."""
-    events = outcome.record.events
-    (promotion,) = (event for event in events if isinstance(event, JobStarted) and event.job == "Promote")
+    events, promotion = outcome.record.events, start_of_promotion(outcome)
     return promotion.at - max(event.at for event in events if isinstance(event, WritesEnded) and event.at < promotion.at)
 
 
@@ -65,5 +69,5 @@ def test_the_return_to_the_preferred_leader_costs_little():
 
 
 def test_prewarming_delays_the_switchover_and_not_the_clients():
-    (without,), (with_remedy,) = map(promotions, compared("prewarming", 0))
+    without, with_remedy = map(start_of_promotion, compared("prewarming", 0))
     assert with_remedy.at > without.at + 5

@@ -8,7 +8,7 @@ A *blocker* is a reason why a member may not take over. A *rival* is a member th
 
 With synchronous replication the winner has every acknowledged commit, so a rival with still more WAL gets only a moment to
 go first. The leader that `/sync` names gives it two TTLs, since an agent that has just started may have to wait one TTL
-before it acquires the lock. With asynchronous replication a rival has until the deadline for doubts.
+before it acquires the lock. With asynchronous replication a rival has until a TTL after the deadline for doubts.
 """
 
 from dataclasses import replace
@@ -249,8 +249,8 @@ def rivals(view: ReadView) -> tuple[str, ...]:
 
 
 def time_for_rivals(view: ReadView) -> float:
-    if not view.cluster.synchronous:
-        return vacancy.doubt_left(view)
+    if not view.cluster.synchronous:  # a rival may itself have had to wait until that deadline
+        return vacancy.doubt_left(view) + view.settings.ttl
     grace = 2 * view.settings.ttl if view.cluster.sync.leads(view.me) else RIVAL_GRACE
     return grace - vacancy.duration(view)
 

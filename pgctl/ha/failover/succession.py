@@ -15,6 +15,7 @@ The premises, which `docs/reference/data-safety.md` names for operators, and `te
 
 * A primary without a fence has stopped by that deadline, or its server answers this member. The wait is only a TTL
   after its last answer if the fence has died, or if this agent has started after the predecessor's key expired.
+* This member knows that server's address: from its key, from `/status`, or because it streams from there.
 * No person starts or promotes the predecessor's server after it was seen retired.
 * A DCS that drops a lease early shows that (`early_loss`), or loses all keys with it (`vacancy`).
 """
@@ -28,6 +29,7 @@ from pgctl.ha.derived import derived
 from pgctl.ha.early_loss import LeaderLease
 from pgctl.ha.failover import candidates, failover_requests, failsafe
 from pgctl.ha.replication import remote_primary, upstreams
+from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.effects import Answer, HoldLease, ReadPredecessor, Request
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.ha.vacancy import Vacancy
@@ -83,16 +85,21 @@ def objection(view: ReadView) -> Objection | None:
         return None
     if view.predecessor is PredecessorState.PRIMARY:
         return Objection(f"{name} still runs as a primary, without its agent")
-    if _is_retired(view, name) or _is_overruled(view):
+    if _is_retired(view, name):
         return None
     remembered = view.recall(Vacancy)
-    # The fence would have ended a server that runs and opens no session, unless that is a standby.
-    lacks_fence = remembered.was_paused_primary or view.predecessor is PredecessorState.UNDISCLOSED
-    seconds = vacancy.doubt_left(view) if lacks_fence else 0.0
-    if remembered.seen_running_at is not None:  # a busy server may miss a question
-        seconds = max(seconds, view.settings.ttl - view.since(remembered.seen_running_at))
+    # The fence would have ended a server that opens no session, or still streams, unless that is a standby.
+    is_slow = view.predecessor is PredecessorState.SILENT and _streams_without_agent(view, name)
+    lacks_fence = remembered.was_paused_primary or view.predecessor is PredecessorState.UNDISCLOSED or is_slow
+    seconds = max(vacancy.doubt_left(view) if lacks_fence and not _is_overruled(view) else 0.0, last_sight_left(view))
     text = f"the primary of {name} may still run without a fence"
     return Objection(text, seconds, is_mere_doubt=True) if seconds > 0 else None
+
+
+def last_sight_left(view: View) -> float:
+    """Returns the seconds for which a primary that was seen to run still counts as running. It may miss a question."""
+    seen_at = view.recall(Vacancy).seen_running_at
+    return 0.0 if seen_at is None else max(0.0, view.settings.ttl - view.since(seen_at))
 
 
 def with_answers(view: View) -> View:
@@ -104,10 +111,12 @@ def with_answers(view: View) -> View:
     if answer is not None and answer.has_probed and answer.report.pause:
         may_run = answer.primary if answer.reachable else answer.state not in DOWN_STATES
         remembered = remembered._replace(was_paused_primary=may_run)
-    if view.predecessor is PredecessorState.PRIMARY or (
-        remembered.was_paused_primary and name in _primaries_with_agent(view)
-    ):
+    sends_wal = _streams_without_agent(view, name) and view.recall(Progress).wal_grew_at == view.now
+    answers_in_pause = remembered.was_paused_primary and name in _primaries_with_agent(view)
+    if view.predecessor is PredecessorState.PRIMARY or answers_in_pause or (sends_wal and not _is_retired(view, name)):
         remembered = remembered._replace(seen_running_at=view.now, awaiting_since=view.now)
+    elif _is_retired(view, name):
+        remembered = remembered._replace(seen_running_at=None)
     return replace(view, memory=view.memory.put(remembered))
 
 
@@ -115,6 +124,8 @@ def _predecessor(view: ReadView) -> str | None:
     """Returns the last leader while the lock is free, unless that was this member. A new agent takes it from the DCS."""
     remembered = view.recall(Vacancy)
     name = view.lost_promotion or remembered.former_leader or membership.last_leader(view.cluster)
+    if not name and view.server.phase is Phase.STANDBY:  # Patroni names no leader in the DCS until the first promotion
+        name = "the last leader"
     return None if name in ("", view.me) or remembered.has_acquired or view.cluster.leader else name
 
 
@@ -148,7 +159,8 @@ def question(view: View) -> ReadPredecessor | None:
     keys = (key for key in (*view.cluster.members, *view.recall(Vacancy).known_members) if key.name == name)
     member = next(keys, Member.from_addresses(view.scope, name, None, view.cluster.status.conn_url))
     server = upstreams.member_as_upstream(view, member, slot=False)
-    if server is None or member.conn_url == view.host.conn_url:
+    may_be_upstream = view.server.replication_state == "streaming" and remote_primary.standby_cluster(view) is None
+    if (server is None and not may_be_upstream) or member.conn_url == view.host.conn_url:
         return None
     return ReadPredecessor(server, view.cluster.known_identifier or "", _end_of_last_primarys_wal(view))
 
@@ -185,6 +197,13 @@ def _is_retired(view: ReadView, name: str) -> bool:
         return view.recall(Vacancy).was_paused_primary or (answer is not None and answer.unserved)
     key = view.cluster.member(name)
     return key is not None and key.state in (State.STOPPING, *DOWN_STATES)
+
+
+def _streams_without_agent(view: ReadView, name: str) -> bool:
+    answer = _answer_of(view, name)
+    upstream = upstreams.observe(view).upstream
+    is_upstream = upstream is not None and upstream.name == name and view.server.replication_state == "streaming"
+    return is_upstream and answer is not None and answer.unserved
 
 
 def _answer_of(view: View, name: str) -> PeerStatus | None:

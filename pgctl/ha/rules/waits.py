@@ -233,8 +233,8 @@ def for_predecessor(view: ReadView) -> RuleWait | None:
     reason = f"waits because {objection.text}"
     if math.isinf(objection.seconds):
         way_out = (
-            "let the agent there run and reach the DCS, which loses nothing. Or stop that agent, and its server with "
-            f"`pg_ctl stop`, which loses the commits that {view.me} lacks"
+            "let the agent there run and reach the DCS, which loses nothing. Or stop the server there with "
+            f"`pg_ctl stop`, after its agent if that runs, which loses the commits that {view.me} lacks"
         )
         return RuleWait(reason, way_out=way_out)
     way_out = f"bring back the agent there. Or make sure that its server is stopped, and {_promote_best(view)}"

@@ -140,7 +140,8 @@ class ReadLeaderSyncNames(Request[str | None]):
 class ReadPredecessor(Request[PredecessorState | None]):
     """Reads the state of the last leader's server. The answer is None if nothing shows it, or it is another cluster's."""
 
-    server: Upstream
+    server: Upstream | None
+    """If its address is unknown, the server is asked that this standby streams from."""
     identifier: str
     wal_end: Lsn | None
     """The WAL here ends there. It is None if the last leader may have written more."""

@@ -117,6 +117,7 @@ def rejections(
         *_rejections_of_immediate_request(facts),
         *_rejections_of_stopped_leader(facts, leader),
         *_rejections_of_pause_without_dcs(facts, leader),
+        *_rejections_of_former_primary(facts, statuses or {}),
         *(_rejections_of_unreachable_leader(facts, leader) if final else ()),
     )
     return basic_rejections or tuple(_rejections_by_trial_election(facts, statuses, final=final))
@@ -388,6 +389,14 @@ def _rejections_of_pause_without_dcs(facts: _RequestFacts, leader: PeerStatus | 
         else:
             way = f"run `{ways_out.command(cluster.scope, 'resume')}` first"
         yield Rejection(412, f"{facts.action} is not possible: {text}", f"Restore that connection, or {way}.", text)
+
+
+def _rejections_of_former_primary(facts: _RequestFacts, statuses: Mapping[str, PeerStatus]) -> Iterator[Rejection]:
+    """Refuses a request that would wait for the last leader's primary to stop (`ha.failover.succession`)."""
+    if facts.cluster.leader is None and any(status.report.sees_former_primary for status in statuses.values()):
+        text = f"{membership.last_leader(facts.cluster) or 'the last leader'} has just been seen to run as a primary"
+        hint = "Let its agent run and reach the DCS. Or stop that server, and try again."
+        yield Rejection(412, f"{facts.action} is not possible: {text}", hint, text)
 
 
 def _rejections_of_immediate_request(facts: _RequestFacts) -> Iterator[Rejection]:

@@ -155,6 +155,8 @@ class MemberReport(NamedTuple):
     """The last line of `history`, as this member has recorded it in its data directory."""
     unbound: bool | None = None
     """Only earlier builds set it: there is no leader, and this member has no open promise to a leader in failsafe mode."""
+    sees_former_primary: bool | None = None
+    """There is no leader, and this member has just seen the last leader's primary run without its fence."""
     stale_lsn: bool | None = None
     """Its last cycle is over a ttl old or from before the end of its promise, so it may have confirmed later commits."""
     may_resume: bool | None = None

@@ -31,6 +31,7 @@ class PredecessorState(StrEnum):
     PRIMARY = "primary"
     STANDBY = "standby"
     UNDISCLOSED = "undisclosed"  # it runs, and opens no session that would tell
+    SILENT = "silent"  # the connection is not refused, and gets no answer in time
     SHUT_DOWN = "shut-down"  # it does not answer, and the WAL here ends with a shutdown checkpoint
 
 

@@ -211,7 +211,9 @@ class Server:
         """
         return missing_wal.find(self.configured(), leader, lsn, self._instance.after(budget))
 
-    def state_of(self, server: Upstream, identifier: str, wal_end: Lsn | None, budget: Seconds) -> PredecessorState | None:
+    def state_of(
+        self, server: Upstream | None, identifier: str, wal_end: Lsn | None, budget: Seconds
+    ) -> PredecessorState | None:
         """Returns the state of the last leader's server, or None if it is unknown. Raises ServerError."""
         return predecessor.read(self.configured(), server, identifier, wal_end, self._instance.after(budget))
 

@@ -6,6 +6,7 @@ import pytest
 
 from pgctl.model.failover import failover_checks
 from pgctl.model.members.member import Tags
+from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
 from pgctl.model.stored.cluster import Cluster
@@ -252,3 +253,10 @@ def test_no_switchover_from_a_leader_that_neither_answers_nor_streams(leader, st
     cluster = THREE._replace(members=(member("a"), standby))
     found = failover_checks.rejections(cluster, FailoverRequest(leader, "b"), now=NOW, statuses=statuses, final=True)
     assert ["`pgctl failover prod b`" in each.hint for each in found] == [True] * is_refused
+
+
+@pytest.mark.parametrize(("is_seen", "count"), [(True, 1), (None, 0)])
+def test_a_failover_is_refused_while_a_member_sees_the_former_primary_run(is_seen, count):
+    statuses = {"b": answered(report=MemberReport(sees_former_primary=is_seen))}
+    found = failover_checks.rejections(LEADERLESS, FailoverRequest(candidate="b"), now=NOW, statuses=statuses)
+    assert len(found) == count and all("has just been seen to run as a primary" in each.text for each in found)
