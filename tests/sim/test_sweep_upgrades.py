@@ -60,7 +60,11 @@ def test_the_primary_starts_again_if_the_dcs_fills_up_after_its_stop(protocol, m
 @pytest.mark.parametrize(
     ("name", "before"),
     [
-        pytest.param("live-upgrade/major-async/started-by-hand/b", "MarkData", id="converted data accept no write"),
+        pytest.param(
+            "live-upgrade/major-async/started-by-hand/b",
+            "StartJob follow for upgrade by upgrade.05",
+            id="converted data accept no write",
+        ),
         pytest.param("live-upgrade/major/read-only-dcs", "WriteUpgrade upgraded", id="a promise ends before the stop"),
         pytest.param("live-upgrade/major/read-only-dcs", "HoldLease", id="a subscriber's stop is no demotion"),
         pytest.param("live-upgrade/major-async/frozen-agent", "MoveFence armed", id="nor is it if the fence has made it"),

@@ -131,6 +131,7 @@ def build(steps: Steps, job: BuildUpgrade) -> None:
     live_upgrade(steps.server, partial(_report_progress, steps)).build(
         job.conf, job.source, job.to, steps.after(_LONG_STEP_TIMEOUT)
     )
+    steps.server.mark_data(job.yields_to)
     steps.server.write_conf(job.subscriber_conf, reload=False)  # or else a start by hand would accept writes
 
 

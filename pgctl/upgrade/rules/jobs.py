@@ -59,6 +59,8 @@ class BuildUpgrade(Job, name="build upgrade", owns=Owns.DATA, backs_off=False):
     conf: ServerConfig = ServerConfig()
     subscriber_conf: ServerConfig = ServerConfig(standby=False, closed=True)
     """The upgraded data are left with this configuration, which accepts no writes."""
+    yields_to: str = ""
+    """They are also marked to yield to the data with this system identifier, in case the DCS loses the plan meanwhile."""
 
 
 class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=False):

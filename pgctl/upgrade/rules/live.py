@@ -352,7 +352,10 @@ def upgrade_standby(view: ReadView) -> CyclePlan:
     if leader is None:
         return standby.follow_soon(view)
     conf = upstreams.standby_conf(view)
-    job = BuildUpgrade(to=view.cluster.upgrade.to, source=leader, conf=conf, subscriber_conf=_new_version_conf(view))
+    upgrade = view.cluster.upgrade
+    job = BuildUpgrade(
+        to=upgrade.to, source=leader, conf=conf, subscriber_conf=_new_version_conf(view), yields_to=upgrade.old
+    )
     return replace(server_jobs.start_job(view, job), reason=f"to PostgreSQL {job.to}")
 
 

@@ -18,7 +18,7 @@ def only_ordered(record: Record) -> Seen:
     for event in record.events:
         if isinstance(event, JobStarted) and event.paused:
             wrong = f"at {event.at:.3f} {event.member} starts {event.job} by {event.rule}"
-            upgraded = record.mode is Mode.UPGRADE and event.rule == "lame.90"
+            upgraded = Mode.UPGRADE in record.modes and event.rule == "lame.90"
             yield HELD if event.rule in ORDERED or upgraded else wrong
 
 
