@@ -19,7 +19,7 @@ from tests.sim.checks.invariant import HELD, PRIMARIES, Invariant, Seen
 from tests.sim.faults import RESUMES
 from tests.sim.modes import EMPTIED, SCHEDULED_RESTART, Mode
 from tests.sim.record import ActBegan, JobStarted, KeySet, MachineFrozen, Record, WritesBegan, WritesEnded
-from tests.sim.record_agents import ActWithoutEffect, HostLost, JobEnded, ServerKilled
+from tests.sim.record_agents import ActWithoutEffect, HostLost, JobEnded, OpenedByHand, ServerKilled
 
 EPOCH = 1_700_000_000.0
 """The calendar time at the world's instant 0."""
@@ -205,10 +205,10 @@ def causes_are_true(record: Record) -> Seen:
         if not led:
             yield f"{each}, but {former} was never the leader"
             continue
-        # A promotion by hand begins no time as the leader, so the stop before it stays the cause.
-        stints = (
-            began for began in _of(record, WritesBegan, former) if began.how != "promoted by hand" or began.at < led[-1]
-        )
+        # A server that a person opens begins no time as the leader, so the stop before that stays the cause.
+        by_hand = [opened for opened in _of(record, OpenedByHand, former) if opened.at > led[-1]]
+        stints = _of(record, WritesBegan, former)
+        stints = [began for began in stints if not any(opened.at <= began.at <= opened.noticed_at for opened in by_hand)]
         since = max((began.at for began in stints if began.at < opening.at), default=led[0])
         ends = [end.how for end in _of(record, WritesEnded, former) if since <= end.at <= opening.at + CLOSE]
         stop_jobs = (job for job in _of(record, JobStarted, former) if job.job == "Stop")
