@@ -138,8 +138,12 @@ def test_a_copy_leaves_the_publisher_to_production(production, publisher, schedu
 
 @pytest.mark.parametrize("afterwards", ["DROP DATABASE shop", pytest.param("CHECKPOINT", marks=pytest.mark.slow)])
 def test_a_copy_has_the_data_of_its_target(build, tmp_path, bin_dir, monkeypatch, afterwards):
-    """DROP DATABASE destroys before it commits. And on a quiet cluster no commit at all follows the target."""
-    cluster = build(nodes=1, settings={**settings(), "restore_test_interval": 0}).start()
+    """DROP DATABASE destroys before it commits. And on a quiet cluster no commit at all follows the target.
+
+    Backups begin only on the second timeline, so the archive has no history file.
+    """
+    cluster = build(nodes=2, settings={**settings(), "restore_test_interval": 0}).start()
+    assert cluster.pgctl("switchover", "--force", timeout=LONG).returncode == 0
     leader = cluster.leader()
     monkeypatch.setenv("PGCTL_PASSPHRASE", "open sesame")
     (tmp_path / "repository").mkdir()

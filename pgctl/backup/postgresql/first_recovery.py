@@ -40,6 +40,9 @@ def set_target(instance: Instance) -> None:
             last_segment=wal.number(target.last_segment),
         )
     settings = wal_check.prepare_recovery(checked, history, instance.data_dir)
+    if checked.timeline == target.backup.timeline:
+        # A number needs a history file, which the archive lacks if backups began only after that timeline did.
+        settings["recovery_target_timeline"] = "current"
     # The agent removes recovery settings from this file when the recovery has ended.
     auto_conf = instance.data_dir / "postgresql.auto.conf"
     other_lines, _ = config_text.without_settings(files.read_text(auto_conf) or "", {"recovery_target_time", *settings})
