@@ -119,6 +119,7 @@ SORTED_NAMES = st.sets(NAMES).map(lambda found: tuple(sorted(found)))
         SORTED_NAMES,
         current_site=st.none() | NAMES,
         failsafe_ttl=st.integers(0, 10**6),
+        conn_url=st.none() | NAMES,
         confirmed=st.dictionaries(NAMES, LSNS),
     )
 )
