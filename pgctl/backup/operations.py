@@ -13,12 +13,12 @@ from typing import Annotated, Literal, NamedTuple
 
 from pgctl.backup import repository as repositories
 from pgctl.backup.repository import HostCheck, Repository
-from pgctl.backup.rules.catalog import Backup, read_backups, write_backups
+from pgctl.backup.rules.catalog import Backup, read_backups, write_backup, write_backups
 from pgctl.model.features import backups as backup_document
 from pgctl.model.features.backups import FULL, INCREMENTAL, RESTORE_TEST, Ordinal, RepositoryState, Run
 from pgctl.model.server.outside_links import Links
 from pgctl.model.stored.failover_request import FailoverRequest
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.model.values.json_codec import Form
 from pgctl.rest import bodies
 from pgctl.rest.operation import ANY_VALUE, NO_BODY, Document, Level, Operation
@@ -52,7 +52,7 @@ class ArchiveCheck(NamedTuple):
     detail: str | None = None
     hint: str | None = None
     archive: str | None = None
-    backup: Backup | None = None
+    backup: Annotated[Backup, Form(partial(json_codec.read_stored, Backup), write_backup)] | None = None
     segments: int | None = None
     backup_verified: bool | None = None
     backups: object = None

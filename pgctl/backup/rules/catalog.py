@@ -83,6 +83,11 @@ def is_in_history(backup: Backup, history: TimelineHistory) -> bool:
     )
 
 
+def write_backup(backup: Backup) -> dict[str, object]:
+    """Returns a backup as answers have it. Only an incremental one has `builds_on`."""
+    return {name: value for name, value in json_codec.write_plain(backup).items() if value or name != "builds_on"}
+
+
 def write_backups(backup_list: BackupList) -> dict[str, object]:
     """Returns the body of the answer to `POST /backups`."""
     history_fields = (
@@ -92,7 +97,7 @@ def write_backups(backup_list: BackupList) -> dict[str, object]:
     )
     return {
         "archive": backup_list.archive,
-        "backups": [json_codec.write_plain(backup) for backup in backup_list.backups],
+        "backups": [write_backup(backup) for backup in backup_list.backups],
         **history_fields,
     }
 
