@@ -159,7 +159,7 @@ def _nodes(world: World, plan: Plan, mutation: Mutation) -> dict[str, Node]:
     world.record.cross_site = plan.cross_site
     world.record.register_service = plan.register_service
     world.record.requests = [] if plan.is_brief else None
-    world.voters = plan.voters
+    world.voters, world.is_never_slow = plan.voters, plan.is_never_slow
     nodes = {}
     for name in plan.members:
         published = {"preferred_leader": True} if name == plan.preferred else {}

@@ -140,7 +140,7 @@ class LocalServer:
     def _seldom(self, least: float, most: float, longest: float) -> float:
         """Mostly few seconds, and one time in ten up to `longest`."""
         random = self.world.random
-        seconds = random.uniform(least, longest if random.random() < 0.1 else most)
+        seconds = random.uniform(least, longest if random.random() < 0.1 and not self.world.is_never_slow else most)
         if seconds > most:
             self.world.slow_steps.append((self.world.now, self.world.now + seconds))
         return seconds

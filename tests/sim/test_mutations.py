@@ -187,9 +187,10 @@ def late_candidate(seed: int) -> Plan:
 
 def late_leader(seed: int) -> Plan:
     """It has decided to replace its standby, and stands still while that is promoted, commits, and is lost."""
-    return with_fast_failover(
+    plan = with_fast_failover(
         Act(10.0, modes.STALL_AT_SYNC, "b", 3.0), Act(10.0, "cut link", "b", 20.0, "a"), Act(13.5, "lose host", "c", 30.0)
     )
+    return replace(plan, is_never_slow=True)
 
 
 # --- the agent's code, broken on purpose --------------------------------------------------------------------------------

@@ -68,6 +68,7 @@ REINIT_AFTER_LOSS = Plan(
     Mode.SYNCHRONOUS,
     tags=(("a", "sync_priority", 2), ("c", "clonefrom", True)),
     first="b",
+    is_never_slow=True,
 )
 """The primary's host is lost. Its synchronous standby is then reinitialized, and would clone a member that lags."""
 

@@ -56,6 +56,7 @@ class World:
     """By member and timeline, the data that a leader has marked before it handed over to recovered ones."""
     slow_steps: list[tuple[float, float]] = field(default_factory=list)
     """From when until when a start or a promotion was drawn to be slow, which no command can foresee."""
+    is_never_slow: bool = False
     voters: tuple[str, ...] = ()
     """The hosts on which the DCS runs; empty if it has hosts of its own."""
     witness_lost: bool = False

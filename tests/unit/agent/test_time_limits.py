@@ -37,6 +37,9 @@ class Stuck:
         self.reached, self.released = threading.Event(), threading.Event()
         self.failures = Failures(FakeClock())
 
+    def granted_ttl(self, ttl):
+        return ttl  # it does no I/O
+
     def __getattr__(self, name):
         def call(*given, **named):
             self.reached.set()
