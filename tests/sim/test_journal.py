@@ -116,7 +116,7 @@ def test_a_crash_during_the_checkpoint_of_a_switchover_begins_the_downtime():
     acts = (
         Act(6.0, BATCH, LEADER, 30.0, number=8.5),
         Act(14.0, "switchover", LEADER, 8.0),
-        Act(18.0, "kill backend", LEADER, 0.0),
+        Act(17.0, "kill backend", LEADER, 0.0),  # a cycle sees the crash before the job stops the server
     )
     story = played(Plan(9.0, "", acts, Mode.SYNCHRONOUS, 1, after=3.0), "told downtimes are true")
     assert re.search(r"The server on \w was stopped because another member", story) and "The primary on" not in story

@@ -135,8 +135,8 @@ def _record_unwatched_end(view: View, events: OwnEvents) -> OwnEvents:
     server = view.server
     was_primary = server.phase in (Phase.STOPPING, Phase.DOWN) and divergence.was_primary(server.control)
     if was_primary and view.missed_deadline is not None:
-        was_closed = was_read(view) and _completes_live_upgrade(view)  # so its stop has ended no writes
-        # `_record_stop_without_job` records it.
+        was_closed = was_read(view) and (_completes_live_upgrade(view) or _was_replaced_in_handover(view))
+        # `_record_stop_without_job` records it. The stop of a closed server has ended no writes.
         return events._replace(last_running_phase=Phase.STANDBY if was_closed else Phase.PRIMARY)
     crash = incidents.crash_before_boot(view)
     return events if crash is None else _with_event(events, crash)
@@ -376,6 +376,14 @@ def _completes_live_upgrade(view: ReadView) -> bool:
     """Returns whether a live upgrade has handed over to this member, whose server has not accepted writes yet."""
     upgrade = view.cluster.upgrade
     return upgrade.method == LIVE and upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me
+
+
+def _was_replaced_in_handover(view: ReadView) -> bool:
+    """Returns whether a live upgrade has handed over to this member, and another one is the first known to have served."""
+    upgrade = view.cluster.upgrade
+    leaders = [event.member for event in view.cluster.event_history.events if event.what in LEADER_CHANGES]
+    is_handover_to_me = upgrade.handed_over and upgrade.new_primary == view.me
+    return is_handover_to_me and upgrade.leader in leaders[:-1] and view.me not in leaders[leaders.index(upgrade.leader) :]
 
 
 def _as_upgrade_event(view: ReadView, lock_event: Event) -> Event:
