@@ -32,6 +32,7 @@ OWN_VARIABLES = frozenset(
         "PGCTL_TARGET",
         "PGCTL_UPGRADE_MINUTES",
         "PGCTL_UPGRADE_SEED",
+        "PGCTL_UPGRADE_SEEDS",
         "PGCTL_VENV",
     }
 )

@@ -189,8 +189,7 @@ def permanent_logical_of_primary(view: ReadView) -> dict[str, WantedSlot]:
 
 @derived
 def _defined_logical_slots(settings: Settings) -> tuple[WantedSlot, ...]:
-    slots = (parse_permanent_slot(name, definition, "primary") for name, definition in settings.slots.items())
-    return tuple(slot for slot in slots if slot is not None and slot.type == LOGICAL)
+    return tuple(slot for slot in _slots_of_primary_cluster(settings).values() if slot.type == LOGICAL)
 
 
 def member_slot_names(view: ReadView) -> tuple[str, ...]:
@@ -206,11 +205,20 @@ def _defined_slots(settings: Settings) -> Mapping[str, WantedSlot]:
 
     The *partner* is the other cluster of a pair, which streams from this one through that slot.
     """
-    kind = "standby" if settings.standby_cluster is not None else "primary"
-    slots = {name: parse_permanent_slot(name, definition, kind) for name, definition in settings.slots.items()}
+    slots = dict(_slots_of_primary_cluster(settings) if settings.standby_cluster is None else _parse(settings, "standby"))
     pair = settings.pair
     if pair is not None and (pair.is_primary or pair.step is pair_setting.Step.HANDED_OVER):
         slots[pair_setting.SLOT] = WantedSlot(pair_setting.SLOT)
+    return slots
+
+
+@derived
+def _slots_of_primary_cluster(settings: Settings) -> Mapping[str, WantedSlot]:
+    return _parse(settings, "primary")
+
+
+def _parse(settings: Settings, cluster_type: str) -> Mapping[str, WantedSlot]:
+    slots = {name: parse_permanent_slot(name, definition, cluster_type) for name, definition in settings.slots.items()}
     return {name: slot for name, slot in slots.items() if slot is not None}
 
 
@@ -234,10 +242,11 @@ def invalid_definitions(view: View) -> tuple[str, ...]:
 
 @derived
 def _invalid_definitions(settings: Settings) -> tuple[str, ...]:
+    valid_for_primary = _slots_of_primary_cluster(settings)
     return tuple(
         name
         for name, definition in settings.slots.items()
-        if all(parse_permanent_slot(name, definition, kind) is None for kind in ("primary", "standby"))
+        if name not in valid_for_primary and parse_permanent_slot(name, definition, "standby") is None
     )
 
 
