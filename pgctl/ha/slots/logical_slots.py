@@ -322,17 +322,12 @@ def observe(view: View) -> CopiedSlots:
     After a change of leader, a copied slot must be proven ready again, because the proof relied on the former leader's
     slots. Any other slot stays ready, even if the new leader knows only an earlier position of its consumer.
     """
-    remembered = view.recall(CopiedSlots)
-    if view.ended is not None and isinstance(view.ended.job, CopySlots):
-        missing = set(view.ended.job.conf.copy_slots) - {slot.name for slot in view.server.slots}
-        is_partial = view.ended.ok and 0 < len(missing) < len(view.ended.job.conf.copy_slots)
-        pause = COPY_REST_AFTER if is_partial else COPY_AGAIN_AFTER
-        remembered = remembered._replace(next_copy_allowed_at=Instant(view.now + pause))
     last_read_view = as_last_read(view)
+    same_leader = last_read_view is None or last_read_view.cluster.leader_name in (None, view.recall(Vacancy).former_leader)
+    remembered = view.recall(CopiedSlots)._replace(next_copy_allowed_at=_next_copy_allowed_at(view, same_leader=same_leader))
     if last_read_view is None or view.server.phase not in (Phase.STANDBY, Phase.PRIMARY):
         return remembered
     existing = [slot for slot in view.server.slots if slot.type == wanted_slots.LOGICAL and slot.confirmed_flush_lsn]
-    same_leader = last_read_view.cluster.leader_name in (None, view.recall(Vacancy).former_leader)
     still_ready = remembered.ready_slots if same_leader or not _version_copies_slots(view) else ()
     # A primary's own slots stay ready when it becomes a standby. Up to version 15 they need the proof for copies.
     all_are_ready = view.server.phase is Phase.PRIMARY and not _version_copies_slots(view)
@@ -345,6 +340,16 @@ def observe(view: View) -> CopiedSlots:
         or _catalog_rows_are_kept(last_read_view, slot)
     ]
     return remembered._replace(ready_slots=tuple(sorted(ready_slots)))
+
+
+def _next_copy_allowed_at(view: View, *, same_leader: bool) -> Instant:
+    """Returns when the standby may restart for a copy. A new leader ends the wait: it may have lost the copied slot."""
+    ended = view.ended
+    if ended is None or not isinstance(ended.job, CopySlots):
+        return view.recall(CopiedSlots).next_copy_allowed_at if same_leader else Instant(0)
+    missing = set(ended.job.conf.copy_slots) - {slot.name for slot in view.server.slots}
+    is_partial = ended.ok and 0 < len(missing) < len(ended.job.conf.copy_slots)
+    return Instant(view.now + (COPY_REST_AFTER if is_partial else COPY_AGAIN_AFTER))
 
 
 def _catalog_rows_are_kept(view: ReadView, copy: Slot) -> bool:

@@ -181,6 +181,14 @@ def test_a_standby_that_could_copy_only_some_slots_soon_copies_the_rest(names, p
     assert view.recall(logical_slots.CopiedSlots).next_copy_allowed_at == view.now + pause
 
 
+def test_a_new_leader_ends_the_wait_for_the_next_copy():
+    ended = JobState(CopySlots(conf=ServerConfig(copy_slots=("feed",))), 0.0, ended=True, ok=True)
+    view = replace(cycle(replace(member_a(Phase.STANDBY, "b"), job=ended), FEED), job=None)
+    assert cycle(view, FEED).recall(logical_slots.CopiedSlots).next_copy_allowed_at > view.now
+    view = replace(view, cluster=view.cluster._replace(leader=Leader("c", 2)))
+    assert cycle(view, FEED).recall(logical_slots.CopiedSlots).next_copy_allowed_at <= view.now
+
+
 # --- lost slots -------------------------------------------------------------------------------------------------------
 
 
