@@ -81,7 +81,8 @@ def test_no_primary_stops_for_a_scheduled_switchover():
 
 
 def test_a_primary_that_has_stopped_for_a_switchover_starts_again():
-    changes = changes_of_primary(Act(1.5, "switchover", SYNCHRONOUS))
+    """Its shutdown lasts until the DCS accepts no writes, so it cannot release the leader lock."""
+    changes = changes_of_primary(Act(0.5, "slow stop", "a", 3, number=2), Act(1.2, "switchover", SYNCHRONOUS))
     assert changes == [("a", "stopped"), ("a", "started")]
 
 
