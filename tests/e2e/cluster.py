@@ -230,14 +230,23 @@ class Cluster:
         self.kill_agent(name)
 
     def end_lease(self, name: str) -> None:
-        """Deletes the keys of a member whose host is lost, for a test that has no need to wait until they expire.
-
-        A lease takes both at once, so no agent may read a leader without a member key: it would not know whom to ask why
-        the lock has vanished early, and would wait for a ttl.
-        """
+        """Deletes the keys of a member whose host is lost, for a test that has no need to wait until they expire."""
         if self.leader() == name:
+            if self.plan.dcs == "etcd3":
+                self._take_lock_off_lease(name)
             self.raw_delete("leader")
         self.raw_delete(f"members/{name}")
+
+    def _take_lock_off_lease(self, leader: str) -> None:
+        """Lets the other agents forget how long that lease lasts. They would wait for a ttl if its lock vanished before."""
+        self.raw_put("leader", leader)
+        written_at = time.time()
+        running = [name for name, agent in self.agents.items() if name != leader and agent.poll() is None]
+
+        def has_read(name: str) -> bool:
+            return self.api_document(name, "/patroni").get("dcs_last_seen", 0) > written_at
+
+        self.wait("the other agents have read the leader lock again", lambda: all(map(has_read, running)))
 
     @contextmanager
     def slow_checkpoint(self, name: str) -> Iterator[None]:
@@ -277,9 +286,9 @@ class Cluster:
         self.query(leader, "INSERT INTO diverged SELECT generate_series(1, 1000)")
         self._diverged.add(leader)
         self.lose_host(leader)
-        self.end_lease(leader)
         for name in others:
             self.signal_agent(name, signal.SIGCONT)
+        self.end_lease(leader)
         self.wait_leader(other_than=leader)
 
     def break_rewind(self, name: str) -> None:

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from pgctl.postgresql.process import os_processes
+from tests.process import send
 from tests.signals import send_all
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]
@@ -43,8 +44,11 @@ def test_no_standby_is_promoted_beside_a_primary_whose_lock_vanished_early(build
     leader, (standby,) = cluster.wait_leader(), cluster.replicas()
     cluster.wait_settled()
     cluster.signal_agent(leader, signal.SIGSTOP)
-    cluster.end_lease(leader)
+    cluster.raw_delete("leader")
     cluster.wait("the standby waits", lambda: "race.27" in cluster.log(standby))
     assert cluster.writable(leader) and not cluster.writable(standby)
-    cluster.lose_host(leader)
+    # A port that refuses would not end the wait, but the checkpoint of a shutdown does.
+    cluster.kill_fence(leader)
+    cluster.kill_agent(leader)
+    send(cluster.server(leader), signal.SIGINT)
     assert cluster.wait_leader(other_than=leader) == standby

@@ -66,6 +66,7 @@ def test_a_standby_is_delayed_and_wal_and_clones_are_limited(build):
     assert any("MAX_RATE 51200" in log.read_text() for log in logs)
 
 
+@pytest.mark.expiry
 @pytest.mark.parametrize("nodes", [1, pytest.param(2, marks=pytest.mark.slow)])
 def test_members_are_renamed_while_their_servers_run(build, nodes):
     """docs/how-to/members.md#rename-the-only-member"""
@@ -77,10 +78,10 @@ def test_members_are_renamed_while_their_servers_run(build, nodes):
             run(cluster, "pause", "--wait")
             edit(cluster.plan, name, lambda file: file.update(name=f"new_{file['name']}"))
             stop_agent(cluster, name)
-            cluster.end_lease(name)  # which lasts for minutes here
             cluster.start_agent(name)
             cluster.wait("it has its new name", lambda name=name: cluster.member(f"new_{name}") is not None)
             cluster.wait("it is the leader", lambda: cluster.leader() == "new_pg1")
+            cluster.wait("the old name is silent", lambda name=name: cluster.member(name) is None)
             run(cluster, "resume", "--wait")
             run(cluster, "forget", name, "--yes")
             writer.wait_more(5)
