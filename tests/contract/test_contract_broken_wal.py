@@ -75,6 +75,9 @@ def test_a_reset_is_seen_without_the_primarys_agent_and_never_counts_as_missing_
     alpha.sql("REVOKE EXECUTE ON FUNCTION pg_read_binary_file(text, bigint, bigint, boolean) FROM rewinder")
     with pytest.raises(ServerError, match="permission denied"):
         missing(beta, alpha)
+    Path(beta.section.data_dir, resets.HELD_BACK).touch()  # only a comparison that has ended may lift this
+    with pytest.raises(ServerError, match="permission denied"):
+        parting(beta, alpha)
 
 
 def test_a_reset_is_still_seen_without_a_slot_and_after_a_failover(pair, tmp_path, pg_bindir):

@@ -39,7 +39,7 @@ def _parting_by_reset(
     The result is WAL_RESET if the upstream was reset, and so may have lost commits that the local data have. It is UNSEEN if
     only the local data were reset: they have then diverged in a way that pg_rewind does not see.
 
-    NoAnswer is raised, and not taken for None, because None lets the standby connect to the upstream.
+    None lets the standby connect to the upstream. So NoAnswer is raised, and any error once the data are held back.
     """
     try:
         if resets.upstream_was_reset(instance, upstream, control, deadline):
@@ -48,6 +48,8 @@ def _parting_by_reset(
     except NoAnswer:
         raise
     except ServerError:  # the rewind role may be refused; `missing_wal.find` then reports nothing either
+        if (instance.data_dir / resets.HELD_BACK).exists():
+            raise
         return None
 
 
