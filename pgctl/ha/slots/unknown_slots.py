@@ -15,12 +15,13 @@ from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model.features.upgrade import SLOT_PREFIX
 from pgctl.model.overview import strays
-from pgctl.model.server.server_state import Slot
+from pgctl.model.server.server_state import Phase, Slot
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
 FIRST_USE_WITHIN = 10.0
 """Seconds that a consumer has to connect to the logical slot that it has just created."""
+_STANDBY_DECODES_SINCE = 160000
 
 
 class Unused(NamedTuple):
@@ -81,6 +82,9 @@ def has_had_consumer(view: ReadView, slot: Slot) -> bool:
     """Returns whether this is an outside client's unknown slot on the leader, and that client may have used it."""
     use = view.recall(SlotUse)
     if view.another_leads or slot.temporary or slot.name in use.unused or slot.name in use.own:
+        return False
+    is_standby_leader = view.settings.standby_cluster is not None and view.server.phase is Phase.STANDBY
+    if is_standby_leader and slot.type == wanted_slots.LOGICAL and view.server.version < _STANDBY_DECODES_SINCE:
         return False
     is_known = slot.name in view.settings.slots or slot.name in wanted_slots.owners(view)
     return not (is_known or is_made_by_agent(view, slot))

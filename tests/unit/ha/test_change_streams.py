@@ -18,6 +18,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_config import ServerConfig, Subscriptions
 from pgctl.model.server.server_state import DiskSpace, Phase, ServerState, Slot, WalEnd, WalSender
 from pgctl.model.server.serving import CRITICAL_AGE, Wraparound
+from pgctl.model.settings.setting_types import StandbyCluster
 from pgctl.model.settings.settings_table import Settings, SyncMode
 from pgctl.model.stored.cluster import Cluster, Consumers, Leader, Status
 from pgctl.model.stored.sync import SyncState
@@ -73,6 +74,12 @@ def test_a_new_logical_slot_waits_for_a_consumer_that_connects_or_copies_its_tab
     new = cycle(cycle(member_a(Phase.PRIMARY, "a")), FEED)
     copying = cycle(new, FEED, after=3600, senders=(WalSender("cdc", "cdc", None, "startup", "async", 0),))
     assert plan(new).drop == plan(copying).drop == plan(cycle(copying, FEED, senders=())).drop == ()
+
+
+@pytest.mark.parametrize(("version", "dropped"), [(150000, ("feed",)), (160000, ())])
+def test_a_standby_leader_keeps_an_unknown_logical_slot_only_if_it_can_decode(version, dropped):
+    view = member_a(Phase.STANDBY, "a", standby_cluster=StandbyCluster("remote"))
+    assert plan(cycle(cycle(view, FEED, version=version), FEED)).drop == dropped
 
 
 def test_a_slot_that_is_removed_from_the_settings_is_dropped_although_it_was_used():
