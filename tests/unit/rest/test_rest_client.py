@@ -41,7 +41,14 @@ class Member:
             except OSError:
                 return
             self._open.append(wire)
-            threading.Thread(target=self._behave, args=(wire,), daemon=True).start()
+            threading.Thread(target=self._serve, args=(wire,), daemon=True).start()
+
+    def _serve(self, wire: socket.socket) -> None:
+        try:
+            self._behave(wire)
+        except OSError:
+            if wire.fileno() != -1:  # otherwise the test has ended, and `close` has come first
+                raise
 
     def close(self) -> None:
         self._listening.shutdown(socket.SHUT_RDWR)
