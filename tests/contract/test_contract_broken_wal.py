@@ -10,7 +10,8 @@ import pytest
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.wal.timelines import Parting
 from pgctl.postgresql.process import missing_wal
-from pgctl.postgresql.wal import resets, segments
+from pgctl.postgresql.wal import resets, same_log, segments, upstream_queries
+from pgctl.postgresql.wal.upstream_queries import Refused
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
 from pgctl.upgrade.agent.jobs import data_upgrade
@@ -75,9 +76,39 @@ def test_a_reset_is_seen_without_the_primarys_agent_and_never_counts_as_missing_
     alpha.sql("REVOKE EXECUTE ON FUNCTION pg_read_binary_file(text, bigint, bigint, boolean) FROM rewinder")
     with pytest.raises(ServerError, match="permission denied"):
         missing(beta, alpha)
+    assert parting(beta, alpha) is None  # the primary's commits may be waiting for this standby
     Path(beta.section.data_dir, resets.HELD_BACK).touch()  # only a comparison that has ended may lift this
     with pytest.raises(ServerError, match="permission denied"):
         parting(beta, alpha)
+
+
+@pytest.mark.parametrize("module, step", [(resets, "_remote_reset_position"), (same_log, "_read_remote")])
+def test_a_primary_that_dies_during_the_comparison_is_not_taken_for_the_same(pair, monkeypatch, module, step):
+    alpha, beta = pair
+    ask = getattr(module, step)
+    monkeypatch.setattr(module, step, lambda *arguments: alpha.server.kill() or ask(*arguments))
+    with pytest.raises(ServerError, match="could not connect"):
+        parting(beta, alpha)
+
+
+def test_only_a_refusal_that_would_be_repeated_ends_the_comparison(pair):
+    alpha, beta = pair
+    reset(alpha)
+    instance = beta.server.configured()
+
+    def failure(sql, instance=instance):
+        with pytest.raises(ServerError) as raised:
+            upstream_queries.rows(instance, alpha.upstream(), sql, None, soon())
+        return raised.value
+
+    assert not isinstance(failure("SELECT pg_terminate_backend(pg_backend_pid())"), Refused)
+    for password in ("wrong", ""):
+        section = replace(instance.section, rewind=instance.section.rewind._replace(password=password))
+        assert isinstance(failure("SELECT 1", replace(instance, section=section)), Refused)
+    alpha.sql("ALTER ROLE rewinder CONNECTION LIMIT 0")
+    assert parting(beta, alpha) is Parting.WAL_RESET  # as the superuser
+    section = replace(instance.section, superuser=instance.section.superuser._replace(password="wrong"))
+    assert isinstance(failure("SELECT 1", replace(instance, section=section)), Refused)
 
 
 def test_a_reset_is_still_seen_without_a_slot_and_after_a_failover(pair, tmp_path, pg_bindir):

@@ -9,10 +9,9 @@ from pgctl.model.wal.timelines import Parting, TimelineHistory
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import rewind_undo
 from pgctl.postgresql.process import controldata, rewinding
-from pgctl.postgresql.sql.connection import NoAnswer
 from pgctl.postgresql.wal import cluster_timelines, resets, same_log, waldump
 from pgctl.postgresql.wal import timeline_history as timeline_histories
-from pgctl.primitives.errors import ServerError
+from pgctl.postgresql.wal.upstream_queries import Refused
 from pgctl.primitives.units import Instant
 
 
@@ -39,16 +38,18 @@ def _parting_by_reset(
     The result is WAL_RESET if the upstream was reset, and so may have lost commits that the local data have. It is UNSEEN if
     only the local data were reset: they have then diverged in a way that pg_rewind does not see.
 
-    None lets the standby connect to the upstream. So NoAnswer is raised, and any error once the data are held back.
+    None lets the standby connect to the upstream, so ServerError is raised if the upstream has not answered. A refusal
+    counts as no reset, but it does not release data that are held back.
     """
+    is_held_back = (instance.data_dir / resets.HELD_BACK).exists()
+    if not is_held_back and (control is None or control.redo_lsn is None):
+        return None  # data without a known checkpoint cannot be compared, and must still be replaceable
     try:
         if resets.upstream_was_reset(instance, upstream, control, deadline):
             return Parting.WAL_RESET
         return Parting.UNSEEN if resets.was_reset_only_here(instance, upstream, control, deadline) else None
-    except NoAnswer:
-        raise
-    except ServerError:  # the rewind role may be refused; `missing_wal.find` then reports nothing either
-        if (instance.data_dir / resets.HELD_BACK).exists():
+    except Refused:  # `missing_wal.find` then reports nothing either
+        if is_held_back:
             raise
         return None
 

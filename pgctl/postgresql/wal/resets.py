@@ -27,8 +27,7 @@ from pgctl.model.wal.history import UPGRADED_REASON
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.sql import connection
-from pgctl.postgresql.wal import segments, timeline_history
+from pgctl.postgresql.wal import segments, timeline_history, upstream_queries
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
@@ -113,7 +112,7 @@ def _remote_reset_position(instance: Instance, upstream: Upstream, deadline: Ins
 
     Raises ServerError.
     """
-    ((record_text, head_in_hex),) = connection.query_remote(
+    ((record_text, head_in_hex),) = upstream_queries.rows(
         instance, upstream, _READ_RECORD_FILE_AND_SEGMENT_HEAD, None, deadline
     )
     recorded_position = json_values.position(json_values.fields(json_values.load(record_text or "")).get("lsn"))

@@ -24,9 +24,8 @@ from pgctl.model.wal import lsns, timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Parting, TimelineHistory, WalRange
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.sql import connection
-from pgctl.postgresql.sql.connection import NoAnswer
-from pgctl.postgresql.wal import segments, timeline_history, waldump
+from pgctl.postgresql.wal import segments, timeline_history, upstream_queries, waldump
+from pgctl.postgresql.wal.upstream_queries import Refused
 from pgctl.postgresql.wal.waldump import Record
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
@@ -66,7 +65,7 @@ def find_divergence(
     3. This server has more of the timeline than the primary has written.
     4. The upstream has other WAL where both should have the same.
 
-    Raises NoAnswer, because what was not compared must not pass for the same.
+    Raises ServerError, because what was not compared must not pass for the same.
     """
     if control is None:
         return None
@@ -88,9 +87,7 @@ def find_divergence(
         if is_ahead and _is_ahead_of_primary(instance, upstream, timeline, local_end, deadline):
             return Parting.UNSEEN
         return Parting.UNSEEN if _has_other_wal(instance, upstream, upstream_history, shared, control, deadline) else None
-    except NoAnswer:
-        raise
-    except ServerError:  # the rewind role may lack privileges; a rewind reports that
+    except Refused:  # a rewind reports that
         return None
 
 
@@ -173,7 +170,7 @@ def _read_remote(
     instance: Instance, upstream: Upstream, names: Sequence[str], offset: int, length: int, deadline: Instant
 ) -> bytes:
     """Returns a range of the first of these files that `upstream` has, or nothing if it has none. Raises ServerError."""
-    rows = connection.query_remote(instance, upstream, _READ_SEGMENT_RANGES, [offset, length, ",".join(names)], deadline)
+    rows = upstream_queries.rows(instance, upstream, _READ_SEGMENT_RANGES, [offset, length, ",".join(names)], deadline)
     return next((bytes.fromhex(content) for (content,) in rows if content), b"")
 
 
@@ -203,6 +200,6 @@ def _passed_switch_point(instance: Instance, local_history: TimelineHistory, rep
 
 def _is_ahead_of_primary(instance: Instance, upstream: Upstream, timeline: int, local_end: Lsn, deadline: Instant) -> bool:
     """Returns whether `upstream` is a primary on this timeline whose WAL ends before `local_end`. Raises ServerError."""
-    rows = connection.query_remote(instance, upstream, _FLUSHED, None, deadline)
+    rows = upstream_queries.rows(instance, upstream, _FLUSHED, None, deadline)
     # A standby returns no row. The first 8 digits of a segment's name are its timeline.
     return any(int(segment[:8], 16) == timeline and lsns.parse(flushed) < local_end for segment, flushed in rows)
