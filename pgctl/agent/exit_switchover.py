@@ -4,7 +4,7 @@ The loop keeps running and does the switchover; this module only says when the a
 other member could take over or the cluster is paused, and always after `MAX_WITHOUT_PROGRESS`. `shutdown` then follows.
 
 A candidate whose host has just booted may take over only when this agent answers that it is no longer the leader
-(`ha.failover.failsafe`). So the agent keeps answering until the leader lock is taken.
+(`ha.lease.failsafe`). So the agent keeps answering until the leader lock is taken.
 
 If the agent is killed before the switchover, the member's next agent withdraws the request. Otherwise the server, which has
 just started again, would be stopped a second time.

@@ -13,7 +13,7 @@ from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.agent.shared.handlers import Handler, Handlers
 from pgctl.agent.workers import drain_clients, prewarm, reconnect, reinit_check, stop_server
-from pgctl.ha import premises
+from pgctl.ha.requests import premises
 from pgctl.rest import operations
 from pgctl.rest.operations import LongTransactions, Notified
 

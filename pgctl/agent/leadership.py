@@ -16,7 +16,7 @@ import logging
 from pgctl.agent import store_writes
 from pgctl.agent.services import Services
 from pgctl.dcs.store import Applied, Rejected
-from pgctl.ha import superseded
+from pgctl.ha.failover import superseded
 from pgctl.ha.types.effects import (
     APPLIED,
     Answer,

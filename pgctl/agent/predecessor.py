@@ -8,7 +8,7 @@ the fence's record without signing it. The agent removes the outdated file befor
 is aborted at any point leaves the next agent the same evidence.
 
 The premise is that such a program writes postgresql.conf. If the host loses power before it has, or if the file cannot be
-written, only the other members' checksums and WAL show that a record is outdated (`ha.failover.resumption`).
+written, only the other members' checksums and WAL show that a record is outdated (`ha.lease.resumption`).
 """
 
 from pgctl.agent.services import Services

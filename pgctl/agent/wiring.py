@@ -64,7 +64,7 @@ from pgctl.config import local, machine
 from pgctl.config.sections import Configuration, LogSection, StoreSection
 from pgctl.dcs import factory
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.ha import premises
+from pgctl.ha.requests import premises
 from pgctl.ha.types.view import MemberConfig, RestartRequest
 from pgctl.model.members.member import MemberName
 from pgctl.model.overview import agent_advice

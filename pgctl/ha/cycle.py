@@ -8,17 +8,19 @@ from collections.abc import Generator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pgctl.ha import decide, early_loss, irreversible, readings, superseded, unwritable_dcs, update_memory, yielding
+from pgctl.ha import decide, irreversible, readings, update_memory
 from pgctl.ha.facts.server import lease_nearly_out
-from pgctl.ha.failover import failsafe, failsafe_service, leader_records, succession, vote
-from pgctl.ha.failover.failsafe import Topology
-from pgctl.ha.failover.resumption import RefusedRound
-from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs
+from pgctl.ha.failover import succession, superseded, vote
+from pgctl.ha.failover.superseded import UnansweredWrite
+from pgctl.ha.lease import early_loss, failsafe, failsafe_service, leader_records, unwritable_dcs
+from pgctl.ha.lease.failsafe import Topology
+from pgctl.ha.lease.resumption import RefusedRound
+from pgctl.ha.lease.unwritable_dcs import Writes
+from pgctl.ha.replication import confirmed_wal, foreign_timeline, outdated_dcs, yielding
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import LockRefusals
 from pgctl.ha.rules.tables import Rulebook
 from pgctl.ha.slots import gaps
-from pgctl.ha.superseded import UnansweredWrite
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync.next_step import OwnSyncWrites
 from pgctl.ha.types.effects import (
@@ -43,7 +45,6 @@ from pgctl.ha.types.effects import (
 )
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, ShowView, View, was_read
-from pgctl.ha.unwritable_dcs import Writes
 from pgctl.model.server.server_state import ServerState
 from pgctl.model.stored.cluster import Cluster
 

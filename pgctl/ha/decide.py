@@ -7,11 +7,12 @@ effects. The module also prints the tables for people (`pgctl-agent rules`).
 from collections.abc import Callable
 from dataclasses import replace
 
-from pgctl.ha import irreversible, superseded
+from pgctl.ha import irreversible
 from pgctl.ha.actions import data, standby_cluster
-from pgctl.ha.failover import crash_recovery, serving, succession
-from pgctl.ha.failover.failsafe import Topology
+from pgctl.ha.failover import crash_recovery, serving, succession, superseded
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.irreversible import Withheld
+from pgctl.ha.lease.failsafe import Topology
 from pgctl.ha.reporting import callbacks, own_events
 from pgctl.ha.rules.job import AWAITING_PREDECESSOR, INTERRUPTION, KEEPING_CLOSED, WITHHOLDING
 from pgctl.ha.rules.tables import Rulebook
@@ -37,7 +38,6 @@ from pgctl.ha.types.jobs import Rebuild, Rewind
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.rule import Plan, Rule
 from pgctl.ha.types.view import Decision, MemberRequest, View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.primitives.units import Instant
 
 PROBE_AFTER_CONF = 0.3

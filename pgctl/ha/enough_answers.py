@@ -7,13 +7,12 @@ answer is lost. Beyond that, each function says why the missing answers could no
 An automatic election has no such function. Any member that it asks may have more WAL, or may go first for another reason.
 """
 
-from pgctl.ha import vacancy
 from pgctl.ha.facts import leadership
-from pgctl.ha.failover import candidates, crash_recovery, giving_way, switchover, takeover
+from pgctl.ha.failover import candidates, crash_recovery, giving_way, switchover, takeover, vacancy
 from pgctl.ha.failover.failover_requests import Handover
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication import own_data
 from pgctl.ha.types.view import ReadView
-from pgctl.ha.vacancy import Vacancy
 
 
 def to_accept_request(view: ReadView) -> bool:

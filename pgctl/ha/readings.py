@@ -12,7 +12,7 @@ leader is PAUSED and the other members are RESTING.
 from collections.abc import Callable
 from dataclasses import replace
 
-from pgctl.ha import enough_answers, reset_guard
+from pgctl.ha import enough_answers
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
 from pgctl.ha.facts import server as server_facts
@@ -20,17 +20,16 @@ from pgctl.ha.failover import (
     candidates,
     crash_recovery,
     failover_requests,
-    failsafe,
-    failsafe_service,
     giving_way,
     preferred,
-    resumption,
     serving,
     succession,
     switchover,
     vote,
 )
-from pgctl.ha.replication import divergence, outdated_dcs, own_data, remote_primary, upstreams
+from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.lease import failsafe, failsafe_service, resumption
+from pgctl.ha.replication import divergence, outdated_dcs, own_data, remote_primary, reset_guard, upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
 from pgctl.ha.situation import Situation, situation
@@ -38,7 +37,6 @@ from pgctl.ha.sync import candidates as sync_candidates
 from pgctl.ha.sync import host_loss
 from pgctl.ha.types.effects import AskPeers, FindMissingWal, ReadActivity, ReadLeaderSyncNames, ReadUpstreamHistory
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.members.member import Role
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase

@@ -17,10 +17,10 @@ different ways. The leader of a standby cluster runs a standby, so it has a situ
 from enum import StrEnum
 from typing import Self
 
-from pgctl.ha.derived import derived
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.replication import remote_primary
+from pgctl.ha.types.derived import derived
 from pgctl.ha.types.view import View
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.cluster import Cluster

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from pgctl.ha import update_memory
 from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.failover_requests import Handover
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import Retries
@@ -17,7 +18,6 @@ from pgctl.ha.types import effects
 from pgctl.ha.types import jobs as j
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, Lease, MemberConfig, MemberRequest, ReinitRequest, RestartRequest, View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.members.member import Member, MemberName, Role, State, Tags
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_config import ServerConfig

@@ -23,11 +23,11 @@ followed a                                     after `server`: this agent has co
 
 from dataclasses import replace
 
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication.outdated_dcs import OutdatedLock
 from pgctl.ha.replication.replay_progress import Standstill
 from pgctl.ha.replication.upstreams import LastUpstream
 from pgctl.ha.sync.slow import AwaitedPosition, Confirmations
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import KeptNames
 from pgctl.model.wal import lsns

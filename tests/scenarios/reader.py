@@ -86,13 +86,14 @@ from types import ModuleType
 
 from pgctl.backup.rules import jobs as backup_jobs
 from pgctl.backup.rules.jobs import RecoverRequest
-from pgctl.ha.early_loss import LeaderLease
 from pgctl.ha.facts.creation import Creation
 from pgctl.ha.failover.crash_recovery import Downtime
 from pgctl.ha.failover.failover_requests import DueRequest, Handover
 from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.failover.serving import Serving
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.irreversible import Withheld
+from pgctl.ha.lease.early_loss import LeaderLease
 from pgctl.ha.replication.foreign_timeline import ForeignTimeline
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting.callbacks import Notified
@@ -106,7 +107,6 @@ from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types import effects, jobs
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, Lease, MemberConfig, MemberRequest, ReinitRequest, RestartRequest, View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history.events import BY_AGENT_EXIT
 from pgctl.model.features.upgrade import FORMAT, IN_PLACE, LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName, PendingParameter, Role, SettingsCopy, State, Tags

@@ -7,10 +7,10 @@ import pytest
 from pgctl.agent.rulebook import RULES
 from pgctl.ha import decide
 from pgctl.ha.failover import succession
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.replication.upstreams import LastUpstream
 from pgctl.ha.types.effects import HoldLease
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import PredecessorState
 from tests.scenarios import play, reader

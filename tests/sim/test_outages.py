@@ -11,8 +11,9 @@ import pytest
 from pgctl.agent.driver import Driver
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.dcs.endpoints import Endpoints
-from pgctl.ha import irreversible, lease_renewal
+from pgctl.ha import irreversible
 from pgctl.ha.failover import failover_requests, takeover
+from pgctl.ha.lease import lease_renewal
 from pgctl.model.failover import request_conflicts
 from tests.sim import swarm
 from tests.sim.generators import Act, Plan

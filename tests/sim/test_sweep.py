@@ -4,8 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha import vacancy
-from pgctl.ha.failover import succession
+from pgctl.ha.failover import succession, vacancy
 from tests.sim import sweep
 from tests.sim.checkers import Finding, Result
 from tests.sim.history import run

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha import yielding
+from pgctl.ha.replication import yielding
 from pgctl.upgrade.rules.jobs import HandOverUpgrade, UpgradeData
 from tests.sim import modes, sweep
 from tests.sim.generators import Act

@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.ha import superseded
+from pgctl.ha.failover import superseded
 from pgctl.pair.rules import protocol
 from tests.sim import two_sites
 from tests.sim.two_sites import Act, Plan

@@ -8,19 +8,10 @@ In failsafe mode, a leader that cannot reach the DCS stays the primary on each m
 import pgctl
 from pgctl.agent.rulebook import RULES
 from pgctl.agent.shared.published_state import AgentSnapshot
-from pgctl.ha import emptied_dcs, irreversible, unwritable_dcs
-from pgctl.ha.failover import (
-    awaited,
-    candidates,
-    failsafe,
-    failsafe_handover,
-    failsafe_service,
-    resumption,
-    serving,
-    succession,
-    vote,
-)
+from pgctl.ha import irreversible
+from pgctl.ha.failover import awaited, candidates, emptied_dcs, serving, succession, vote
 from pgctl.ha.failover.failover_requests import Handover
+from pgctl.ha.lease import failsafe, failsafe_handover, failsafe_service, resumption, unwritable_dcs
 from pgctl.ha.reporting import exhaustion, member_key
 from pgctl.ha.slots import gaps, slot_changes, wanted_slots
 from pgctl.ha.sync import first_checkpoint, slow

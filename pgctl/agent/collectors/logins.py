@@ -12,7 +12,7 @@ from pgctl.agent.collectors import database_trials
 from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.collectors.databases import Databases
 from pgctl.agent.shared.services import SharedServices
-from pgctl.ha import superseded
+from pgctl.ha.failover import superseded
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.view import View
 from pgctl.model.members.member import Member, State

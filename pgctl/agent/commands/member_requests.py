@@ -1,7 +1,7 @@
 """Tracks a request to restart, reinitialize or recover this member, from its arrival until a job carries it out.
 
 The agent has at most one *current* request, which every cycle gets in its view. It stops being current when a cycle starts
-its job, does nothing for it (`ha.acceptance`) or contradicts its premises, when its deadline passes, or when it is
+its job, does nothing for it (`ha.requests.acceptance`) or contradicts its premises, when its deadline passes, or when it is
 withdrawn or replaced.
 
 A reinitialization is *deferred* if the check before irreversible actions (`ha.irreversible`) holds it back. Its client is
@@ -15,8 +15,9 @@ from typing import Protocol
 from pgctl.agent.commands.ended_requests import EndedRequests
 from pgctl.agent.shared import premise_check
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.ha import acceptance, irreversible, premises
+from pgctl.ha import irreversible
 from pgctl.ha.irreversible import Withheld
+from pgctl.ha.requests import acceptance, premises
 from pgctl.ha.types.view import Decision, JobState, MemberRequest, ReinitRequest, View, was_read
 from pgctl.model.event_history.events import EventKind
 from pgctl.model.reports.api_answers import ApiAnswer

@@ -6,7 +6,8 @@ from dataclasses import replace
 from datetime import datetime
 
 from pgctl.agent.shared.command_queue import Reply
-from pgctl.ha.failover import candidates, failsafe
+from pgctl.ha.failover import candidates
+from pgctl.ha.lease import failsafe
 from pgctl.ha.types.view import View
 from pgctl.model.failover import sync_candidate
 from pgctl.model.failover.failover_checks import rejections

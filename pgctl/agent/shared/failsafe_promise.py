@@ -5,7 +5,7 @@ acquire the leader lock for some time, and on these promises the leader keeps it
 
 Invariant: while a promise stands, the agent does not create or take over the leader key.
 
-`pgctl.ha.failover.failsafe` says what depends on this. The REST server makes promises and the loop takes the key; one lock
+`pgctl.ha.lease.failsafe` says what depends on this. The REST server makes promises and the loop takes the key; one lock
 keeps them apart. An attempt to take the key begins (`begin_attempt`) before the request is sent, and ends (`end_attempt`)
 when the shared lease has the result. No promise is made during an attempt or while the leader lock is held. None is made
 while the fence is armed either, because the server may then accept writes under a previous agent's lease. No attempt begins

@@ -10,7 +10,7 @@ from typing import Any, Generic, NamedTuple
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.agent.shared.published_state import AgentSnapshot
 from pgctl.agent.shared.services import SharedServices
-from pgctl.ha import premises
+from pgctl.ha.requests import premises
 from pgctl.ha.types.view import View
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.failsafe import Ping

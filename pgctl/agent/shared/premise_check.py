@@ -1,4 +1,4 @@
-"""Checks the premises of a command against a new reading of the DCS. `ha.premises` decides what contradicts them."""
+"""Checks the premises of a command against a new reading of the DCS. `ha.requests.premises` judges them."""
 
 from dataclasses import replace
 from typing import Any
@@ -6,7 +6,7 @@ from typing import Any
 from pgctl.agent.shared.command_queue import Command, Refused, Reply
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs import cluster_store
-from pgctl.ha import premises
+from pgctl.ha.requests import premises
 from pgctl.ha.types.view import View
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Seconds

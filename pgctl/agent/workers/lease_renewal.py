@@ -1,7 +1,7 @@
 """Renews the lease in a thread that is independent of the cycle, and passes each new deadline to fence and watchdog.
 
-`pgctl.ha.lease_renewal` decides when a renewal is due. It is a generator, which yields either a wait or a renewal, and is
-sent the outcome.
+`pgctl.ha.lease.lease_renewal` decides when a renewal is due. It is a generator, which yields either a wait or a renewal, and
+is sent the outcome.
 
 The *fence* is a separate process that stops the primary before its lease ends; the *margin* is how many seconds before.
 
@@ -20,8 +20,8 @@ from pgctl.agent.fencing.watchdog import Watchdog
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.dcs.store import Rejected
-from pgctl.ha import lease_renewal
-from pgctl.ha.lease_renewal import LeaseStatus, Wait
+from pgctl.ha.lease import lease_renewal
+from pgctl.ha.lease.lease_renewal import LeaseStatus, Wait
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, RenewLease
 from pgctl.ha.types.view import Lease
 from pgctl.model.settings import settings_table
@@ -114,7 +114,7 @@ class LeaseRenewer(threading.Thread):
         return self._status()
 
     def _status(self) -> LeaseStatus:
-        """Returns the facts by which `ha.lease_renewal` decides when the next renewal is due."""
+        """Returns the facts by which `ha.lease.lease_renewal` decides when the next renewal is due."""
         progress = self._progress
         lease = self._lease.read()
         ttl = progress.settings.ttl

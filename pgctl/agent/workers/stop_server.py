@@ -8,7 +8,7 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.workers.job_kinds import planned_stop
 from pgctl.agent.workers.job_kinds.steps import Steps
 from pgctl.agent.workers.poolers import PoolerWorker
-from pgctl.ha import premises
+from pgctl.ha.requests import premises
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import JobState, RequestedStop
 from pgctl.model.failover import holdups

@@ -13,9 +13,9 @@ from pgctl.agent.shared.wakeup import Wakeup
 from pgctl.dcs import keys
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.ha.failover import failover_requests
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import Decision, JobState, View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Backoff, Seconds

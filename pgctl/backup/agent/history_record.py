@@ -28,7 +28,7 @@ from pgctl.backup.contents import Archive
 from pgctl.backup.histories import Histories
 from pgctl.backup.postgresql import archive_holes
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
-from pgctl.ha import superseded
+from pgctl.ha.failover import superseded
 from pgctl.ha.types.view import ReadView
 from pgctl.model.features.backups import Ordinal, RepositoryState
 from pgctl.model.server.server_state import Phase

@@ -27,7 +27,7 @@ from pgctl.backup.inventory import list_names
 from pgctl.backup.operations import RepositoryRequest
 from pgctl.backup.postgresql import archive_holes, forwarding, pgbackrest
 from pgctl.backup.postgresql.pgbackrest import Archiver, PgBackRest
-from pgctl.ha import superseded
+from pgctl.ha.failover import superseded
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.features.backups import Ordinal, RepositoryState
 from pgctl.model.server.server_state import LastBackup

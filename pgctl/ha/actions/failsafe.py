@@ -1,7 +1,7 @@
 """These are the actions of a leader in failsafe mode, and of the members that have promised it not to take over.
 
 A leader that cannot reach the DCS stays the primary as long as every other member *promises* not to take over.
-`failover.failsafe` has the conditions and the proof. The leader's actions extend its lease, and so the fence's deadline,
+`lease.failsafe` has the conditions and the proof. The leader's actions extend its lease, and so the fence's deadline,
 before they do anything else.
 """
 
@@ -10,8 +10,9 @@ from dataclasses import replace
 
 from pgctl.ha.actions import reconcile, server_jobs, sync, waiting
 from pgctl.ha.actions import switchover as switchover_actions
-from pgctl.ha.failover import failover_requests, failsafe, failsafe_handover, failsafe_service, resumption
+from pgctl.ha.failover import failover_requests
 from pgctl.ha.failover.failover_requests import Handover
+from pgctl.ha.lease import failsafe, failsafe_handover, failsafe_service, resumption
 from pgctl.ha.replication import own_data, upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical_slots, slot_changes
@@ -119,7 +120,7 @@ def report_promise(view: ReadView) -> Plan:
     return replace(reconcile.standby_routine(view), reason=reason, wake_in=wake_in)
 
 
-# --- getting writes back: see `failover.failsafe_service` and `failover.resumption` ----------------------------------
+# --- getting writes back: see `lease.failsafe_service` and `lease.resumption` ----------------------------------
 
 
 def follow_leader(view: View) -> Plan:
@@ -169,7 +170,7 @@ def await_resumption(view: View) -> Plan:
     )
 
 
-# --- handing over: see `failover.failsafe_handover` -------------------------------------------------------------------
+# --- handing over: see `lease.failsafe_handover` -------------------------------------------------------------------
 
 
 def stop_for_candidate(view: View) -> Plan:

@@ -11,8 +11,9 @@ from dataclasses import replace
 from pgctl.ha.actions import reconcile, server_jobs, timeline_claim, waiting
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.actions import sync as sync_actions
-from pgctl.ha.failover import awaited, failover_requests, failsafe, giving_way, takeover
+from pgctl.ha.failover import awaited, failover_requests, giving_way, takeover
 from pgctl.ha.failover.crash_recovery import Downtime
+from pgctl.ha.lease import failsafe
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries

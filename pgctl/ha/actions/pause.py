@@ -5,7 +5,6 @@ The names of actions are published with the rules. In them `leave` is short for 
 
 from dataclasses import replace
 
-from pgctl.ha import reset_guard
 from pgctl.ha.actions import data as data_actions
 from pgctl.ha.actions import reconcile, server_jobs, waiting
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
@@ -13,7 +12,7 @@ from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import candidates, failover_requests, switchover
-from pgctl.ha.replication import divergence
+from pgctl.ha.replication import divergence, reset_guard
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.effects import RefuseRequest, ReleaseLease
 from pgctl.ha.types.rule import Plan

@@ -7,12 +7,13 @@ standby.
 
 from dataclasses import replace
 
-from pgctl.ha import emptied_dcs, irreversible, reset_guard
+from pgctl.ha import irreversible
 from pgctl.ha.facts import jobs as job_facts
 from pgctl.ha.facts import leadership as leadership_facts
-from pgctl.ha.failover import failover_requests, failsafe, vote
-from pgctl.ha.failover.failsafe import Topology
-from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary, upstreams
+from pgctl.ha.failover import emptied_dcs, failover_requests, vote
+from pgctl.ha.lease import failsafe
+from pgctl.ha.lease.failsafe import Topology
+from pgctl.ha.replication import kept_settings, outdated_dcs, remote_primary, reset_guard, upstreams
 from pgctl.ha.reporting import callbacks, event_history, member_key
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.slots import logical_slots, slot_changes, wanted_slots
@@ -228,7 +229,7 @@ def write_failsafe_key(view: ReadView) -> Effects:
     """Writes `/failsafe` if failsafe mode is on and the list of members has changed.
 
     A new leader writes it once even if it is correct. Before that, `/status` must say for how long this leader asks for
-    promises. The proof in `failover.failsafe` needs both.
+    promises. The proof in `lease.failsafe` needs both.
     """
     if not view.settings.failsafe_mode:
         return ()

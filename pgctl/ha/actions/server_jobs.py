@@ -6,11 +6,11 @@ disarmed only when it cannot.
 
 from dataclasses import replace
 
-from pgctl.ha import reset_guard, unwritable_dcs
 from pgctl.ha.actions import reconcile, waiting
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
-from pgctl.ha.failover import failover_requests, failsafe, switchover
-from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
+from pgctl.ha.failover import failover_requests, switchover
+from pgctl.ha.lease import failsafe, unwritable_dcs
+from pgctl.ha.replication import divergence, own_data, remote_primary, reset_guard, upstreams
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.effects import CancelJob, StartJob

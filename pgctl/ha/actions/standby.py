@@ -7,12 +7,12 @@ from dataclasses import replace
 
 from pgctl.ha.actions import lead, reconcile, waiting
 from pgctl.ha.failover import awaited, candidates, catch_up, takeover
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication import upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.effects import EndReplayBlockers
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import holdups
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn

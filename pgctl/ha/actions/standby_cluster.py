@@ -4,14 +4,13 @@ Its server is a standby of the *remote primary*, which is in another cluster, an
 accepts no writes, it needs no fence, and can release the leader lock without a stop, a promotion or a new timeline.
 
 Two clusters at different sites can form a pair, in which each is the other's *partner*. `stop_superseded` and `keep_closed`
-are the actions of a primary cluster whose partner may have been promoted (`ha.superseded`).
+are the actions of a primary cluster whose partner may have been promoted (`ha.failover.superseded`).
 """
 
 from dataclasses import replace
 
-from pgctl.ha import superseded
 from pgctl.ha.actions import reconcile
-from pgctl.ha.failover import failover_requests, takeover
+from pgctl.ha.failover import failover_requests, superseded, takeover
 from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.replication import divergence, remote_primary, upstreams
 from pgctl.ha.replication.progress import Progress

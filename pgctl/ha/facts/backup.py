@@ -4,14 +4,13 @@ A backup is usually older than the other members' data. So unless its recovery h
 other members *go first*: they get some time to take over, before this member may become the leader with the backup.
 """
 
-from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import crash_recovery, takeover
+from pgctl.ha.failover import crash_recovery, takeover, vacancy
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.members.member import Role, State
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.sync import SyncState

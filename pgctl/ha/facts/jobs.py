@@ -138,7 +138,7 @@ def why_request_is_impossible(view: View) -> str | None:
 def _why_impossible_without_dcs(view: View) -> str | None:
     """Returns why a restart is refused while the DCS cannot be read: it would start a primary without a lease.
 
-    Any other request gets None. It is carried out now, or `ha.acceptance` refuses it.
+    Any other request gets None. It is carried out now, or `ha.requests.acceptance` refuses it.
     """
     would_start_as_primary = view.server.phase is Phase.PRIMARY or was_primary(view)
     has_lease = view.lease.seconds_left(view.now) > 0

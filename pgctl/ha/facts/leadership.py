@@ -6,7 +6,6 @@ has not asked them. A *substitute* is a member that would be eligible if `/sync`
 
 from collections.abc import Callable
 
-from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import (
     awaited,
@@ -14,22 +13,23 @@ from pgctl.ha.failover import (
     catch_up,
     crash_recovery,
     failover_requests,
-    failsafe,
     giving_way,
     preferred,
     serving,
     succession,
     switchover,
     takeover,
+    vacancy,
     vote,
 )
+from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.lease import failsafe
 from pgctl.ha.replication import own_data
 from pgctl.ha.sync import host_loss
 from pgctl.ha.sync import promotion as sync_promotion
 from pgctl.ha.types.jobs import Promote, StartPrimary, Stop
 from pgctl.ha.types.rule import Details, fact
 from pgctl.ha.types.view import ReadView, View, with_reading
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover.election import Blocker
 from pgctl.model.wal import lsns, replay
 from pgctl.primitives.units import show_duration

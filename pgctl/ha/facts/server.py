@@ -8,8 +8,8 @@ they leave out.
 A question that no rule asks directly is a plain function. Facts about other subjects have files of their own here.
 """
 
-from pgctl.ha import superseded
-from pgctl.ha.failover import crash_recovery, failover_requests, giving_way, serving
+from pgctl.ha.failover import crash_recovery, failover_requests, giving_way, serving, superseded
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication import divergence, outdated_dcs, own_data
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries, next_attempt_at, why_waiting
@@ -19,7 +19,6 @@ from pgctl.ha.sync import release as sync_release
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, ReinitRequest, View, as_last_read, was_read
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import sync_eligibility
 from pgctl.model.failover.data_assessment import DataState
 from pgctl.model.server.server_state import Phase
@@ -329,7 +328,7 @@ def bound_by_promise(view: View) -> bool:
     _show_refusals,
 )
 def members_agree(view: View) -> bool:
-    """Every member that could take over has just promised not to. `failover.failsafe` proves that this is enough."""
+    """Every member that could take over has just promised not to. `lease.failsafe` proves that this is enough."""
     all_have_promised = view.failsafe_answers is not None and not view.failsafe_answers.refused
     return view.cluster is None and view.lease.held and all_have_promised
 

@@ -29,11 +29,11 @@ from datetime import UTC, datetime
 
 from pgctl.ha.failover import candidates, crash_recovery, failover_requests, takeover
 from pgctl.ha.failover.crash_recovery import Downtime
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication import own_data
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.jobs import Restart, StartPrimary, StartStandby
 from pgctl.ha.types.view import ReadView, View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import data_assessment, election
 from pgctl.model.members.member import Role, slot_name
 from pgctl.model.reports.peer_status import PeerStatus

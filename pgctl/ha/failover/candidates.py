@@ -13,14 +13,14 @@ before it acquires the lock. With asynchronous replication a rival has until a T
 
 from dataclasses import replace
 
-from pgctl.ha import emptied_dcs, vacancy
-from pgctl.ha.derived import derived
-from pgctl.ha.failover import crash_recovery, failover_requests, failsafe, serving
+from pgctl.ha.failover import crash_recovery, emptied_dcs, failover_requests, serving, vacancy
+from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.lease import failsafe
 from pgctl.ha.replication import foreign_timeline, own_data, remote_primary
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.slots import logical_slots
+from pgctl.ha.types.derived import derived
 from pgctl.ha.types.view import ReadView, View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import data_assessment, election, failover_outcome
 from pgctl.model.failover.election import Assume, Blocker, Election, Reason
 from pgctl.model.failover.failover_outcome import Standing

@@ -14,9 +14,9 @@ Streaming from another standby promises nothing to a client, so it needs no lock
 """
 
 from pgctl.ha.failover import candidates, succession, takeover
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.view import ReadView
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import data_assessment, election
 from pgctl.model.failover.election import Assume
 from pgctl.model.members.member import Member

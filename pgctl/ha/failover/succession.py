@@ -24,15 +24,15 @@ import math
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha import vacancy
-from pgctl.ha.derived import derived
-from pgctl.ha.early_loss import LeaderLease
-from pgctl.ha.failover import candidates, failover_requests, failsafe
+from pgctl.ha.failover import candidates, failover_requests, vacancy
+from pgctl.ha.failover.vacancy import Vacancy
+from pgctl.ha.lease import failsafe
+from pgctl.ha.lease.early_loss import LeaderLease
 from pgctl.ha.replication import remote_primary, upstreams
 from pgctl.ha.replication.progress import Progress
+from pgctl.ha.types.derived import derived
 from pgctl.ha.types.effects import Answer, HoldLease, ReadPredecessor, Request
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import data_assessment, fast_failover
 from pgctl.model.members.member import DOWN_STATES, Member, State
 from pgctl.model.reports.peer_status import PeerStatus

@@ -9,7 +9,8 @@ of all members (`failsafe_service`). So it confirms nothing before it knows the 
 learns of the election from a member that can.
 """
 
-from pgctl.ha.failover import candidates, failsafe
+from pgctl.ha.failover import candidates
+from pgctl.ha.lease import failsafe
 from pgctl.ha.types.effects import AskPeers
 from pgctl.ha.types.view import View, was_read
 from pgctl.model.failover import election, failover_outcome

@@ -25,10 +25,10 @@ There are two known limits:
 from dataclasses import replace
 from typing import NamedTuple
 
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication import remote_primary, upstreams
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import data_assessment, ways_out
 from pgctl.model.members.member import Role
 from pgctl.model.reports.peer_status import PeerStatus

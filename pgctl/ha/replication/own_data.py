@@ -9,9 +9,9 @@ A member *claims* the next timeline's number in the DCS before its promotion, an
 timeline is *unrecorded* until the member's agent has added it to `/history`.
 """
 
-from pgctl.ha.derived import derived
 from pgctl.ha.replication import divergence, foreign_timeline, remote_primary, replay_progress
 from pgctl.ha.replication.progress import Progress
+from pgctl.ha.types.derived import derived
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model.failover import data_assessment
 from pgctl.model.failover.data_assessment import Assessment, DataState

@@ -10,12 +10,12 @@ reserves the number of the next timeline before its promotion.
 from dataclasses import replace
 from typing import NamedTuple
 
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical_slots, wanted_slots
 from pgctl.ha.sync import next_step
 from pgctl.ha.types.view import ReadView, View, as_last_read, was_read
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.features.upgrade import Step
 from pgctl.model.members.member import Member, Role, slot_name
 from pgctl.model.server.server_config import KnownTimelines, ServerConfig, Upstream

@@ -14,7 +14,8 @@ standby has replayed. When a job has made the server writable, `ended_at` turns 
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.failover import failsafe, serving, succession
+from pgctl.ha.failover import serving, succession
+from pgctl.ha.lease import failsafe
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.view import View
 from pgctl.model.event_history.events import WriteDowntime

@@ -17,9 +17,9 @@ In an event, `source` is the former leader, `target` the new one, and `refused` 
 from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
-from pgctl.ha.derived import derived
 from pgctl.ha.reporting import downtime, own_events
 from pgctl.ha.reporting.own_events import OwnEvents
+from pgctl.ha.types.derived import derived
 from pgctl.ha.types.effects import WriteEventHistory
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View

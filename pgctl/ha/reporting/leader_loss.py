@@ -20,8 +20,9 @@ clients may have been idle. So the downtime counts from one of these times (`Lea
 
 from typing import NamedTuple
 
-from pgctl.ha.early_loss import LeaderLease
-from pgctl.ha.failover import failover_requests, failsafe
+from pgctl.ha.failover import failover_requests
+from pgctl.ha.lease import failsafe
+from pgctl.ha.lease.early_loss import LeaderLease
 from pgctl.ha.reporting import downtime
 from pgctl.ha.sync import host_loss
 from pgctl.ha.types.view import View, was_read

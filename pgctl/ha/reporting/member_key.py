@@ -2,8 +2,8 @@
 
 from datetime import UTC, datetime
 
-from pgctl.ha import irreversible, superseded
-from pgctl.ha.failover import serving
+from pgctl.ha import irreversible
+from pgctl.ha.failover import serving, superseded
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.replication import confirmed_wal, divergence, kept_settings, outdated_dcs, remote_primary, replay_progress
 from pgctl.ha.reporting import exhaustion

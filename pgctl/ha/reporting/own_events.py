@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from pgctl.ha import irreversible
 from pgctl.ha.failover import failover_requests
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication import divergence, own_data
 from pgctl.ha.reporting import downtime, incidents, leader_loss
 from pgctl.ha.reporting.downtime import Outage
@@ -28,7 +29,6 @@ from pgctl.ha.retries import StandbyCrashes
 from pgctl.ha.types.effects import Answer, CloseFailoverRequest, HoldLease, KillServer, Request, StartJob, WriteConfig
 from pgctl.ha.types.jobs import Clone, Job, Owns, Promote, Rebuild, Restart, Rewind, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.view import JobState, ReadView, View, was_read
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history import completion, leader_change, retention
 from pgctl.model.event_history import events as event_model
 from pgctl.model.event_history.events import (

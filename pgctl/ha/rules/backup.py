@@ -12,13 +12,13 @@ from pgctl.ha.actions import lead, reconcile, timeline_claim, waiting
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import leadership, server
 from pgctl.ha.failover import takeover
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import common, waits
 from pgctl.ha.types.effects import StartJob
 from pgctl.ha.types.jobs import RecoverBackup
 from pgctl.ha.types.rule import Plan, rule
 from pgctl.ha.types.view import ReadView
-from pgctl.ha.vacancy import Vacancy
 
 
 def acquire_lock_to_recover(view: ReadView) -> Plan:

@@ -132,4 +132,4 @@ KEEPING_CLOSED = local_rule(
     waiting.wait_soon,
     waits.for_partner,
 )
-"""`decide` uses this in place of a rule that the gate `ha.superseded` holds back, so that only one site accepts writes."""
+"""`decide` uses this in place of a rule that `failover.superseded` holds back, so that only one site accepts writes."""

@@ -1,4 +1,4 @@
-"""These guards get writes back while the leader lacks the DCS (`failover.failsafe_service`, `failover.resumption`)."""
+"""These guards get writes back while the leader lacks the DCS (`lease.failsafe_service`, `lease.resumption`)."""
 
 from pgctl.ha.actions import failsafe as actions
 from pgctl.ha.actions import server_jobs

@@ -7,21 +7,21 @@ has one. `verdict.waits` shows it. A function returns None if the rule does not 
 
 import math
 
-from pgctl.ha import irreversible, unwritable_dcs, vacancy
+from pgctl.ha import irreversible
 from pgctl.ha.facts import backup, cluster, creation, server
 from pgctl.ha.failover import (
     awaited,
     candidates,
     catch_up,
     failover_requests,
-    failsafe,
-    resumption,
     serving,
     succession,
     switchover,
     takeover,
+    vacancy,
 )
 from pgctl.ha.failover.failover_requests import Handover
+from pgctl.ha.lease import failsafe, resumption, unwritable_dcs
 from pgctl.ha.replication import divergence, foreign_timeline, own_data
 from pgctl.ha.retries import next_attempt_at
 from pgctl.ha.sync import release as sync_release

@@ -36,10 +36,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.slots import awaited_standbys, lost_slots, wanted_slots
 from pgctl.ha.types.jobs import CopySlots
 from pgctl.ha.types.view import ReadView, View, as_last_read
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.members.member import Member, State, slot_name
 from pgctl.model.server.server_config import (
     LogicalPlan,

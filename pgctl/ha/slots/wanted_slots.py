@@ -14,7 +14,7 @@
 from collections.abc import Container, Mapping
 from typing import NamedTuple
 
-from pgctl.ha.derived import derived
+from pgctl.ha.types.derived import derived
 from pgctl.ha.types.view import ReadView, View, as_last_read
 from pgctl.model.members.member import Member, slot_name
 from pgctl.model.server.server_config import WantedSlot

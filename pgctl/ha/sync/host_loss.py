@@ -45,9 +45,9 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.sync import evidence
 from pgctl.ha.types.view import ReadView, View, was_read
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.failover import fast_failover
 from pgctl.model.members.member import Member
 from pgctl.model.values import addresses

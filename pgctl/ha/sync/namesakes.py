@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.ha.derived import derived
+from pgctl.ha.types.derived import derived
 from pgctl.ha.types.view import View
 from pgctl.model.failover import ambiguous_names
 from pgctl.model.failover.ambiguous_names import AmbiguousNames

@@ -331,7 +331,7 @@ class ServerState:
     probe: ProbeResult = ProbeResult()
     """Whether a new client could connect and commit, as far as the agent has tried."""
     yields_to: str = ""
-    """The data are marked not to serve, because those with this system identifier do so (`ha.yielding`)."""
+    """The data are marked not to serve, because those with this system identifier do so (`ha.replication.yielding`)."""
     upgraded_from: str = ""
     """For data that a live upgrade made: the system identifier of its source, as recorded in the data directory."""
     prepared_upgrade: str = ""

@@ -4,7 +4,7 @@ A request carries this member's `Report`, and the answer carries the other membe
 its `Contact`, which goes into the next cycle's view.
 
 The two leaders exchange reports every few seconds. Any other member asks only while its cluster has no leader, or while it
-lacks *clearance*: recent evidence that its cluster is still the primary one (see `ha.superseded`).
+lacks *clearance*: recent evidence that its cluster is still the primary one (see `ha.failover.superseded`).
 
 The *urgent state* is the part of a report whose change the partner should learn at once, such as the term or the leader.
 """
@@ -17,7 +17,7 @@ from dataclasses import replace
 
 from pgctl.agent.shared.services import SharedServices
 from pgctl.agent.shared.tasks import Task
-from pgctl.ha import superseded
+from pgctl.ha.failover import superseded
 from pgctl.ha.types.view import View
 from pgctl.model.documents import report_document
 from pgctl.model.members.member import Member

@@ -12,7 +12,7 @@ from pgctl.agent.shared.command_queue import Command, Refused
 from pgctl.agent.shared.handlers import ChangeRequest
 from pgctl.agent.shared.services import SharedServices
 from pgctl.dcs.store import Applied
-from pgctl.ha import superseded
+from pgctl.ha.failover import superseded
 from pgctl.ha.types.view import View
 from pgctl.model.reports import partner
 from pgctl.model.reports.partner import Report

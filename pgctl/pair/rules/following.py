@@ -6,8 +6,8 @@ cluster follows, and the settings that a standby cluster copies from the primary
 
 from collections.abc import Mapping
 
-from pgctl.ha import superseded
 from pgctl.ha.facts import server as server_facts
+from pgctl.ha.failover import superseded
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.types.view import ReadView
 from pgctl.model.settings import config_owners, pair_setting, settings_document

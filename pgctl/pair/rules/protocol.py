@@ -7,8 +7,8 @@ cluster: odd terms name the first cluster and even terms the second.
 
 A term never changes, and of two different terms one is the higher (`Term.rank`). A member opens its server for writes only
 while the stored term names its cluster. Once it hears of a higher term, it stops a server that is open or on its way there
-(`ha.superseded`). A cluster adopts any higher term that it hears of. So once two clusters have been in contact, one term
-remains.
+(`ha.failover.superseded`). A cluster adopts any higher term that it hears of. So once two clusters have been in contact, one
+term remains.
 
 These are the steps, and the functions that lead to them:
 
@@ -80,12 +80,12 @@ The others are the operator's, and `docs/reference/second-site.md` names them:
 
 from typing import NamedTuple
 
-from pgctl.ha import superseded
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.superseded import GivenUpSwitch, UnansweredWrite
+from pgctl.ha.failover import superseded
+from pgctl.ha.failover.superseded import GivenUpSwitch, UnansweredWrite
+from pgctl.ha.lease.unwritable_dcs import Writes
 from pgctl.ha.types.jobs import Stop
 from pgctl.ha.types.view import ReadView, View
-from pgctl.ha.unwritable_dcs import Writes
 from pgctl.model.reports.partner import Report
 from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.pair_setting import Pair, Step, Term

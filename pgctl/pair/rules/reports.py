@@ -1,19 +1,19 @@
 """This module builds a member's `Report` for the partner, and adds received reports to its `Contact`. It does no I/O.
 
 A received report may *vouch* for this cluster: it is evidence that this is still the primary cluster. A member needs such
-evidence before it opens its server for writes after an outage (see `ha.superseded`).
+evidence before it opens its server for writes after an outage (see `ha.failover.superseded`).
 
 A *term* is a numbered period in which one of the two clusters may accept writes, and it *names* that cluster. A member that
 has recent evidence is *cleared*. A cluster is *superseded* once the latest term names its partner.
 """
 
-from pgctl.ha import superseded
-from pgctl.ha.failover import failsafe, succession
+from pgctl.ha.failover import succession, superseded
+from pgctl.ha.failover.superseded import GivenUpSwitch
+from pgctl.ha.lease import failsafe
+from pgctl.ha.lease.unwritable_dcs import Writes
 from pgctl.ha.replication import divergence, replay_progress
 from pgctl.ha.slots.wanted_slots import LOGICAL
-from pgctl.ha.superseded import GivenUpSwitch
 from pgctl.ha.types.view import View
-from pgctl.ha.unwritable_dcs import Writes
 from pgctl.model.failover import hazards
 from pgctl.model.features.backups import BackupState
 from pgctl.model.members.member import Member, Role, State

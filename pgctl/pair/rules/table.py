@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha import superseded
 from pgctl.ha.actions import reconcile, server_jobs, standby_cluster, sync
 from pgctl.ha.facts import server
+from pgctl.ha.failover import superseded
 from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import waits
 from pgctl.ha.rules.tables import Extension

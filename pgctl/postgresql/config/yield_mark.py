@@ -1,4 +1,4 @@
-"""Reads and writes the mark by which data yield to those of another major version. `ha.yielding` says what it means."""
+"""Reads and writes the mark by which data yield to those of another major version (`ha.replication.yielding`)."""
 
 import os
 from pathlib import Path

@@ -10,9 +10,9 @@ own data. The leader then *hands over*: it stops, and releases the leader lock. 
 in the plan, before it accepts writes. If it is lost, the cluster can *fall back* to the former leader and version.
 """
 
-from pgctl.ha import yielding
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import failover_requests
+from pgctl.ha.replication import yielding
 from pgctl.ha.situation import Situation, situation
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View

@@ -11,15 +11,15 @@ data before it acquires that lock. The former leader falls back by itself only f
 the plan are conditional, so the DCS refuses one of them. The fallback reverses the plan, which makes the former version's
 data authoritative in one write. The other members then leave the promotion to the former leader, which has the most WAL.
 
-The premises are those of `ha.yielding`, and that the new primary claims its data.
+The premises are those of `ha.replication.yielding`, and that the new primary claims its data.
 """
 
 from dataclasses import replace
 
-from pgctl.ha import vacancy
 from pgctl.ha.actions import server_jobs, waiting
 from pgctl.ha.facts import server as server_facts
-from pgctl.ha.failover import failsafe
+from pgctl.ha.failover import vacancy
+from pgctl.ha.lease import failsafe
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.effects import WriteSync
 from pgctl.ha.types.rule import Plan

@@ -23,16 +23,17 @@ The premises are these:
   (`agent.last_check`), and ignores a later pause. It tries a write again after pg_upgrade, and restores the old data if
   that fails. If only the write of UPGRADED fails, the cluster waits for the DCS, which may have applied it all the same.
 * The shutdown was clean. The job runs pg_upgrade only then.
-* Members with the old data learn of UPGRADED, and mark them (`ha.yielding`). One that was away needs the plan for that.
-  `docs/reference/data-safety.md` names what happens if the DCS has lost it.
+* Members with the old data learn of UPGRADED, and mark them (`ha.replication.yielding`). One that was away needs the plan
+  for that. `docs/reference/data-safety.md` names what happens if the DCS has lost it.
 """
 
 from dataclasses import replace
 
-from pgctl.ha import irreversible, unwritable_dcs
+from pgctl.ha import irreversible
 from pgctl.ha.actions import data as data_actions
 from pgctl.ha.actions import reconcile, server_jobs, timeline_claim, waiting
 from pgctl.ha.facts import server as server_facts
+from pgctl.ha.lease import unwritable_dcs
 from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.effects import StartJob, WriteInitialize, WriteUpgrade

@@ -14,15 +14,15 @@ Invariant. One version serves, nothing acknowledged is lost, and the plan comes 
 
 Proof. Until the plan says UPGRADED, the old version's data is authoritative. The new primary is ineligible, because its data
 is not the cluster's. The leader writes UPGRADED only after the new primary has received all changes and the leader's server
-has stopped. It marks its data first, so that they accept no write while that may have been applied (`ha.yielding`). A member
-that is promoted on the old version's data first writes an error into the plan. Both writes are conditional, so the DCS
-refuses one of them.
+has stopped. It marks its data first, so that they accept no write while that may have been applied
+(`ha.replication.yielding`). A member that is promoted on the old version's data first writes an error into the plan. Both
+writes are conditional, so the DCS refuses one of them.
 
 Any other failure becomes an error in the plan as well. The leader then removes what it keeps for the new version and closes
 the plan, and the member that was to be the new primary clones the leader. An agent that was killed finds out from the plan
 and from its local data where to continue.
 
-The premises are those of `ha.yielding`, and these:
+The premises are those of `ha.replication.yielding`, and these:
 
 * The leader can take its next step. Right before it stops, it checks that nobody has paused the cluster, and that it and the
   new primary can write to the DCS (`agent.last_check`). If the DCS refuses the handover all the same, it starts again.
@@ -34,9 +34,9 @@ The premises are those of `ha.yielding`, and these:
 
 from dataclasses import replace
 
-from pgctl.ha import unwritable_dcs
 from pgctl.ha.actions import reconcile, server_jobs, standby, waiting
 from pgctl.ha.failover import failover_requests
+from pgctl.ha.lease import unwritable_dcs
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.effects import (
     Answer,

@@ -18,8 +18,9 @@ plan as it was.
 Only data on the latest timeline is eligible. So whenever the leader has reached the keeper's timeline, the keeper begins a
 later one, and the leader hands over only to a keeper that is on a later timeline.
 
-The premises are those of `ha.yielding` and of `live`. The keeper's sessions are read-only too, and a commit waits for a
-standby that does not exist. The gate starts no subscriber otherwise, and `docs/internals/upgrades.md` names the exception.
+The premises are those of `ha.replication.yielding` and of `live`. The keeper's sessions are read-only too, and a commit
+waits for a standby that does not exist. The gate starts no subscriber otherwise, and `docs/internals/upgrades.md` names the
+exception.
 """
 
 from dataclasses import replace

@@ -13,9 +13,9 @@ heard 3  [ends 0/50]  [forced]  [declined]  [ago 9]  [since 20]  [fenced]  [keep
         accepts writes. There may be a line for each member. [refused]: its DCS accepts no writes
 """
 
-from pgctl.ha.superseded import Clearance, UnansweredWrite
+from pgctl.ha.failover.superseded import Clearance, UnansweredWrite
+from pgctl.ha.lease.unwritable_dcs import Writes
 from pgctl.ha.types import effects
-from pgctl.ha.unwritable_dcs import Writes
 from pgctl.model.reports.partner import Contact, Report
 from pgctl.model.settings import pair_setting, settings_document
 from pgctl.model.settings.pair_setting import Address, Pair, Step, Term

@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 
 from pgctl.agent.api.server import RestServer
 from pgctl.config.sections import RestSection
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import Decision, View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history.events import Event, EventHistory, WriteDowntime
 from pgctl.model.members.member import Member, MemberName, PendingParameter
 from pgctl.model.server.server_state import DiskSpace, ServerState

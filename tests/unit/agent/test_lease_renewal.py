@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from pgctl.agent.workers.lease_renewal import LeaseRenewer, LoopProgress
-from pgctl.ha import lease_renewal
-from pgctl.ha.lease_renewal import LeaseStatus, Wait
+from pgctl.ha.lease import lease_renewal
+from pgctl.ha.lease.lease_renewal import LeaseStatus, Wait
 from pgctl.ha.types.effects import APPLIED, Answer, EffectOutcome, RenewLease
 from pgctl.model.members.member import Member, MemberName
 from pgctl.model.settings import settings_table

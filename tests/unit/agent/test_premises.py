@@ -9,7 +9,7 @@ import pytest
 from pgctl.agent.commands import scheduled_restart
 from pgctl.agent.shared.command_queue import Command, Refused, Reply
 from pgctl.agent.workers import stop_server
-from pgctl.ha import premises
+from pgctl.ha.requests import premises
 from pgctl.ha.types.jobs import Rebuild, Restart
 from pgctl.ha.types.view import MemberConfig, View
 from pgctl.model.documents import cluster_documents

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha import vacancy
 from pgctl.ha.actions import reconcile
-from pgctl.ha.failover import candidates, failsafe, succession
-from pgctl.ha.failover.failsafe import Topology
+from pgctl.ha.failover import candidates, succession, vacancy
+from pgctl.ha.failover.vacancy import LeaderTtl
+from pgctl.ha.lease import failsafe
+from pgctl.ha.lease.failsafe import Topology
 from pgctl.ha.types.effects import FailsafeAnswers, WriteFailsafe, WriteStatus
-from pgctl.ha.vacancy import LeaderTtl
 from pgctl.model.stored.failsafe import Promise
 from tests.scenarios import reader
 

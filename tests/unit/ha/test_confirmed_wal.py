@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha.failover import failsafe
+from pgctl.ha.lease import failsafe
 from pgctl.ha.replication import confirmed_wal, own_data, progress
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting import member_key

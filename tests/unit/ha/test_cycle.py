@@ -7,7 +7,7 @@ import pytest
 
 from pgctl.ha import irreversible
 from pgctl.ha.cycle import cycle
-from pgctl.ha.failover.failsafe import Topology
+from pgctl.ha.lease.failsafe import Topology
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import (

@@ -5,12 +5,12 @@ from datetime import UTC, datetime
 
 import pytest
 
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.reporting import downtime, leader_loss
 from pgctl.ha.reporting.downtime import Commits, Outage
 from pgctl.ha.reporting.leader_loss import LeaderLoss
 from pgctl.ha.types.jobs import Promote, Restart, StartPrimary, StartStandby
 from pgctl.ha.types.view import JobState
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.server.server_state import Phase
 from tests.scenarios import reader
 

@@ -6,10 +6,10 @@ import pytest
 
 from pgctl.ha import decide, readings
 from pgctl.ha.failover.failover_requests import Handover
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import RequestSwitchover
 from pgctl.ha.update_memory import update
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.settings_table import Settings, SyncMode

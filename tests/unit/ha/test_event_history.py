@@ -6,7 +6,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from pgctl.ha import decide, update_memory, vacancy
+from pgctl.ha import decide, update_memory
+from pgctl.ha.failover import vacancy
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.reporting import event_history, own_events
 from pgctl.ha.reporting.downtime import Outage
 from pgctl.ha.reporting.event_history import RecordedConfig
@@ -16,7 +18,6 @@ from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, Wr
 from pgctl.ha.types.jobs import Bootstrap, Promote, Rebuild, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, Lease, RestartRequest
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history import completion, events, retention
 from pgctl.model.event_history.events import Event, EventHistory, LostWal, Reported, WriteDowntime
 from pgctl.model.features.upgrade import Step, UpgradePlan

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from pgctl.ha import decide
 from pgctl.ha.cycle import cycle
-from pgctl.ha.failover import failsafe
+from pgctl.ha.lease import failsafe
 from pgctl.ha.rules.tables import CORE
 from pgctl.ha.types.effects import (
     APPLIED,

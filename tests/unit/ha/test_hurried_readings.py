@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from pgctl.ha import update_memory
-from pgctl.ha.failover import failsafe
+from pgctl.ha.lease import failsafe
 from pgctl.ha.types.jobs import StartStandby
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState

@@ -4,7 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from pgctl.ha.failover import failsafe, succession
+from pgctl.ha.failover import succession
+from pgctl.ha.lease import failsafe
 from pgctl.model.failover import failover_outcome
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.rest import schema

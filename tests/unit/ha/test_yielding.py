@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.ha import yielding
+from pgctl.ha.replication import yielding
 from pgctl.ha.types.effects import Answer, EffectOutcome, MarkData, WriteUpgrade
 from pgctl.model.features.upgrade import UpgradePlan
 from pgctl.postgresql.config import yield_mark

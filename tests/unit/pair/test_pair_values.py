@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.ha import superseded
+from pgctl.ha.failover import superseded
 from pgctl.model.features.backups import BackupState
 from pgctl.model.reports.partner import Lag, Report
 from pgctl.model.settings import pair_setting

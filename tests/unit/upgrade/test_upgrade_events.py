@@ -3,12 +3,12 @@
 from dataclasses import replace
 
 from pgctl.ha import update_memory
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.reporting import event_history
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.types.effects import HoldLease
 from pgctl.ha.types.jobs import StartPrimary
 from pgctl.ha.types.memory import Memory
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.event_history.events import WriteDowntime
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName

@@ -11,7 +11,7 @@ from pgctl.agent.api import status as api_status
 from pgctl.agent.api.validation.request import cluster_of
 from pgctl.agent.shared.command_queue import Refused, Reply
 from pgctl.agent.shared.handlers import ChangeRequest, TimeLimit
-from pgctl.ha import superseded
+from pgctl.ha.failover import superseded
 from pgctl.model.failover import holdups
 from pgctl.model.members.member import Role
 from pgctl.model.overview import restarts

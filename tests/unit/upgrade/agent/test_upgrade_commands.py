@@ -6,9 +6,9 @@ from dataclasses import replace
 import pytest
 
 from pgctl.agent.shared.command_queue import Reply
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.types.jobs import Owns
 from pgctl.ha.types.view import JobState, View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.documents.cluster_documents import read_upgrade, write_upgrade
 from pgctl.model.features.upgrade import FORCED, FORMAT, LIVE, Step, UpgradePlan
 from pgctl.model.server.server_state import Phase

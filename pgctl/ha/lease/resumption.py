@@ -55,7 +55,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import NamedTuple
 
-from pgctl.ha import superseded
+from pgctl.ha.failover import superseded
 from pgctl.ha.replication import own_data
 from pgctl.ha.types.effects import AskPeers, StartJob
 from pgctl.ha.types.jobs import StartPrimary

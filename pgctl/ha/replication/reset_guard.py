@@ -11,8 +11,8 @@ again after wal_retrieve_retry_interval, so the agent must see the end of the st
 
 from dataclasses import replace
 
-from pgctl.ha import vacancy
-from pgctl.ha.failover import failover_requests, failsafe
+from pgctl.ha.failover import failover_requests, vacancy
+from pgctl.ha.lease import failsafe
 from pgctl.ha.replication import remote_primary, upstreams
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.members.member import State

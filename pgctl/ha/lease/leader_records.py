@@ -5,12 +5,12 @@ The numbers in the docstrings are those of the proof in `resumption`.
 
 from typing import Any
 
-from pgctl.ha import superseded
-from pgctl.ha.derived import derived
-from pgctl.ha.failover import failsafe
-from pgctl.ha.failover.failsafe import Topology
+from pgctl.ha.failover import superseded
+from pgctl.ha.lease import failsafe
+from pgctl.ha.lease.failsafe import Topology
 from pgctl.ha.replication import upstreams
 from pgctl.ha.sync import next_step
+from pgctl.ha.types.derived import derived
 from pgctl.ha.types.effects import (
     ExtendLease,
     HoldLease,

@@ -61,12 +61,12 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.ha import vacancy
+from pgctl.ha.failover import vacancy
+from pgctl.ha.failover.vacancy import Vacancy
 from pgctl.ha.replication import remote_primary
 from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.effects import AskMembers, ExtendLease
 from pgctl.ha.types.view import ReadView, View
-from pgctl.ha.vacancy import Vacancy
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Revision
 from pgctl.model.stored.failsafe import HandoverReport, Ping, Promise, configured_ttl

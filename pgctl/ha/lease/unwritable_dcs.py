@@ -14,7 +14,8 @@ renews. Such a primary needs no promises, so it survives the loss of a member.
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.failover import failover_requests, failsafe
+from pgctl.ha.failover import failover_requests
+from pgctl.ha.lease import failsafe
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.server.server_state import Phase
 

@@ -1,0 +1,1 @@
+"""This package decides whether a request to the REST API is accepted."""
