@@ -14,19 +14,15 @@ from tests.docs.rule_pages import GENERATED
 
 HEAD = """# The agent's configuration file
 
-`pgctl-agent FILE` reads one YAML file. If FILE is a directory, it reads all YAML files in it. The Debian package uses
-`/etc/pgctl/pgctl.yaml`. The agent also reads a file of Patroni, but it
-[refuses Raft, Exhibitor and Citus](compatibility.md#what-is-not-supported).
+`pgctl-agent FILE` reads one YAML file. If FILE is a directory, it reads all YAML files in it. The packages use
+`/etc/pgctl/pgctl.yaml`.
 
-**For a whole annotated file**, run `pgctl-agent --generate-sample-config`, or read `pgctl/config/sample.yaml` in the
-repository. `--validate-config` checks a file, and with `--print` also shows it, with
-[its secrets hidden](security.md#secrets-among-the-settings). The agent does not start if everybody may write the file.
-After you have changed it, run `pgctl reload`, which names each value that has no effect. Values that all members share
+**For a whole annotated file**, run `pgctl-agent --generate-sample-config`. `--validate-config` checks a file, and with
+`--print` also shows it, without its secrets. After you have changed it, run `pgctl reload`. Values that all members share
 belong in the [cluster-wide settings](settings.md) instead.
 
-An environment variable overrides its key in the file. Each variable also works with the prefix `PATRONI_` instead of
-`PGCTL_`. Each password or token can instead be
-[read from a file](../how-to/secrets.md#passwords-from-files): append `_file` to the key, or `_FILE` to its variable.
+An environment variable overrides its key in the file, and also works with the prefix `PATRONI_`. Each password or token can be
+[read from a file](../how-to/secrets.md#passwords-from-files).
 
 A *default* applies if neither the file nor the cluster-wide section `postgresql` has the key. `pgctl setup` writes
 [values of its own](setup.md#defaults-of-a-new-cluster).
@@ -160,14 +156,15 @@ def page() -> str:
     def section(key: ConfigKey) -> str:
         return key.key_path.partition(".")[0] if "." in key.key_path else ""
 
-    known, lines, stores = meanings(), [GENERATED, "", HEAD], []
+    known, lines, stores = meanings(), [GENERATED, "", HEAD], {}
     order = list(dict.fromkeys(map(section, table.TABLE)))
     for name, group in groupby(sorted(table.TABLE, key=lambda key: order.index(section(key))), section):
         keys = [key for key in group if key.key_path != "tags" and key.shape != "secret_file"]
         if name in table.DCS_SECTIONS:
             names = (key.key_path.removeprefix(f"{name}.") for key in keys)
             supported = [each for each in names if each != "exhibitor"]
-            stores += [f"| `{name}` | `{'`, `'.join(supported)}` |"] if name != "exhibitor" else []
+            if name != "exhibitor":
+                stores.setdefault("`, `".join(supported), []).append(name)
         elif name != "citus":
             lines += [f"## `{name}`" if name else "## The member", "", *_rows(keys, known), ""]
             lines += [_OF_ROLES, "", _OF_LIBPQ, "", _OF_BINARIES, ""] if name == "postgresql" else []
@@ -182,7 +179,8 @@ def page() -> str:
         *tags,
         "",
     ]
-    lines += ["## The DCS", "", _OF_THE_DCS, "", "| section | keys |", "|---|---|", *stores, ""]
+    of_stores = (f"| `{'`, `'.join(sections)}` | `{keys}` |" for keys, sections in stores.items())
+    lines += ["## The DCS", "", _OF_THE_DCS, "", "| section | keys |", "|---|---|", *of_stores, ""]
     older = "`, `".join(key.key_path for key in table.TABLE if key.key_path in _OLDER)
     ignored = "`, `".join(key.key_path for key in table.TABLE if key.ignored)
     lines += ["## Other keys of Patroni", "", f"These older names still work: `{older}`.", ""]

@@ -132,12 +132,11 @@ EVENTS = (
 _INTRODUCTION = """\
 # Events and findings
 
-The words on this page may change between releases. Programs should use the kind of an event (the field `what`) and the name
-of a check (the field `check`), which do not change.
+The words may change between releases, so programs should use the fields `what` of an event and `check` of a finding.
 
 ## Events
 
-An event says what has happened. `pgctl history --events` and the status page show about the last 200. In JSON,
+`pgctl history --events` and the status page show about the last 200 events. In JSON,
 an event has the time `at`, its kind `what`, and the `member` that reports it. Where they apply and are known, it also
 has `from`, `to`, `timeline`, `by` (who requested it), `why`, `failed`, `lost_bytes`, `lost_transactions`, and the write
 downtime `refused_s`, which may be a range.
@@ -147,26 +146,31 @@ downtime `refused_s`, which may be a range.
 _FINDINGS = """
 ## Findings
 
-`pgctl doctor` prints each finding with its evidence, its risk, and what to do. The name of its check is what
-[`accepted_findings`](monitoring.md#accepted-findings) takes. The impact says [what it does to the
-verdict](monitoring.md#findings): a `problem` or a `risk` makes the cluster degraded or down, and `advice` does not.
-Only `doctor` makes the checks that have no impact.
+`pgctl doctor` prints each finding with its evidence, its risk, and what to do. With `-f tsv` it also prints the name of
+the check, which [`accepted_findings`](monitoring.md#accepted-findings) takes. Only `doctor` makes the checks that have no
+[impact](monitoring.md#findings).
 
-| check | impact | examples |
+| check | impact | example |
 |---|---|---|"""
 
 
 def page() -> str:
-    """Returns the page, with the first example of each kind of event, and the first line of each finding."""
+    """Returns the page, with the first example of each kind of event and of each check."""
     first_of_kind = {each.what: each for each in reversed(EVENTS)}
     kinds = dict.fromkeys(each.what for each in EVENTS)
     lines = [GENERATED, "", _INTRODUCTION]
-    lines += [f"| `{kind}` | {event_text.describe(EventHistory(), first_of_kind[kind])} |" for kind in kinds]
+    lines += [f"| `{kind}` | {_briefly(first_of_kind[kind])} |" for kind in kinds]
     lines.append(_FINDINGS)
     for check in check_ids():
-        examples = "<br>".join(dict.fromkeys(doctor.describe_finding(each)[0] for each in findings(check)))
-        lines.append(f'| <a id="{check}"></a>`{check}` | {_impact(check)} | {examples} |')
+        example = doctor.describe_finding(next(findings(check)))[0]
+        lines.append(f'| <a id="{check}"></a>`{check}` | {_impact(check)} | {example} |')
     return "\n".join([*lines, ""])
+
+
+def _briefly(example: Event) -> str:
+    """Words an event without its requester and its poolers, unless it would then say that they are unknown."""
+    bare = example._replace(by="", ended_by="", poolers="")
+    return min((event_text.describe(EventHistory(), each) for each in (bare, example)), key=len)
 
 
 def whole_texts() -> str:

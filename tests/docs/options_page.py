@@ -12,13 +12,15 @@ from tests.docs.rule_pages import GENERATED
 
 _HEAD = """# Commands and their options
 
-`pgctl COMMAND --help` and `man pgctl` say more about each command, such as when it ends. [The command line](commands.md) has
-examples, exit codes and output formats. Beyond those codes, `status` exits with 1 if the cluster is degraded or down.
+`pgctl COMMAND --help` and `man pgctl` say more about each command, such as when it ends. Beyond
+[the usual exit codes](commands.md#exit-codes), `status` exits with 1 if the cluster is degraded or down.
 
 These options stand before the command:
 """
 _SHARED_FROM = 3
 """An option that so many commands describe in the same words is described only once."""
+_RANGE = r" \[[\d<=]*x[<>=\d.]+\]|; [\d<=]*x[<>=\d.]+(?=\])"
+"""The bounds of a number, as click writes them. A command names them when it refuses a value."""
 
 Record = tuple[str, str]
 """An option as `--help` shows it: its names with its argument, and its meaning."""
@@ -72,7 +74,7 @@ def _name(record: Record) -> str:
 
 
 def _rows(records: list[Record]) -> list[str]:
-    rows = [f"- `{name}`: {_text(' '.join(meaning.split()))}" for name, meaning in records]
+    rows = [f"- `{name}`: {_text(re.sub(_RANGE, '', ' '.join(meaning.split())))}" for name, meaning in records]
     return [*rows, ""] if rows else []
 
 

@@ -14,10 +14,10 @@ Each member also has [a file of its own](configuration.md).
 
 The column *default* has the value that applies if the DCS has none, as in a cluster that comes from Patroni. The column
 *new cluster* has the value that pgctl stores when it creates a cluster: with `pgctl setup`, or from a file
-without `bootstrap.dcs`. An upgrade of pgctl does not change stored values.
+without `bootstrap.dcs`. An upgrade of pgctl does not change stored values. `edit-config` refuses a value that is out of range.
 
-| setting | value | default | new cluster | range | meaning |
-|---|---|---|---|---|---|"""
+| setting | value | default | new cluster | meaning |
+|---|---|---|---|---|"""
 PARAMETERS = """
 ## Parameters of PostgreSQL
 
@@ -30,7 +30,6 @@ the last three on the server's command line, so that `ALTER SYSTEM` cannot chang
 _NOTES = {
     "primary_start_timeout": "it also limits a crash recovery that is preferred to a failover which would lose a slot",
     "member_slots_ttl": "with 0 a standby also keeps no extra WAL for a rewind of the primary",
-    "notify": "`format: json` sends the same body to every receiver",
     "pooler_reset": "with `off` one client can get another's settings and rows; `pending` acts as `off`",
     "pooler_refusal": "with `off` or `pending` clients wait for a primary",
     "read_port_lag_check": "with `off` or `pending` these get clients too",
@@ -50,8 +49,8 @@ def page() -> str:
         new = f"**{show_value(settings_table.NEW_CLUSTER[row.name])}**" if row.name in settings_table.NEW_CLUSTER else ""
         if row.name in settings_table.NEW_WITH_SITES:
             new = f"**{show_value(settings_table.NEW_WITH_SITES[row.name])}**, if its first member has a site"
-        values = f"{show_value(row.default)} | {new} | {_range(row)}"
-        lines.append(f"| `{row.name}` | {row.kind} | {values} | {_meaning(row)}{older} |")
+        values = f"{show_value(row.default)} | {new}"
+        lines.append(f"| `{row.name}` | {row.kind}{_range(row)} | {values} | {_meaning(row)}{older} |")
     lines.append(PARAMETERS)
     for each in (*managed_parameters.COMMAND_LINE, managed_parameters.WAL_KEEP_SIZE):
         newer = f"; {each.newer[1]} from PostgreSQL {each.newer[0]} on" if each.newer else ""
@@ -64,6 +63,8 @@ def _meaning(row: settings_table.Setting) -> str:
 
 
 def _range(row: settings_table.Setting) -> str:
-    most = MAXIMUM.get(row.kind)
-    limit = {2**31 - 1: "2³¹-1", 2**63 - 1: "2⁶³-1"}.get(most, most)
-    return "" if row.minimum is None else f"{row.minimum} to {limit}" if most else f"{row.minimum} or more"
+    """Returns the bounds, unless they only keep a number from being negative or from overflowing."""
+    if row.minimum is None or row.minimum <= 0:
+        return ""
+    most = MAXIMUM[row.kind]
+    return f", {row.minimum} to {most}" if most < 2**31 - 1 else f", at least {row.minimum}"
