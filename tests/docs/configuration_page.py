@@ -21,8 +21,8 @@ HEAD = """# The agent's configuration file
 `--print` also shows it, without its secrets. After you have changed it, run `pgctl reload`. Values that all members share
 belong in the [cluster-wide settings](settings.md) instead.
 
-An environment variable overrides its key in the file, and also works with the prefix `PATRONI_`. Each password or token can be
-[read from a file](../how-to/secrets.md#passwords-from-files).
+An environment variable overrides its key in the file, and also works with the prefix `PATRONI_`. Each password or token
+can be [read from a file](../how-to/secrets.md#passwords-from-files).
 
 A *default* applies if neither the file nor the cluster-wide section `postgresql` has the key. `pgctl setup` writes
 [values of its own](setup.md#defaults-of-a-new-cluster).

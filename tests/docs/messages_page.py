@@ -169,8 +169,8 @@ def page() -> str:
 
 def _briefly(example: Event) -> str:
     """Words an event without its requester and its poolers, unless it would then say that they are unknown."""
-    bare = example._replace(by="", ended_by="", poolers="")
-    return min((event_text.describe(EventHistory(), each) for each in (bare, example)), key=len)
+    bare = event_text.describe(EventHistory(), example._replace(by="", ended_by="", poolers=""))
+    return event_text.describe(EventHistory(), example) if "not known" in bare else bare
 
 
 def whole_texts() -> str:

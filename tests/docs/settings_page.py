@@ -14,7 +14,7 @@ Each member also has [a file of its own](configuration.md).
 
 The column *default* has the value that applies if the DCS has none, as in a cluster that comes from Patroni. The column
 *new cluster* has the value that pgctl stores when it creates a cluster: with `pgctl setup`, or from a file
-without `bootstrap.dcs`. An upgrade of pgctl does not change stored values. `edit-config` refuses a value that is out of range.
+without `bootstrap.dcs`. An upgrade of pgctl does not change stored values.
 
 | setting | value | default | new cluster | meaning |
 |---|---|---|---|---|"""
