@@ -11,7 +11,7 @@ from tests.docs.rule_pages import GENERATED
 
 _HEAD = """# Fields of the status document
 
-[`GET /patroni`](rest.md#the-status-document) has these fields. A field is absent if its value is unknown, and many are also
+[`GET /patroni`](rest.md#documents) has these fields. A field is absent if its value is unknown, and many are also
 absent if they are false or empty. The document has further fields, which are meant for pgctl's own agents and commands."""
 _HEAD_FOR_CONTRIBUTORS = """# Fields of the status document that agents and commands read
 
