@@ -119,7 +119,7 @@ class Agent:
             self._rest_server,
             server.serves,
             node.server.kept_settings,
-            lambda: Manager.THIS_RELEASE,
+            lambda: Manager.PGCTL,
         )
         modelled = {ReplayRepositories: lambda steps, job: node.world.repository.catch_up(node.server, steps, job)}
         jobs = {kind: self.observer.watching(run) for kind, run in {**TABLE, **wiring.FEATURES.jobs, **modelled}.items()}

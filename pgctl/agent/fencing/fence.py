@@ -54,11 +54,6 @@ class Fence:
         """When the fence was last armed and woken."""
         self.missed_deadline: Instant | None = None
         """The last deadline for which the fence had to act: it was postponed too late, or its agent had ended."""
-        self.follows_earlier_release = False
-        """The previous agent since this boot kept no leader record, so one that is found may be outdated.
-
-        The next agent sees the same, until this one has called `sign`.
-        """
 
     def adopt(self) -> None:
         """Opens the record, keeps its contents, and writes this agent's pid into it. Raises ServerError.
@@ -74,18 +69,11 @@ class Fence:
             file_versions.check_record(path, os.pread(self._file, FILE_SIZE, 0), fence_record.MAGIC)
             marked_at, _pid, _data_dir_checksum = fence_record.read_mark(self._file)
             previous = fence_record.read_record(self._file, self._boot_id)
-            self.follows_earlier_release = previous is not None and not fence_record.is_signed(self._file, previous)
             self._continue_record(previous or FenceRecord(), marked_at)
             self._record.agent_pid = os.getpid()
             self._record.agent_started = signals.start_ticks(os.getpid())
-            if not self.follows_earlier_release:
-                fence_record.sign(self._file, self._record)
-            self._tick()
-
-    def sign(self) -> None:
-        """Tells the next agent that it may rely on a leader record."""
-        with self._lock:
             fence_record.sign(self._file, self._record)
+            self._tick()
 
     def _continue_record(self, record: FenceRecord, marked_at: int) -> None:
         """Takes over the previous agent's record. The fence's last mark shows whether it lived to act on that."""

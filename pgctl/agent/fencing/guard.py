@@ -36,8 +36,7 @@ armed.
 * A server that starts after the fence had to act, when the agent is gone, does not run under this lease. It is left alone.
 * A disarmed fence leaves the server alone, as on a standby or in a paused cluster. The fence exits when its agent is gone
   and it is either disarmed or has nothing left to kill. It also exits when its lock file was replaced.
-* SIGINT, SIGHUP and SIGTERM are ignored: a closed terminal or a stopped service unit must not end the fence. A fence of an
-  older version, which does not expect SIGCONT, ignores that too.
+* SIGINT, SIGHUP and SIGTERM are ignored: a closed terminal or a stopped service unit must not end the fence.
 
 Premises:
 

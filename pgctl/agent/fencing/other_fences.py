@@ -1,8 +1,8 @@
 """Takes over from fences that guard this data directory from another run directory.
 
-An earlier version named run directories differently, and their default location depends on how the agent is started. A fence
-left in such a directory would stop the server, because no agent moves its deadline. So the new agent copies that fence's
-records, starts its own fence, and only then kills the other. The server is guarded throughout.
+The default location of the run directory depends on how the agent is started. A fence left in another one would stop the
+server, because no agent moves its deadline. So the new agent copies that fence's records, starts its own fence, and only
+then kills the other. The server is guarded throughout.
 
 The other fence is recognized by its command line, which names both directories and is the same in all versions.
 """
@@ -70,12 +70,8 @@ def find_other_fences(run_dir: str, data_dir: str) -> list[OtherFence]:
             if os.stat(f"/proc/{name}").st_uid != os.getuid() or len(words) < 4:
                 continue
             program, its_run_dir, its_data_dir, _ = words[-4:]  # the last word is empty, because each ends with a NUL
-            if not _is_fence_program(program):
+            if not program.endswith("/pgctl/agent/fencing/process.py"):
                 continue
             if os.path.realpath(its_data_dir) == os.path.realpath(data_dir) and its_run_dir != run_dir:
                 fences.append(OtherFence(int(name), start_ticks, its_run_dir))
     return fences
-
-
-def _is_fence_program(path: str) -> bool:
-    return "/pgctl/agent/" in path and path.endswith(("/fencing/process.py", "/fence_process.py"))

@@ -86,17 +86,8 @@ def read_record(file: int, boot: bytes) -> FenceRecord | None:
 
 
 def sign(file: int, record: FenceRecord) -> None:
-    """Names the record's agent a second time, in a place that releases without a leader record do not write."""
-    os.pwrite(file, _signature(record), _SIGNATURE_OFFSET)
-
-
-def is_signed(file: int, record: FenceRecord) -> bool:
-    signature = _signature(record)
-    return os.pread(file, len(signature), _SIGNATURE_OFFSET) == signature
-
-
-def _signature(record: FenceRecord) -> bytes:
-    return struct.pack("<qQ", record.agent_pid, record.agent_started)
+    """Names the record's agent a second time, without which an agent of the last release discards the leader record."""
+    os.pwrite(file, struct.pack("<qQ", record.agent_pid, record.agent_started), _SIGNATURE_OFFSET)
 
 
 def is_agent_running(record: FenceRecord) -> bool:

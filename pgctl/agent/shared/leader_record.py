@@ -5,7 +5,6 @@ a record before the file does, and loses it afterwards.
 """
 
 import logging
-from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -58,28 +57,28 @@ class SharedLeaderRecord:
         self._barred: tuple[str, Instant] = ("", Instant(0))
         """No record with this state is written before this time."""
 
-    def load(self, owner: str, is_outdated: Callable[[LeaderRecord], bool]) -> bool:
+    def load(self, owner: str, *, is_outdated: bool) -> None:
         """Takes over the previous agent's record. One that cannot be used is removed, as the next agent might use it.
 
-        Returns False if that removal has failed. No lock is then requested before another one has succeeded.
+        If that removal fails, no lock is requested before another one has succeeded.
         """
         try:
             record = self._file.load()
         except ServerError as error:
             log.debug("%s", error)
-            return self._discard()
+            self._discard()
+            return
         if record is None or record.owner != owner:
-            return True
-        if is_outdated(record):
-            log.info("another program or an earlier release has managed this member: its leader record is discarded")
-            return self._discard()
-        self._record = record
-        return True
+            return
+        if is_outdated:
+            log.info("another program has managed this member: its leader record is discarded")
+            self._discard()
+        else:
+            self._record = record
 
-    def _discard(self) -> bool:
+    def _discard(self) -> None:
         with suppress(ServerError):
             self._remove()
-        return self.is_removed
 
     def read(self) -> LeaderRecord | None:
         return self._record

@@ -11,9 +11,9 @@ inside the data directory, because initdb needs that empty and a base backup wou
 
 A server that outlives its agent has a lock of its own (`server_lock`).
 
-The agent also binds an abstract Unix socket that is named after the data directory. The socket reveals the agent's pid, and
-it is the only lock that earlier releases know. Any user can bind such a name, so a socket that another user holds is logged
-and ignored. See flock(2); unix(7), abstract sockets and SO_PEERCRED.
+The agent also binds an abstract Unix socket that is named after the data directory. The socket reveals the agent's pid.
+Any user can bind such a name, so a socket that another user holds is logged and ignored.
+See flock(2); unix(7), abstract sockets and SO_PEERCRED.
 """
 
 import errno

@@ -42,14 +42,12 @@ class LeaderRecord(NamedTuple):
     failsafe_ttl: float = 0.0
     """Only the leader records this field of `/status`."""
     without_record: tuple[str, ...] = ()
-    """These listed members run Patroni or an earlier release, and so keep no record."""
+    """These listed members run Patroni, and so keep no record."""
     objectors: tuple[str, ...] = ()
     """These members have answered that they do not vouch for the owner, which only a leader lock can change."""
     other_states: Mapping[str, str] = MappingProxyType({})
     """These members had another `state` while the owner led by their promises, as they had missed its last change."""
     replication: ReplicationSettings = ReplicationSettings()
-    signs_configuration: bool = True
-    """The release that wrote this record also signs postgresql.conf (`agent.predecessor`)."""
 
     @property
     def is_leaders(self) -> bool:
@@ -92,4 +90,4 @@ def read(document: Mapping[str, object]) -> LeaderRecord | None:
     fields = json_values.mapping(document.get("record"))
     if not fields or document.get("checksum") != _hash(fields):
         return None
-    return json_codec.read_stored(LeaderRecord, {"signs_configuration": False, **fields})
+    return json_codec.read_stored(LeaderRecord, fields)

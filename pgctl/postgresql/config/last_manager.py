@@ -13,9 +13,8 @@ from pgctl.primitives.errors import ServerError
 
 
 class Manager(Enum):
-    THIS_RELEASE = auto()
-    """This release of pgctl, or a later one."""
-    EARLIER_RELEASE = auto()
+    PGCTL = auto()
+    """An agent that keeps the leader record and the failsafe promise."""
     OTHER = auto()
     """Another program, such as Patroni, or one that is unknown."""
     NONE = auto()
@@ -30,6 +29,4 @@ def find(instance: Instance) -> Manager:
         return Manager.OTHER
     if text is None:
         return Manager.NONE
-    if text.startswith(config_text.HEADER + config_text.SIGNATURE):
-        return Manager.THIS_RELEASE
-    return Manager.EARLIER_RELEASE if text.startswith(config_text.HEADER) else Manager.OTHER
+    return Manager.PGCTL if text.startswith(config_text.HEADER + config_text.SIGNATURE) else Manager.OTHER

@@ -186,7 +186,6 @@ class FakeFence(Fence):
         self.lives = True
         self._armed = False
         self.missed_deadline = None
-        self.follows_earlier_release = False
 
     def start(self) -> None:
         self.told.append(("start",))

@@ -22,7 +22,7 @@ OTHERS = OWN._replace(leader="bü")
 
 def loaded(file, owner="a"):
     shared = SharedLeaderRecord(file)
-    shared.load(owner, lambda record: False)
+    shared.load(owner, is_outdated=False)
     return shared
 
 

@@ -19,8 +19,8 @@ STANDS_STILL = "import time; print('.', flush=True); time.sleep(600)"
 
 @pytest.fixture
 def earlier(tmp_path):
-    """Its process, with the command line and the record that version 0.1 had in December 2026: armed for a minute."""
-    program, run_dir, data = tmp_path / "old/pgctl/agent/fence_process.py", tmp_path / "run/prod-a", tmp_path / "data"
+    """Its process, with the command line and the record of a fence that is armed for an hour."""
+    program, run_dir, data = tmp_path / "old/pgctl/agent/fencing/process.py", tmp_path / "run/prod-a", tmp_path / "data"
     for directory in (program.parent, run_dir, data):
         directory.mkdir(parents=True)
     program.write_text(STANDS_STILL)

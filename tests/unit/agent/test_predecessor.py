@@ -7,9 +7,6 @@ from dataclasses import replace
 import pytest
 
 from pgctl.agent import predecessor
-from pgctl.agent.fencing import record as fence_record
-from pgctl.agent.fencing.fence import Fence
-from pgctl.agent.shared.disk_record import boot_id
 from pgctl.agent.shared.failsafe_promise import SharedPromise
 from pgctl.model.stored import leader_record
 from pgctl.model.stored.failsafe import Ping, Promise
@@ -20,56 +17,35 @@ from tests.unit.agent.fakes import FakeAgent, FakePromiseFile
 RECORD = LeaderRecord("a", "a", "state")
 
 
-def start(run_dir, record, last_manager=Manager.THIS_RELEASE, failing=()):
+def start(record, last_manager=Manager.PGCTL, failing=()):
     """Returns the record that a new agent uses, and the one that it leaves on the disk."""
     agent = FakeAgent()
     agent.leader_record_file.kept, agent.leader_record_file.failing = record, failing
-    predecessor.take_over(replace(agent.services, fence=adopted_fence(run_dir)), last_manager)
+    predecessor.take_over(agent.services, last_manager)
     return agent.services.leader_record.read(), agent.leader_record_file.kept
 
 
-def adopted_fence(run_dir):
-    fence = Fence(str(run_dir), str(run_dir))
-    fence.adopt()
-    return fence
+def test_a_record_outlives_agents_of_pgctl():
+    assert start(RECORD) == (RECORD, RECORD)
 
 
-def run_earlier_release(run_dir):
-    (run_dir / fence_record.RECORD_FILE).write_bytes(fence_record.FenceRecord(agent_pid=1).pack(boot_id()))
+@pytest.mark.parametrize("manager", [Manager.OTHER, Manager.NONE])
+def test_a_record_does_not_outlive_another_manager_and_a_boot(manager):
+    assert start(RECORD, manager) == (None, None)
 
 
-def test_a_record_outlives_agents_of_this_release(tmp_path):
-    assert [start(tmp_path, RECORD), start(tmp_path, RECORD)] == [(RECORD, RECORD)] * 2
+def test_a_record_that_cannot_be_removed_is_not_used():
+    assert start(RECORD, Manager.OTHER, failing=("remove",)) == (None, RECORD)
 
 
-@pytest.mark.parametrize("manager", [Manager.EARLIER_RELEASE, Manager.OTHER, Manager.NONE])
-def test_a_record_does_not_outlive_another_manager_and_a_boot(tmp_path, manager):
-    assert start(tmp_path, RECORD, manager) == (None, None)
-
-
-def test_an_aborted_start_does_not_hide_an_earlier_release(tmp_path):
-    run_earlier_release(tmp_path)
-    adopted_fence(tmp_path)
-    assert start(tmp_path, RECORD) == (None, None)
-    assert start(tmp_path, RECORD) == (RECORD, RECORD)  # this one was written afterwards
-
-
-def test_a_record_that_cannot_be_removed_stays_outdated(tmp_path):
-    run_earlier_release(tmp_path)
-    assert start(tmp_path, RECORD, failing=("remove",)) == (None, RECORD)
-    assert start(tmp_path, RECORD) == (None, None)
-
-
-def test_a_record_from_before_the_signature_survives_the_upgrade_but_not_patroni(tmp_path):
-    fields = {"owner": "a", "leader": "a", "state": "state"}
+@pytest.mark.parametrize("retired", [{}, {"signs_configuration": True}])
+def test_the_record_of_an_earlier_release_is_read(retired):
+    fields = {"owner": "a", "leader": "a", "state": "state", **retired}
     checksum = hashlib.sha256(json.dumps(fields, sort_keys=True).encode()).hexdigest()[:16]
-    record = leader_record.read({"record": fields, "checksum": checksum})
-    assert record == RECORD._replace(signs_configuration=False)
-    assert start(tmp_path, record, Manager.EARLIER_RELEASE) == (record, record)
-    assert start(tmp_path, record, Manager.OTHER) == (None, None)
+    assert leader_record.read({"record": fields, "checksum": checksum}) == RECORD
 
 
-@pytest.mark.parametrize(("manager", "is_unknown"), [(Manager.EARLIER_RELEASE, False), (Manager.OTHER, True)])
+@pytest.mark.parametrize(("manager", "is_unknown"), [(Manager.PGCTL, False), (Manager.OTHER, True)])
 def test_what_patroni_has_promised_is_unknown(manager, is_unknown):
     agent = FakeAgent()
     now = agent.clock.now()

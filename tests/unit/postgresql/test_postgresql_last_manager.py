@@ -14,8 +14,8 @@ EARLIER_HEADER = (
 @pytest.mark.parametrize(
     ("text", "manager"),
     [
-        (config_text.main_file("postgresql.base.conf", None, {}), Manager.THIS_RELEASE),
-        (f"{EARLIER_HEADER}include 'postgresql.base.conf'\n", Manager.EARLIER_RELEASE),
+        (config_text.main_file("postgresql.base.conf", None, {}), Manager.PGCTL),
+        (f"{EARLIER_HEADER}include 'postgresql.base.conf'\n", Manager.OTHER),
         ("include 'postgresql.base.conf'\n", Manager.OTHER),
         (None, Manager.NONE),
     ],
