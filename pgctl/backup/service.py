@@ -1,4 +1,7 @@
-"""Defines the *service*: what a lost cluster needs besides its data, which is settings, passwords and the CA. No I/O.
+"""Defines the *service*: what a lost cluster needs besides its data, such as its settings. No I/O.
+
+Every host that makes a staging copy has the passphrase. So the service has nothing with which such a host could log in to
+the cluster and change it: neither the CA's key, nor any password but that of the REST API's reader.
 
 The repository keeps it as an annotation of the newest backup, because pgBackRest has no other public way to store a
 document. pgBackRest encrypts its annotations, but takes them on its command line and shows them to whatever monitors `info`.
@@ -35,10 +38,11 @@ class Service(NamedTuple):
     settings: Mapping[str, object]
     """The cluster's `/config`."""
     accounts: Mapping[str, object] = empty_mapping()
-    """The username and password of each account, by its path in the agent's configuration, such as `restapi.reader`."""
+    """The username and password of `restapi.reader`, under that path. Earlier releases stored all the agents' accounts."""
     ca_certificate: str = ""
+    """It is empty unless `pgctl setup` made the cluster."""
     ca_key: str = ""
-    """The CA's certificate and key are empty unless `pgctl setup` made the cluster."""
+    """Only earlier releases stored it. Otherwise the operator gives it to a rebuild."""
     scope: str = ""
     members: Mapping[str, Address] = MappingProxyType({})
     """The members' addresses, at which a rebuild checks whether the cluster still runs.
@@ -50,9 +54,7 @@ class Service(NamedTuple):
         return "Service(...)"  # keeps passwords and the key out of logs
 
 
-def from_configuration(
-    settings: Mapping[str, object], configuration: Configuration, ca_certificate: str = "", ca_key: str = ""
-) -> Service:
+def from_configuration(settings: Mapping[str, object], configuration: Configuration, ca_certificate: str = "") -> Service:
     """Returns the service from the cluster's settings and the primary's local configuration.
 
     The primary's local lines for pg_hba.conf and pg_ident.conf take the place of the cluster's.
@@ -63,26 +65,12 @@ def from_configuration(
         if str(key).startswith(("pg_hba", "pg_ident")) and lines
     }
     section = {**json_values.fields(settings.get("postgresql")), **local_auth_rules}
-    accounts = {
-        "restapi.authentication": configuration.rest.administrator,
-        "restapi.operator": configuration.rest.operator,
-        "restapi.reader": configuration.rest.reader,
-        "postgresql.authentication.superuser": configuration.postgres.superuser,
-        "postgresql.authentication.replication": configuration.postgres.replication,
-    }
-    accounts_with_password = {
-        path: {"username": account.username, "password": account.password}
-        for path, account in accounts.items()
-        if account.password
-    }
+    # A rebuild asks the old members with this account whether they still run, and monitoring continues with it.
+    reader = configuration.rest.reader
+    accounts = {"restapi.reader": {"username": reader.username, "password": reader.password}} if reader.password else {}
     # A restored cluster has no partner.
     settings_without_pair = {key: value for key, value in settings.items() if key != "pair"}
-    return Service(
-        settings={**settings_without_pair, "postgresql": section},
-        accounts=accounts_with_password,
-        ca_certificate=ca_certificate,
-        ca_key=ca_key,
-    )
+    return Service({**settings_without_pair, "postgresql": section}, accounts, ca_certificate)
 
 
 def with_members(service: Service, cluster: Cluster) -> Service:

@@ -64,7 +64,7 @@ def test_backups_are_proved_and_a_new_member_is_restored_from_them(build, reposi
     passphrase = re.search(r"\n    (\S{43})\n", told)[1]
     assert "The full backup" in told
     (kept,) = stored_services(own_directory(cluster, standby), passphrase).values()
-    assert kept.settings["restore_test_interval"] == 0 and "postgresql.authentication.superuser" in kept.accounts
+    assert kept.settings["restore_test_interval"] == 0 and kept.accounts.keys() <= {"restapi.reader"}
     assert cluster.pgctl("edit-config", "--force", "-s", "backup_offset=7").returncode == 0
     cluster.wait("the change is stored", lambda: cluster.log(leader).count("stored the settings") == 2)
     (kept,) = stored_services(own_directory(cluster, standby), passphrase).values()

@@ -51,14 +51,19 @@ def test_a_forgotten_option_does_not_cost_the_rows_of_production(hosts):
     production.run("pgctl pause --wait && systemctl stop pgctl-agent")  # or its next check would end its archiving
     drill.refuses(on_terminal(rebuild, "n"), "(?s)permanently gone.*nothing was changed")
     drill.run("! ls /etc/pgctl/*")
-    drill.run(f"{rebuild} --yes")
+    assert "gets a new CA" in drill.run(f"{rebuild} --yes 2>&1")
     drill.assert_serves(but=ALONE)
+    ca_certificate = production.run("cat /etc/pgctl/ca.crt")
+    assert drill.run("cat /etc/pgctl/ca.crt") != ca_certificate
+    for name, host in (("production", production), ("drill", drill)):
+        spare.run(f"cat >{name}.key", stdin=host.run("cat /etc/pgctl/ca.key").encode())
     write_and_archive(drill, "drill")
     production.run(f"kill -CONT {archiver}")
     write_and_archive(production, "later")
     drill.crash()
     production.crash()
     restore_production(spare)
+    assert spare.run("cat /etc/pgctl/ca.crt") == ca_certificate
 
 
 def restore_production(spare):
@@ -71,6 +76,8 @@ def restore_production(spare):
 
     log.info("a second run does not claim other data than the first one has restored")
     rebuild += " --port 5433 --yes"
+    spare.refuses(f"{rebuild} --timeline 1 --ca-key drill.key", "not the key of the CA")
+    rebuild += " --ca-key production.key"
     spare.run(
         f"env --default-signal=INT {rebuild} --timeline 1 & "
         "until test -e /var/lib/postgresql/data.pgbackrest/restored-with; do kill -0 $! || exit; sleep 0.1; done; "

@@ -374,8 +374,10 @@ def from_backup(stage, section):
     before = hosts.sql("db1", settings)
     stage.has_fault = True
     stage.may_lose_since = time.time() - section.loses
+    ca_key = hosts.run("db1", "cat /etc/pgctl/ca.key")  # production.md says to keep it in a safe place
     on_all(lambda host: hosts.control("crash", host))
     on_all(new_host)
+    hosts.run("db1", f"cat >ca.key <<'END'\n{ca_key.strip()}\nEND")
     stage.begun = time.time()
     stage.play(section.commands)
     if (after := hosts.sql("db1", settings)) != before:

@@ -1,4 +1,4 @@
-"""Keeps the repository's copy of the *service* current: the cluster's settings, its CA and its passwords.
+"""Keeps the repository's copy of the *service* current: mainly the cluster's settings.
 
 The repository stores it encrypted (*sealed*), as a pgBackRest annotation of the newest backup. See `backup.service`.
 """
@@ -89,16 +89,14 @@ def _settings_to_store(cluster: Cluster, ordinal: Ordinal) -> Mapping[str, objec
 
 
 def _read_service(settings: Mapping[str, object], configuration: Configuration) -> Service:
-    """Returns the service, with the CA if `pgctl setup` made one. Raises PgctlError."""
+    """Returns the service, with the CA's certificate if `pgctl setup` made one. Raises PgctlError."""
     if not renewal.has_ca(configuration):
         return service.from_configuration(settings, configuration)
     # The copy in the repository must not be overwritten while an unfinished restore still needs it.
     if configuration.bootstrap is not None and configuration.bootstrap.method == origin.BOOTSTRAP_METHOD:
         raise PgctlError("`pgctl setup --from-backup` has not ended; run it again")
     layout = admission.layout_of(configuration)
-    return service.from_configuration(
-        settings, configuration, host.required_text(layout.ca_certificate), host.required_text(layout.ca_key)
-    )
+    return service.from_configuration(settings, configuration, host.required_text(layout.ca_certificate))
 
 
 def store(tool: PgBackRest, current: Service, identifier: str) -> None:
@@ -115,7 +113,7 @@ def store(tool: PgBackRest, current: Service, identifier: str) -> None:
     newest_copy = copy_by_label.pop(label, "")  # this leaves the copies on older backups
     if not _is_sealed_copy_of(newest_copy, current, passphrase):
         tool.annotate(label, service.ANNOTATION, service.seal(current, passphrase))
-        log.info("stored the settings, with CA and passwords, in the repository  backup=%s", label)
+        log.info("stored the settings in the repository  backup=%s", label)
     for older_label in copy_by_label:
         with suppress(ServerError):  # harmless: only the newest copy is read, and the next change tries again
             tool.annotate(older_label, service.ANNOTATION, "")

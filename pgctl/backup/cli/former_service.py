@@ -1,7 +1,7 @@
-"""Restores what `pgctl setup --from-backup` needs besides the data: settings, proxies, alerts, the CA and the passwords.
+"""Restores what `pgctl setup --from-backup` needs besides the data: settings, proxies, alerts and the CA.
 
-They come from the *service*: an encrypted (*sealed*) document with the settings, passwords and CA, which the lost cluster
-has stored in its repository. Without one, only the settings in the backup's own files are known.
+They come from the *service*: an encrypted (*sealed*) document that the lost cluster has stored in its repository. Without
+one, only the settings in the backup's own files are known. The CA's key is not in it, and comes from the operator.
 
 `copy` means that the old cluster still runs, and the new one is only a staging copy. A copy gets neither the proxies nor the
 CA and the agents' passwords. Throughout, `config_text` is the text of the agent's configuration file.
@@ -20,7 +20,8 @@ from pgctl.model.settings import settings_document
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.values import json_values
-from pgctl.primitives.errors import ConfigError, PgctlError
+from pgctl.primitives.errors import ConfigError, PgctlError, UsageError
+from pgctl.setup.certificates import ca
 from pgctl.setup.cli import hosts, proxies, proxy_host
 from pgctl.setup.cli.proxies import ProxyOptions
 from pgctl.setup.files import configuration, yaml_edit
@@ -52,7 +53,20 @@ class FormerService:
         except PgctlError as error:  # an unreadable service must not prevent the restore of the data
             context.warn(error.with_hint)
         if self._service is None:
-            context.warn("the repository has no CA and no passwords of the agents, and only the settings of the backup")
+            context.warn("the repository has no CA, and only the settings of the backup")
+
+    def take_ca_key(self, key: str | None) -> None:
+        """Lets the new cluster keep the former CA, if the operator has given its key. Raises PgctlError."""
+        stored = self._service
+        if key is None:
+            if stored and stored.ca_certificate and not (stored.ca_key or self._copy):
+                self._context.print_message("The new cluster gets a new CA. To keep the former one, add --ca-key.")
+            return
+        # An older key may have been replaced because it was stolen.
+        if stored is None or not ca.is_key_of(key, stored.ca_certificate):
+            hint = "It needs /etc/pgctl/ca.key from after the last `pgctl rotate ca`. Without --ca-key a new CA is made."
+            raise UsageError("--ca-key is not the key of the CA that the repository names", hint=hint)
+        self._service = stored._replace(ca_key=key)
 
     def proxies(self, options: ProxyOptions) -> ProxyOptions:
         """Returns the options of the command with the lost cluster's proxies, as far as those are known."""

@@ -90,6 +90,13 @@ def sign(
     return certificate + "".join(ca_chain)
 
 
+def is_key_of(ca_key: str, ca_certificate: str) -> bool:
+    """Returns whether the text of a `ca.key` belongs to a CA in the text of a `ca.crt`. Raises PgctlError."""
+    from pgctl.setup.certificates import x509
+
+    return any(x509.has_key(trusted, ca_key) for trusted in certificates.split(ca_certificate))
+
+
 @lru_cache(maxsize=_CACHE_SIZE)
 @offloaded
 def chain(ca_certificate: str, ca_key: str) -> tuple[str, ...]:

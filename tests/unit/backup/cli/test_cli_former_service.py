@@ -12,8 +12,8 @@ from pgctl.backup.cli.former_service import FormerService
 from pgctl.cli.changes.outbox import Outbox
 from pgctl.config.layout import Layout
 from pgctl.dcs.store import Applied
-from pgctl.primitives.errors import ConfigError
-from pgctl.setup.certificates import ca
+from pgctl.primitives.errors import ConfigError, UsageError
+from pgctl.setup.certificates import ca, x509
 from pgctl.setup.cli import hosts, proxies
 from pgctl.setup.cli.proxies import ProxyOptions
 from pgctl.setup.files import configuration, defaults
@@ -28,6 +28,8 @@ ACCOUNTS = {
     "postgresql.authentication.superuser": {"username": "postgres", "password": "former"},
     "postgresql.authentication.replication": {"username": "replicator", "password": "former"},
 }
+EARLIER = service.Service(SETTINGS, ACCOUNTS, "CRT", "KEY")
+"""Earlier releases stored the CA's key and the agents' passwords too."""
 
 
 @pytest.fixture
@@ -38,14 +40,15 @@ def restore(tmp_path, monkeypatch):
     monkeypatch.setattr(proxies, "check", lambda wanted: None)
     (tmp_path / "former-patroni.dynamic.json").write_text(json.dumps(SETTINGS | {"ttl": 25}))
 
-    def run(*, stored=True, copy=False, wanted=None):
+    def run(*, stored=EARLIER, copy=False, wanted=None, ca_key=None):
         context = Mock(**{"clock.now.return_value": 0, "deadline.return_value": 1})
         context.outbox = Outbox(lambda: 60.0)
         context.seconds_until_timeout.return_value = 60.0
         write = context.store().change_config
         write.return_value = Mock(spec=Applied)
-        sealed = service.seal(service.Service(SETTINGS, ACCOUNTS, "CRT", "KEY"), "p") if stored else ""
+        sealed = service.seal(stored, "p") if stored else ""
         former = FormerService(context, sealed, "p", {}, copy=copy)
+        former.take_ca_key(ca_key)
         former.proxies(wanted or ProxyOptions())
         member = configuration.Member("prod", "db1", "192.0.2.1", 5432, "/d", "/b")
         text = former.configure(configuration.agent_file(member, layout, lambda: "fresh"))
@@ -62,6 +65,20 @@ def test_the_service_comes_back_on_this_host(restore):
     assert settings["proxy"] == SETTINGS["proxy"] | {"hosts": {"db1": "192.0.2.1"}} and "ttl" not in settings
     assert settings["postgresql"]["poolers"] == ["192.0.2.1:6432"] and settings["notify"] == SETTINGS["notify"]
     assert report.startswith("Restored: the data, the last settings, the alerts, the CA, all passwords.")
+
+
+def test_the_former_ca_comes_back_only_with_its_key(restore, tmp_path):
+    key, certificate = x509.new_ca(0, 1)
+    stored = service.Service(SETTINGS, ca_certificate=certificate)
+    for wrong_key, repository in ((x509.new_ca(0, 1)[0], stored), (key, service.Service(SETTINGS)), (key, None)):
+        with pytest.raises(UsageError, match="not the key of the CA"):
+            restore(stored=repository, ca_key=wrong_key)
+    _, new_key, _, report = restore(stored=stored)
+    assert new_key != key and "- the CA" in report and "- the agents' passwords" in report
+    for name in ("ca.key", "ca.crt"):
+        (tmp_path / name).unlink()
+    _, kept_key, _, report = restore(stored=stored, ca_key=key)
+    assert kept_key == key and "the alerts, the CA, the applications' passwords." in report
 
 
 def test_a_copy_takes_neither_address_nor_ca_nor_alerts(restore):
