@@ -69,13 +69,13 @@ from pgctl.ha.types.view import MemberConfig, RestartRequest
 from pgctl.model.members.member import MemberName
 from pgctl.model.overview import agent_advice
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server import agent_files
 from pgctl.model.server.error_messages import NOT_REPEATED, Subject
 from pgctl.model.settings import settings_document
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import membership
 from pgctl.model.values import addresses
-from pgctl.postgresql import files
-from pgctl.postgresql.operations import reinit_mark
+from pgctl.postgresql import files, kept_files
 from pgctl.primitives.errors import (
     ConfigError,
     OutcomeUnknown,
@@ -354,7 +354,7 @@ class Agent:
         for subject in NOT_REPEATED:  # errors of work that may never run again, so that no success would clear them
             failures.clear(subject)
         if self.services.jobs.running is None:
-            reinit_mark.remove(self.services.server.instance)
+            kept_files.remove(self.services.server.instance.data_dir, agent_files.TO_REPLACE)
         late_changes = reload.too_late(as_read, self._last_read, self.services.published_state.last_view.last_read)
         self._last_read = as_read
         problems = self._apply_other_sections(configuration)

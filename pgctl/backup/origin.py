@@ -13,7 +13,7 @@ from pgctl.backup.continuity import RestorablePeriod
 from pgctl.backup.histories import Histories
 from pgctl.backup.inventory import AskPgBackRest
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model.server import outside_links
+from pgctl.model.server import agent_files
 from pgctl.model.values import json_codec
 from pgctl.model.wal import timelines
 from pgctl.primitives import file_versions
@@ -21,12 +21,10 @@ from pgctl.primitives.errors import PgctlError
 
 BOOTSTRAP_METHOD = "from_backup"
 """The name of the bootstrap method that `pgctl setup` writes."""
-FORMER_SETTINGS_FILES = ("patroni.dynamic.json", "pg_hba.conf")
+FORMER_SETTINGS_FILES = (agent_files.SETTINGS.name, "pg_hba.conf")
 """The backup's files with the lost cluster's settings. The agent replaces them, so they are copied first."""
 RECEIPT_FILE = "restored-with"
 """The file in which the bootstrap method notes `RestorePlan.options`. A later run may have been given others."""
-TARGET_FILE = "restore.target"
-"""The file in the restored data in which the bootstrap method leaves the `Target` for the agent."""
 _TIMELINE_HINT = "Without --timeline the service's own is restored."
 
 
@@ -174,7 +172,7 @@ def bootstrap_method(plan: RestorePlan, directory: PurePath, data_dir: PurePath,
     steps = (
         shlex.join(restore),
         shlex.join(["cd", str(data_dir)]),
-        *([f"touch {outside_links.COPY_MARK}"] if copy else []),
+        *([f"touch {agent_files.COPY_MARK.name}"] if copy else []),
         # pgBackRest has prepared a standby, but this recovery is to end with a promotion.
         "rm standby.signal",
         "sed -i -E '/^(restore_command|recovery_target_timeline) /d' postgresql.auto.conf",  # they would override ours
@@ -192,7 +190,7 @@ def bootstrap_method(plan: RestorePlan, directory: PurePath, data_dir: PurePath,
 
 
 def _target_steps(plan: RestorePlan, to: datetime, restore_command: str) -> tuple[str, ...]:
-    """Returns the shell commands that write TARGET_FILE.
+    """Returns the shell commands that write `agent_files.RESTORE_TARGET`.
 
     They also set recovery_target_time, which the agent replaces. So a server that starts otherwise does not replay all WAL.
     """
@@ -208,7 +206,7 @@ def _target_steps(plan: RestorePlan, to: datetime, restore_command: str) -> tupl
     setting = f"recovery_target_time = '{to.isoformat(sep=' ')}'"
     return (
         f"echo {shlex.quote(setting)} >>postgresql.auto.conf",
-        f"printf %s {shlex.quote(file_versions.dumps(json_codec.write_plain(target)))} >{TARGET_FILE}",
+        f"printf %s {shlex.quote(file_versions.dumps(json_codec.write_plain(target)))} >{agent_files.RESTORE_TARGET.name}",
     )
 
 

@@ -19,6 +19,7 @@ from pgctl.backup import kinds
 from pgctl.backup.kinds import Location
 from pgctl.model.features import backups
 from pgctl.model.features.backups import Ordinal
+from pgctl.model.server import agent_files
 from pgctl.model.settings import postgresql_section
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.values import json_codec, json_values
@@ -33,7 +34,7 @@ SETTINGS = {Ordinal.FIRST: SETTING, Ordinal.SECOND: "backup_second_repository"}
 RETENTIONS = {Ordinal.FIRST: "backup_retention", Ordinal.SECOND: "backup_second_retention"}
 CLONE_METHOD = "from_backup"
 _OLDEST_PGBACKREST = "2.45"
-DIRECTORY_SUFFIX = "pgbackrest"
+DIRECTORY_SUFFIX = agent_files.BACKUP_KEYS.name
 KEYS_FILE = "repository.json"
 """The file in which a member keeps the `Repository`, with its secrets."""
 ARCHIVE_COMMAND = f'pgbackrest --config="$(pwd -P).{DIRECTORY_SUFFIX}/pgbackrest.conf" --stanza={STANZA} archive-push %p'

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from pgctl.config import build, load, secret_files, units, unused_values
 from pgctl.config.reader import Reader
 from pgctl.config.sections import Configuration
+from pgctl.model.server import agent_files
 from pgctl.primitives.errors import ConfigError
 
 
@@ -66,7 +67,7 @@ def run_dir(configured: str, data_dir: str, environment: Mapping[str, str]) -> s
     if not parent and os.access("/run/pgctl", os.W_OK):
         parent = "/run/pgctl"
     if not parent and _can_create(os.path.dirname(real_data_dir)):
-        return f"{real_data_dir}.run"
+        return agent_files.RUN_DIRECTORY.path(real_data_dir)
     parent = parent or f"/tmp/pgctl-{os.getuid()}"  # private: its creator makes it 0700 and checks its owner
     # Several servers may share the parent, and their data directories may have the same base name.
     digest = hashlib.sha256(os.fsencode(real_data_dir)).hexdigest()[:8]

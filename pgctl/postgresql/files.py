@@ -182,14 +182,6 @@ def sibling_directories(data_dir: Path, pattern: str) -> list[Path]:
     return sorted(path for path in real_dir.parent.glob(f"{glob.escape(real_dir.name)}.{pattern}") if path.is_dir())
 
 
-def unfinished_marker(data_dir: Path) -> Path:
-    """Returns the path of the marker of a new cluster whose roles are still missing.
-
-    If the agent dies during the bootstrap, the next agent finds the marker and creates the roles.
-    """
-    return data_dir / "bootstrap.unfinished"
-
-
 def major_version(data_dir: Path) -> str | None:
     """Returns the content of PG_VERSION, or None. Raises ServerError."""
     text = read_text(data_dir / "PG_VERSION")

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.wal.timelines import Parting
 from pgctl.postgresql.process import missing_wal
@@ -69,7 +70,7 @@ def missing(standby, primary):
 def test_a_reset_is_seen_without_the_primarys_agent_and_never_counts_as_missing_wal(pair, monkeypatch):
     alpha, beta = pair
     reset(alpha)
-    Path(alpha.section.data_dir, resets.RECORD_FILE).unlink(missing_ok=True)
+    Path(alpha.section.data_dir, agent_files.WAL_RESET.name).unlink(missing_ok=True)
     assert parting(beta, alpha) is Parting.WAL_RESET
     monkeypatch.setattr(missing_wal, "_is_startup_sleeping", lambda *_: True)
     assert missing(beta, alpha) == ""
@@ -77,7 +78,7 @@ def test_a_reset_is_seen_without_the_primarys_agent_and_never_counts_as_missing_
     with pytest.raises(ServerError, match="permission denied"):
         missing(beta, alpha)
     assert parting(beta, alpha) is None  # the primary's commits may be waiting for this standby
-    Path(beta.section.data_dir, resets.HELD_BACK).touch()  # only a comparison that has ended may lift this
+    Path(beta.section.data_dir, agent_files.HELD_BACK.name).touch()  # only a comparison that has ended may lift this
     with pytest.raises(ServerError, match="permission denied"):
         parting(beta, alpha)
 

@@ -16,10 +16,12 @@ import pytest
 
 from pgctl.config.sections import BootstrapSection, Credentials
 from pgctl.model.members.member import PendingParameter
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import Replacement, SlotPlan, StopMode, WantedSlot
 from pgctl.model.server.server_state import ControlData, Phase, PredecessorState
 from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
+from pgctl.postgresql import kept_files
 from pgctl.postgresql.config import settings_copy
 from pgctl.postgresql.messages import complaints, tail
 from pgctl.postgresql.operations import remove_data, staging
@@ -44,7 +46,9 @@ def pair(tmp_path: Path, pg_bindir: Path) -> Iterator[tuple[Member, Member]]:
     with member(tmp_path, "alpha", pg_bindir) as alpha, member(tmp_path, "beta-1", pg_bindir) as beta:
         alpha.bootstrap()
         settings_copy.write(Path(alpha.section.data_dir), {"pause": True})
+        kept_files.write(Path(alpha.section.data_dir), agent_files.KEEP_DIVERGED)
         beta.clone_of(alpha)
+        kept_files.remove(Path(alpha.section.data_dir), agent_files.KEEP_DIVERGED)
         yield alpha, beta
 
 
@@ -263,9 +267,10 @@ def test_a_standby_whose_primary_has_raised_a_setting(pair):
 
 
 def test_a_crashed_primary_rewinds_and_rejoins(pair: tuple[Member, Member]) -> None:
-    """Neither a clone nor a rewind takes the source's copy of the settings along."""
+    """Neither a clone nor a rewind takes the source's copy of the settings along, or a mark that binds only the source."""
     alpha, beta = pair
     assert alpha.look().kept_settings and beta.look().kept_settings is None
+    assert not kept_files.exists(Path(beta.section.data_dir), agent_files.KEEP_DIVERGED)
     settings_copy.write(Path(beta.section.data_dir), {"pause": True})
     alpha.sql("CREATE TABLE public.t AS SELECT 1 AS n")
     assert beta.caught_up(alpha)
@@ -281,8 +286,10 @@ def test_a_crashed_primary_rewinds_and_rejoins(pair: tuple[Member, Member]) -> N
     lost = alpha.server.own_wal(beta.upstream(), SOON)
     assert lost is not None and lost.size > 200_000 and lost.commits in (1, 2)  # autovacuum may have had one
     assert beta.server.own_wal(beta.upstream(), SOON) is None
+    beta.server.keep_data()
     alpha.server.rewind(beta.upstream(), alpha.standby_conf(beta))
     assert alpha.look().standby_signal and alpha.look().kept_settings is None
+    assert alpha.look().can_rewind and not beta.look().can_rewind
     log = Path(alpha.section.data_dir) / "log" / "server.log"
     assert str(alpha.section.port) in log.read_text() and str(beta.section.port) not in log.read_text()
     alpha.server.start(alpha.standby_conf(beta), deadline=soon())

@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from pgctl.model.server import agent_files
 from pgctl.postgresql.process import os_processes
-from pgctl.postgresql.process.serving import PROBE_FILE
 from tests import process
 from tests.contract.hanging_disk import hanging_disk
 from tests.e2e.cluster import PATIENCE, Cluster
@@ -76,7 +76,7 @@ def test_an_idle_primary_whose_files_hang_is_replaced(build) -> None:
     cluster = build(SETTINGS, nodes=2).start()
     first = cluster.wait_leader()
     server, data = cluster.server(first), Path(cluster.plan.data_dir(cluster.plan.node(first)))
-    pipes = (data / "pg_wal" / PROBE_FILE, data / "postmaster.pid")
+    pipes = (data / "pg_wal" / agent_files.PROBE.name, data / "postmaster.pid")
     for path in pipes:
         os.mkfifo(data / "pipe")
         (data / "pipe").replace(path)

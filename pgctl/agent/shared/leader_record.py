@@ -8,30 +8,28 @@ import logging
 from contextlib import suppress
 from pathlib import Path
 
+from pgctl.model.server import agent_files
 from pgctl.model.stored import leader_record
 from pgctl.model.stored.leader_record import LeaderRecord
-from pgctl.model.values import json_values
-from pgctl.postgresql import files
-from pgctl.primitives import file_versions
+from pgctl.postgresql import files, kept_files
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
 log = logging.getLogger(__name__)
-
-FILE = "pgctl.leader.json"
 
 
 class LeaderRecordFile:
     """Each change is on the disk when its method returns. All methods raise ServerError."""
 
     def __init__(self, data_dir: str) -> None:
-        self._path = Path(data_dir, FILE)
+        self._data_dir = Path(data_dir)
+        self._path = kept_files.path(self._data_dir, agent_files.LEADER_RECORD)
 
     def load(self) -> LeaderRecord | None:
-        return leader_record.read(json_values.fields(json_values.load(files.read_versioned(self._path) or "")))
+        return leader_record.read(kept_files.load(self._data_dir, agent_files.LEADER_RECORD))
 
     def save(self, record: LeaderRecord) -> None:
-        files.write(self._path, file_versions.dumps(leader_record.write(record)))
+        kept_files.write(self._data_dir, agent_files.LEADER_RECORD, leader_record.write(record))
 
     def remove(self) -> None:
         """Removes the file. The directory is synchronized even without one, as an earlier removal may not have been."""

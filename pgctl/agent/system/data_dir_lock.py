@@ -28,7 +28,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from pgctl.dcs import retry
-from pgctl.postgresql import data_check, files
+from pgctl.model.server import agent_files
+from pgctl.postgresql import data_check, kept_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import server_lock
 from pgctl.primitives.errors import ConfigError, ServerError
@@ -73,7 +74,7 @@ def _take_file_locks(data_dir: Path) -> ExitStack:
     with ExitStack() as locks:
         errors = [_try_flock(locks, data_dir, data_dir, os.O_RDONLY | os.O_DIRECTORY)]
         if not os.path.ismount(data_dir.resolve()):  # a file next to a mount point would not be on the volume
-            lock_file = files.sibling_path(data_dir, "lock")
+            lock_file = kept_files.path(data_dir, agent_files.LOCK)
             with suppress(OSError):
                 lock_file.parent.mkdir(parents=True, exist_ok=True)
             errors.append(_try_flock(locks, data_dir, lock_file, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW))

@@ -22,6 +22,7 @@ from pgctl.cli import options
 from pgctl.cli.changes.record import Change
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
+from pgctl.model.server import agent_files
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, RequestRefused, TimeIsUp, explained
 from pgctl.setup.system import host
@@ -136,7 +137,7 @@ def _keep_former_settings(config_dir: Path, data_dir: Path) -> None:
     )
     settings = json_values.fields(json_values.load(settings_text))
     patch = former_settings(former.with_pg_hba(settings, pg_hba_text))
-    _write_durably(Path(f"{data_dir}.former-settings.json"), json_values.dump(patch))
+    _write_durably(Path(agent_files.FORMER_SETTINGS.path(data_dir)), json_values.dump(patch))
 
 
 def former_settings(settings: Mapping[str, object]) -> dict[str, object]:

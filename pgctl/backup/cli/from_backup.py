@@ -40,7 +40,7 @@ from pgctl.cli.procedures.runner import Runner
 from pgctl.config import distribution
 from pgctl.model.features.backups import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.overview.announcement import Announcement
-from pgctl.model.server import outside_links
+from pgctl.model.server import agent_files
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
@@ -379,7 +379,7 @@ class FromBackup(Origin):
     @property
     def _directory(self) -> Path:
         """The directory beside the data directory that holds pgBackRest's configuration and the repository's keys."""
-        return Path(f"{os.path.realpath(self._member.data_dir)}.{repository.DIRECTORY_SUFFIX}")
+        return Path(agent_files.BACKUP_KEYS.path(os.path.realpath(self._member.data_dir)))
 
     def configure(self, member: Member, text: str) -> str:
         """Returns the agent's configuration with the bootstrap method, the former service, and the repository."""
@@ -420,7 +420,7 @@ class FromBackup(Origin):
         _remove_bootstrap_method(context, cluster, text)
         context.print_message(*report)
         if self._copy:  # print the agent's report of the subscriptions and scheduled jobs that it has switched off
-            path = f"{os.path.realpath(self._member.data_dir)}.{outside_links.REPORT_SUFFIX}"
+            path = agent_files.SWITCHED_OFF.path(os.path.realpath(self._member.data_dir))
             context.print_message(*host.required_text(path).splitlines())
         elif not self._continues_in_repository:
             context.warn("the new cluster takes no backups yet: run `pgctl backup enable` with a new path and new keys")
@@ -521,7 +521,7 @@ def _earlier_choices(config_text: str) -> tuple[bool, bool]:
     bootstrap = configuration.section(config_text, "bootstrap")
     command = str(json_values.fields(bootstrap.get(origin.BOOTSTRAP_METHOD)).get("command"))
     section = json_values.fields(json_values.fields(bootstrap.get("dcs")).get("postgresql"))
-    return outside_links.COPY_MARK in command, repository.SETTING in section
+    return agent_files.COPY_MARK.name in command, repository.SETTING in section
 
 
 def _restore_error(detail: str) -> PgctlError:

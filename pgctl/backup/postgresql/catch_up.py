@@ -21,6 +21,7 @@ from pgctl.backup.inventory import AskPgBackRest
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.wal_files import WalFiles
 from pgctl.model.features.backups import Ordinal
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.server.server_state import Positions
 from pgctl.model.values import json_values
@@ -46,7 +47,7 @@ SILENT_AFTER = Seconds(5.0)
 _STALLED_AFTER = 60.0
 """Seconds for which the server's replay may stand still."""
 _POLL_INTERVAL = Seconds(0.05)
-_OFFER_DIRECTORY = "pg_wal/pgctl_offered"
+_OFFER_DIRECTORY = agent_files.OFFERED_WAL.name
 _RESTORE_COMMAND = f"test -f {_OFFER_DIRECTORY}/%f && mv {_OFFER_DIRECTORY}/%f %p"
 _REPLAY_STATUS_SQL = """
 SELECT (pg_last_wal_replay_lsn() - '0/0')::bigint, wait_event = 'RecoveryRetrieveRetryInterval'

@@ -6,23 +6,22 @@ The command that plans the restore has no server programs. So its bootstrap meth
 
 from datetime import datetime
 
-from pgctl.backup import origin
 from pgctl.backup.continuity import Wal
 from pgctl.backup.origin import Target
 from pgctl.backup.postgresql import wal_check
 from pgctl.backup.postgresql.archives import wal as archived_wal
 from pgctl.backup.rules.catalog import Backup
+from pgctl.model.server import agent_files
 from pgctl.model.values import json_codec, json_values
 from pgctl.model.wal import timelines
-from pgctl.postgresql import files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.config import config_text
 from pgctl.postgresql.instance import Instance
 
 
 def set_target(instance: Instance) -> None:
     """Turns the time that a bootstrap method has asked for, if any, into recovery settings. Raises ServerError."""
-    path = instance.data_dir / origin.TARGET_FILE
-    text = files.read_versioned(path)
+    text = kept_files.read(instance.data_dir, agent_files.RESTORE_TARGET)
     if text is None:
         return
     document = json_values.fields(json_values.load(text))
@@ -47,4 +46,4 @@ def set_target(instance: Instance) -> None:
     auto_conf = instance.data_dir / "postgresql.auto.conf"
     other_lines, _ = config_text.without_settings(files.read_text(auto_conf) or "", {"recovery_target_time", *settings})
     files.write(auto_conf, other_lines + config_text.assignments(settings))
-    files.remove_if_there(path)
+    kept_files.remove(instance.data_dir, agent_files.RESTORE_TARGET)

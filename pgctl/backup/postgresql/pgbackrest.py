@@ -24,10 +24,10 @@ from pgctl.backup.repository import Repository
 from pgctl.config import distribution
 from pgctl.model.features import backups
 from pgctl.model.features.backups import Ordinal
-from pgctl.model.server import own_sessions
+from pgctl.model.server import agent_files, own_sessions
 from pgctl.model.values import json_values
 from pgctl.model.wal.timelines import TimelineHistory
-from pgctl.postgresql import files, listening, run
+from pgctl.postgresql import files, kept_files, listening, run
 from pgctl.postgresql.config import config_text, parameters
 from pgctl.postgresql.instance import Instance, script_environment
 from pgctl.postgresql.operations import login
@@ -60,7 +60,7 @@ FROM pg_settings WHERE name = 'archive_command'
 
 def directory_of(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Path:
     """Returns the directory with this member's files for a repository, which is beside the data directory."""
-    return repository.directory_for(ordinal, files.sibling_path(instance.data_dir, repository.DIRECTORY_SUFFIX))
+    return repository.directory_for(ordinal, kept_files.path(instance.data_dir, agent_files.BACKUP_KEYS))
 
 
 def read_keys(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Repository | None:

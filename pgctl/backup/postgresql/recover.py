@@ -19,11 +19,11 @@ from pathlib import Path
 from pgctl.backup.postgresql import wal_check
 from pgctl.backup.postgresql.base_backup import Restore
 from pgctl.backup.rules.catalog import Backup
-from pgctl.model.server import clone_plan, outside_links
+from pgctl.model.server import agent_files, clone_plan, outside_links
 from pgctl.model.server.permissions import Permission
 from pgctl.model.server.server_config import ServerConfig
-from pgctl.postgresql import files
-from pgctl.postgresql.config import config_text, own_file, parameters, recovery_target, settings_copy
+from pgctl.postgresql import files, kept_files
+from pgctl.postgresql.config import config_text, own_file, parameters, recovery_target
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, restored, script, staging, tablespaces
 from pgctl.postgresql.operations import remove_data as data_removal
@@ -97,7 +97,7 @@ def _remove_replaced_data(
 ) -> None:
     """Removes the data that the backup replaces, if it is still there. Raises ServerError."""
     entries = {path.name for path in staged.parent.iterdir()}
-    if entries - {staged.name, data_removal.WAL_LINK, *data_removal.NEVER_REMOVED}:
+    if entries - {staged.name, agent_files.WAL_LINK.name, *data_removal.NEVER_REMOVED}:
         before_removal()
         tablespaces.remove(staged.parent, permission)
         data_removal.remove(staged.parent, reason, permission, keep=staged.name)
@@ -114,12 +114,12 @@ def _prepare_for_recovery(instance: Instance, plan: Restore, staged: Path) -> No
     if not commands.get("restore_command"):
         commands["restore_command"] = plan.restore_command
     staged.chmod(staged.stat().st_mode & 0o750)  # PostgreSQL refuses a data directory with wider permissions
+    kept_files.remove_copied(staged)
     recovery_target.write(staged, plan.to, commands | wal_check.prepare_recovery(plan.wal, plan.history, staged))
-    for mark in (files.unfinished_marker(staged), staged / "recovery.signal"):
-        files.write(mark, "")
+    kept_files.write(staged, agent_files.UNFINISHED)
+    files.write(staged / "recovery.signal", "")
     files.remove_if_there(staged / "standby.signal")
     (staged / "log" / instance.start_log.name).unlink(missing_ok=True)
-    settings_copy.remove(staged)
 
 
 def replay(instance: Instance, conf: ServerConfig, timeline: int, server_options: tuple[str, ...] = ()) -> set[str]:

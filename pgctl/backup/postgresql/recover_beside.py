@@ -11,9 +11,10 @@ from pathlib import Path
 
 from pgctl.backup.postgresql import recover
 from pgctl.backup.postgresql.base_backup import Restore
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import ServerConfig
-from pgctl.postgresql import files
-from pgctl.postgresql.config import config_files, recovery_target
+from pgctl.postgresql import files, kept_files
+from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data as data_removal
 from pgctl.postgresql.operations import set_aside, staging
@@ -25,8 +26,6 @@ log = logging.getLogger(__name__)
 
 _STAGED = f"{staging.PREFIX}-recovered"
 """The subdirectory of the data directory through which the recovered data are moved in."""
-_REPLACED_MARK = "recovery.replaced"
-"""This file marks the old data while they are being replaced."""
 
 
 def require_no_tablespaces(data_dir: Path) -> None:
@@ -66,7 +65,9 @@ def clean_up_after_crash(instance: Instance) -> None:
     """
     _kill_second_server(instance)
     data_dir = instance.data_dir
-    marked_old_data = [path for path in set_aside.kept_directories(data_dir) if (path / _REPLACED_MARK).exists()]
+    marked_old_data = [
+        path for path in set_aside.kept_directories(data_dir) if kept_files.exists(path, agent_files.BEING_REPLACED)
+    ]
     # pg_control is the sign of a complete data directory, whether it holds the old data or the new ones.
     if marked_old_data and not (data_dir / files.PG_CONTROL).exists():
         set_aside.take_back(data_dir, marked_old_data[-1])
@@ -92,12 +93,12 @@ def _remove_second_instance(instance: Instance) -> None:
 
 def mark_replaced(data_dir: Path) -> None:
     """Marks the current data before they are set aside, so that they can be put back after a crash. Raises ServerError."""
-    files.write(data_dir / _REPLACED_MARK, "")
+    kept_files.write(data_dir, agent_files.BEING_REPLACED)
 
 
 def unmark_replaced(data_dir: Path) -> None:
     """Removes the mark of `mark_replaced` from data that stay where they are."""
-    files.remove_if_there(data_dir / _REPLACED_MARK)
+    kept_files.remove(data_dir, agent_files.BEING_REPLACED)
 
 
 def move_in(instance: Instance) -> None:
@@ -105,8 +106,8 @@ def move_in(instance: Instance) -> None:
     staged = instance.data_dir / _STAGED
     with files.writing(instance.data_dir):
         _second_instance(instance).data_dir.rename(staged)
-        files.remove_if_there(files.unfinished_marker(staged))
-        recovery_target.remove(staged)
+        kept_files.remove(staged, agent_files.UNFINISHED)
+        kept_files.remove(staged, agent_files.RECOVERY_TARGET)
         staging.finish(staged)
     for path in set_aside.kept_directories(instance.data_dir):
         unmark_replaced(path)
@@ -117,4 +118,4 @@ def move_in(instance: Instance) -> None:
 
 def _second_instance(instance: Instance) -> Instance:
     """Returns the same instance with its data in the second directory."""
-    return instance.at(files.sibling_path(instance.data_dir, "recovered"))
+    return instance.at(kept_files.path(instance.data_dir, agent_files.RECOVERED))

@@ -7,10 +7,6 @@ publisher, and the changes that it consumes there would never reach the original
 from collections.abc import Sequence
 from typing import NamedTuple
 
-COPY_MARK = "copy.signal"
-"""A bootstrap method leaves this file in the data directory if the new cluster is a copy of one that still runs."""
-REPORT_SUFFIX = "switched-off.txt"
-"""`<data_dir>.switched-off.txt` keeps the report on such a copy."""
 NO_WORKERS = ("--max_worker_processes=0", "--max_logical_replication_workers=0")
 """With these arguments a server starts no subscription and no scheduler, as all of them are background workers."""
 

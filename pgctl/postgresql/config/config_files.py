@@ -12,8 +12,9 @@ from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
 
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import ServerConfig
-from pgctl.postgresql import conninfo, files, pg_options, version
+from pgctl.postgresql import conninfo, files, kept_files, pg_options, version
 from pgctl.postgresql.config import (
     config_text,
     dcs_copies,
@@ -28,15 +29,13 @@ from pgctl.postgresql.config import (
 from pgctl.postgresql.config.own_file import Line
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
-from pgctl.postgresql.wal import cluster_timelines, reserved_timelines, resets
+from pgctl.postgresql.wal import cluster_timelines, reserved_timelines
 from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 
 _PASSWORD_CHECK_TIMEOUT_S = 0.5
 """Seconds for finding out whether the upstream accepts the replication role's new password, or still the previous one."""
-SYNC_BYPASSED = "pgctl.sync-bypassed"
-_LAST_ACCEPTED_HBA = "pg_hba.last.conf"
 _OVERRIDE_COMMENT = "  # by pgctl, until it can write postgresql.conf again\n"
 _OVERRIDE_MARK = "pgctl.temporary_standby_names"
 """This parameter repeats the agent's line in postgresql.auto.conf right after it, because ALTER SYSTEM drops comments."""
@@ -54,10 +53,7 @@ def write(
     `own_text` is a text to write in place of the line that includes the operator's own file.
     """
     # The mark comes first, because the names that follow remove every other trace of weaker ones.
-    if conf.sync_bypassed:
-        files.write_if_changed(instance.data_dir / SYNC_BYPASSED, "")
-    else:
-        files.remove_if_there(instance.data_dir / SYNC_BYPASSED)
+    kept_files.write(instance.data_dir, agent_files.SYNC_BYPASSED, "" if conf.sync_bypassed else None)
     move_own_file_to_base(instance)
     _write_password_file(instance, conf)
     changed = [
@@ -67,7 +63,7 @@ def write(
         _write_main_file(instance, settings(instance, conf, recovery), own_text),
     ]
     # The agent's own notes in the data directory follow. The server does not read them, so they do not count as a change.
-    resets.set_held_back(instance, held_back=conf.held_back)
+    kept_files.write(instance.data_dir, agent_files.HELD_BACK, "" if conf.held_back else None)
     if conf.settings is not None:
         settings_copy.write(instance.data_dir, conf.settings)
     if conf.last_promotion is not None:
@@ -267,11 +263,9 @@ def _write_auth_file(instance: Instance, conf: ServerConfig, kind: str) -> bool:
 def save_accepted_hba(instance: Instance) -> None:
     """Saves a copy of the pg_hba.conf that the server has just accepted, as a fallback for a later start. Never raises."""
     path = paths.auth_file(instance, "hba")
-    try:
+    with kept_files.writing(agent_files.LAST_HBA):
         if (text := files.read_text(path)) is not None and text.startswith(config_text.HEADER):
-            files.write_if_changed(path.with_name(_LAST_ACCEPTED_HBA), text)
-    except ServerError as error:
-        log.warning("could not keep a copy of pg_hba.conf: %s", error)
+            kept_files.write(path.parent, agent_files.LAST_HBA, text)
 
 
 def restore_hba(instance: Instance) -> bool:
@@ -280,7 +274,7 @@ def restore_hba(instance: Instance) -> bool:
     Returns False if there is no saved copy, if the file is the operator's, or if it equals the copy already.
     """
     path = paths.auth_file(instance, "hba")
-    accepted_text = files.read_text(path.with_name(_LAST_ACCEPTED_HBA))
+    accepted_text = kept_files.read(path.parent, agent_files.LAST_HBA)
     text = files.read_text(path) or ""
     if accepted_text is None or not text.startswith(config_text.HEADER):
         return False

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from pgctl.model.server import agent_files
 from pgctl.model.settings.postgresql_section import ROLES
 from pgctl.postgresql import files, pg_options
 from pgctl.postgresql.config import own_file, paths
@@ -27,7 +28,7 @@ def configured_lines(instance: Instance) -> list[str]:
 def host_paths(instance: Instance) -> list[Path]:
     """Returns the file, those that it includes, and the certificates and keys that they or the settings name."""
     values = {**own_file.values(paths.main(instance)), **own_file.values(instance.data_dir / "postgresql.auto.conf")}
-    path = instance.data_dir / values.get("hosts_file", "pg_hosts.conf")
+    path = instance.data_dir / values.get("hosts_file", agent_files.HOSTS.name)
     seen: set[str] = set()
     return [*_with_named_paths(instance, path, seen), *_named_paths(instance, configured_lines(instance), path, seen)]
 

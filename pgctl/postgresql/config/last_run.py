@@ -7,23 +7,20 @@ them. So the change stays pending, and the operator can revert it where it was m
 Clones and rewinds copy the record. Its values are then those of the source, which are still the best known.
 """
 
-import logging
 from collections.abc import Iterable, Mapping, Sequence
-from pathlib import Path
+from contextlib import suppress
 from typing import NamedTuple
 
 from pgctl.model.members.member import FailedStart, PendingParameter
+from pgctl.model.server import agent_files
 from pgctl.model.settings import managed_parameters
 from pgctl.model.values import json_values
-from pgctl.postgresql import files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.config import own_file, parameters, paths
 from pgctl.postgresql.instance import Instance
-from pgctl.primitives import file_versions, quoting
+from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
-log = logging.getLogger(__name__)
-
-NAME = "pgctl.parameters.json"
 _NEVER_REVERTED = frozenset({
     "hba_file", "ident_file", "hosts_file", "config_file", "data_directory", "external_pid_file", "listen_addresses",
     "port", "cluster_name", "hot_standby", "wal_level", "wal_log_hints", "archive_mode", *parameters.RECOVERY,
@@ -114,12 +111,10 @@ def configured(instance: Instance) -> dict[str, str]:
 
 def read(instance: Instance) -> LastRun:
     """Returns the record. It is empty without a usable file of this major version. Another member's failure is left out."""
-    try:
-        document = json_values.fields(json_values.load(files.read_versioned(_path(instance)) or "{}"))
+    document = kept_files.load(instance.data_dir, agent_files.LAST_RUN)
+    is_usable = False
+    with suppress(ServerError):
         is_usable = bool(document) and document.get("major") == files.major_version(instance.data_dir)
-    except ServerError as error:
-        log.debug("%s", error)
-        return LastRun(values={}, written={}, failed={})
     if not is_usable:
         return LastRun(values={}, written={}, failed={})
     values = {
@@ -139,17 +134,10 @@ def read(instance: Instance) -> LastRun:
 
 def write(instance: Instance, record: LastRun) -> None:
     """Replaces the file if it differs. A failure is only logged."""
-    try:
-        files.read_versioned(_path(instance))  # it raises for a later format, which must not be overwritten
+    with kept_files.writing(agent_files.LAST_RUN):
         document = {"member": instance.name, "major": files.major_version(instance.data_dir), **record._asdict()}
-        files.write_if_changed(_path(instance), file_versions.dumps(document))
-    except ServerError as error:
-        log.warning("could not record the parameters that the server runs with: %s", error)
+        kept_files.write(instance.data_dir, agent_files.LAST_RUN, document)
 
 
 def _parse_texts(value: object) -> dict[str, str | None]:
     return {name: text if isinstance(text, str) else None for name, text in json_values.fields(value).items()}
-
-
-def _path(instance: Instance) -> Path:
-    return instance.data_dir / NAME

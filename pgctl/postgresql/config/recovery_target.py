@@ -8,9 +8,10 @@ from collections.abc import Mapping
 from datetime import datetime
 from pathlib import Path
 
+from pgctl.model.server import agent_files
 from pgctl.model.values import json_values
-from pgctl.postgresql import files
-from pgctl.primitives import file_versions
+from pgctl.postgresql import kept_files
+from pgctl.primitives.errors import ServerError
 
 WITHOUT_WAL_SOURCE = {
     "primary_conninfo": "",
@@ -24,29 +25,22 @@ WITHOUT_WAL_SOURCE = {
 
 def write(data_dir: Path, to: datetime, recovery: Mapping[str, str]) -> None:
     """Writes the mark, with the settings by which the server reaches the target. Raises ServerError."""
-    text = file_versions.dumps({"to": to.isoformat(), "recovery": dict(recovery)})
-    files.write(_marker_path(data_dir), text)
+    kept_files.write(data_dir, agent_files.RECOVERY_TARGET, {"to": to.isoformat(), "recovery": dict(recovery)})
 
 
 def target_time(data_dir: Path) -> str:
     """Returns the recovery target in ISO 8601; empty if the data are not marked. Raises ServerError."""
-    return json_values.text(_read(data_dir).get("to")) or ""
+    if not kept_files.exists(data_dir, agent_files.RECOVERY_TARGET):
+        return ""
+    if target := json_values.text(kept_files.load(data_dir, agent_files.RECOVERY_TARGET).get("to")):
+        return target
+    raise ServerError(
+        f'"{agent_files.RECOVERY_TARGET.path(data_dir)}" is damaged',
+        hint="These data come from a point-in-time recovery. Delete the file only if they may receive later WAL.",
+    )
 
 
 def recovery_settings(data_dir: Path) -> dict[str, str]:
     """Returns the settings by which the server reaches the target. Raises ServerError."""
-    settings = json_values.fields(_read(data_dir).get("recovery"))
+    settings = json_values.fields(kept_files.load(data_dir, agent_files.RECOVERY_TARGET).get("recovery"))
     return {name: str(value) for name, value in settings.items()}
-
-
-def remove(data_dir: Path) -> bool:
-    """Removes the mark, and returns whether there was one. Raises ServerError."""
-    return files.remove_if_there(_marker_path(data_dir))
-
-
-def _marker_path(data_dir: Path) -> Path:
-    return data_dir / "recovery.target"
-
-
-def _read(data_dir: Path) -> Mapping[str, object]:
-    return json_values.fields(json_values.load(files.read_versioned(_marker_path(data_dir)) or "{}"))

@@ -8,12 +8,11 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from pgctl.config.sections import BootstrapSection
-from pgctl.model.server import outside_links, own_sessions
+from pgctl.model.server import agent_files, outside_links, own_sessions
 from pgctl.model.server.server_config import ServerConfig
-from pgctl.model.server.server_state import KeptNames
 from pgctl.model.values import json_values
-from pgctl.postgresql import conninfo, files, pg_options, run
-from pgctl.postgresql.config import dcs_copies, parameters, paths, settings_copy
+from pgctl.postgresql import conninfo, files, kept_files, pg_options, run
+from pgctl.postgresql.config import parameters, paths
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import copy_isolation, login, outside, remove_data, restored, script, staging
 from pgctl.postgresql.process import parameter_check, postmasters, start
@@ -46,13 +45,13 @@ def create_data(instance: Instance, section: BootstrapSection) -> None:
     if method is not None:
         with staging.emptied(data_dir):
             _run_custom_method(instance, section.method, method)
-        files.write(files.unfinished_marker(data_dir), "")
+        kept_files.write(data_dir, agent_files.UNFINISHED)
         return
     with files.writing(data_dir):
         # `major` only serves to check the tablespaces, and initdb creates none.
         staged = staging.prepare(data_dir, tablespaces=[], major=0)
         _run_initdb(instance, section, staged)
-        files.write(files.unfinished_marker(staged), "")
+        kept_files.write(staged, agent_files.UNFINISHED)
         staging.put_in_place(staged)
 
 
@@ -61,10 +60,7 @@ def _run_custom_method(instance: Instance, name: str, method: Mapping[str, objec
     description = f"the command of the bootstrap method {name}"
     instance_with_progress = script.measuring(instance, instance.data_dir)
     script.run_command(instance_with_progress, description, custom_command(instance, method), {})
-    # The agent of the backed-up cluster kept copies of its settings, and of the names of its synchronous standbys and slots,
-    # in the data directory. They must not apply to the new cluster, so the first is removed and the second is emptied.
-    settings_copy.remove(instance.data_dir)
-    dcs_copies.write_names(instance.data_dir, instance.scope, KeptNames())
+    kept_files.remove_copied(instance.data_dir, is_new_cluster=True)
     if _recovery_settings(method):
         files.write(instance.data_dir / "recovery.signal", "")  # only once: the server removes it after recovery
 
@@ -141,7 +137,7 @@ def _prepare_restored_data(
         complete(instance)
     needs_tcp = bool(section.post_bootstrap)
     # A copy of a cluster that still runs must start no subscriptions or scheduled jobs (`copy_isolation`).
-    is_copy = (instance.data_dir / outside_links.COPY_MARK).exists()
+    is_copy = kept_files.exists(instance.data_dir, agent_files.COPY_MARK)
     server_arguments = outside_links.NO_WORKERS if is_copy else ()
     recovery = _recovery_settings(method)
     with restored.running_privately(instance, recovery, conf, extra=server_arguments, tcp=needs_tcp) as host:
@@ -180,7 +176,7 @@ def _create_roles(instance: Instance, section: BootstrapSection, host: str) -> N
             roles.create_superuser(conn, instance.section.superuser, deadline)
         _run_post_bootstrap(instance, section, host)
         roles.create_replication_and_rewind(conn, instance.section, instance.after(_CREATE_ROLES_TIMEOUT_S))
-    files.remove_if_there(files.unfinished_marker(instance.data_dir))
+    kept_files.remove(instance.data_dir, agent_files.UNFINISHED)
 
 
 def _run_post_bootstrap(instance: Instance, section: BootstrapSection, host: str) -> None:

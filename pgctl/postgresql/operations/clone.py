@@ -20,8 +20,8 @@ from pgctl.config.sections import Credentials
 from pgctl.model.server import clone_plan
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_config import Upstream
-from pgctl.postgresql import conninfo, files, pg_options, programs, run, version
-from pgctl.postgresql.config import config_files, settings_copy
+from pgctl.postgresql import conninfo, files, kept_files, pg_options, programs, run, version
+from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, login, outside, remove_data, script, source_size, staging
 from pgctl.postgresql.operations.disk_space import Need
@@ -230,7 +230,7 @@ def _try_method(instance: Instance, method: str, source: Upstream | None, skip_c
         # Without the signal a clone that an operator starts would open as a second primary.
         config_files.write_signal_files(instance, standby=True)
         files.remove_if_there(instance.start_log)
-        settings_copy.remove(instance.data_dir)
+        kept_files.remove_copied(instance.data_dir)
     except ServerError:
         if not overwrites_in_place(instance, method) and not should_leave_files():
             remove_data.remove_new_files(instance.data_dir, entries_before)

@@ -10,9 +10,9 @@ import logging
 from collections.abc import Iterator
 from pathlib import PurePath
 
-from pgctl.model.server import outside_links
+from pgctl.model.server import agent_files, outside_links
 from pgctl.model.server.outside_links import Link, Links
-from pgctl.postgresql import files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.config import config_text
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, queries
@@ -141,11 +141,10 @@ def switch_off(instance: Instance, host: str) -> None:
     The server must run without background workers. The report is first stored in the file that marks the data as a copy. So
     if the agent is killed, the next one still reports the links that are already switched off.
     """
-    mark = instance.data_dir / outside_links.COPY_MARK
-    report = files.read_text(mark)
+    report = kept_files.read(instance.data_dir, agent_files.COPY_MARK)
     if not report:
         report = "".join(f"{line}\n" for line in outside_links.report_on_copy(find(instance, host)))
-        files.write(mark, report)
+        kept_files.write(instance.data_dir, agent_files.COPY_MARK, report)
     server = _Server(instance, host)
     server.rows(_DETACH_SUBSCRIPTIONS)
     for database in server.column(queries.CONNECTABLE_DATABASES):
@@ -154,10 +153,10 @@ def switch_off(instance: Instance, host: str) -> None:
         server.rows(f"{_REMOVE_HANDLERS}; {_BREAK_DBLINK}", database)
     schedulers = [library for library in server.preloaded_libraries() if library in _SCHEDULER_PARAMETERS]
     _override_parameters(instance, dict(_SCHEDULER_PARAMETERS[library] for library in schedulers))
-    files.write(files.sibling_path(instance.data_dir, outside_links.REPORT_SUFFIX), report)
+    kept_files.write(instance.data_dir, agent_files.SWITCHED_OFF, report)
     for line in report.splitlines():
         log.info("%s", line.strip())
-    files.remove_if_there(mark)
+    kept_files.remove(instance.data_dir, agent_files.COPY_MARK)
 
 
 def _override_parameters(instance: Instance, values: dict[str, str]) -> None:

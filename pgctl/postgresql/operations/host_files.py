@@ -10,7 +10,8 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from pgctl.postgresql import files
+from pgctl.model.server import agent_files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.config import hosts_file, own_file, paths
 from pgctl.postgresql.instance import Instance
 
@@ -75,7 +76,7 @@ def restore(instance: Instance) -> None:
 
 def _saved_directory(instance: Instance) -> Path:
     """Returns the directory for the copies: beside the data directory if that is possible, or else beside pgpass."""
-    sibling = files.sibling_path(instance.data_dir, "host-files")
+    sibling = kept_files.path(instance.data_dir, agent_files.HOST_FILES)
     return sibling if os.access(sibling.parent, os.W_OK) else instance.pgpass.parent / f".{instance.name}.host-files"
 
 

@@ -9,8 +9,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_state import KeptData
-from pgctl.postgresql import files
+from pgctl.postgresql import kept_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, remove_data, replaced_data, set_aside
 from pgctl.primitives.clock import Clock
@@ -23,7 +24,7 @@ _PER_CYCLE = 0.05
 
 def find(data_dir: Path) -> Iterator[tuple[Path, ...]]:
     """Yields the paths of each kept copy, its data directory first. Raises OSError and ServerError."""
-    failed_dir = files.sibling_path(data_dir, "failed")
+    failed_dir = kept_files.path(data_dir, agent_files.FAILED)
     directories = set_aside.kept_directories(data_dir)
     if os.path.isdir(failed_dir):
         directories.append(failed_dir)

@@ -15,12 +15,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from pgctl.model.server import agent_files
 from pgctl.model.values import json_values
-from pgctl.postgresql import files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.operations import remove_data, set_aside, staging
 from pgctl.postgresql.wal import segments
-from pgctl.primitives import file_versions
-from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Wall
 
 log = logging.getLogger(__name__)
@@ -45,19 +44,16 @@ def record_locations(data_dir: Path) -> None:
 
     A tablespace stays in the record while its files exist, even if its link is gone: the data directory may be half removed.
     """
-    try:
+    with kept_files.writing(agent_files.PLACES):
         current = _current_locations(data_dir)
-        path = _record_path(data_dir)
-        recorded = _read_record(path)
+        recorded = _read_record(data_dir)
         tablespaces = list(current.tablespaces)
         for directory, inode in recorded.tablespaces:
             if (directory, inode) not in current.tablespaces and _is_same_directory(directory, inode):
                 tablespaces.append((directory, inode))
         updated = current._replace(tablespaces=tuple(tablespaces))
         if updated != recorded:
-            files.write(path, file_versions.dumps({**updated._asdict(), "tablespaces": dict(updated.tablespaces)}), 0o600)
-    except (OSError, ServerError) as error:
-        log.debug("could not record the locations of tablespaces and pg_wal: %s", error)
+            kept_files.write(data_dir, agent_files.PLACES, {**updated._asdict(), "tablespaces": dict(updated.tablespaces)})
 
 
 def move_orphans_away(data_dir: Path, now: Wall) -> None:
@@ -65,7 +61,7 @@ def move_orphans_away(data_dir: Path, now: Wall) -> None:
 
     The new data will use the same WAL directory: a hidden link in the data directory remembers it.
     """
-    recorded = _read_record(_record_path(data_dir))
+    recorded = _read_record(data_dir)
     with files.writing(data_dir):
         has_record = recorded != Locations()
         in_use = _directories_in_use(data_dir) if has_record else frozenset()
@@ -102,12 +98,8 @@ def _is_same_directory(tablespace: str, inode: int) -> bool:
     return False
 
 
-def _record_path(data_dir: Path) -> Path:
-    return files.sibling_path(data_dir, "places")
-
-
-def _read_record(path: Path) -> Locations:
-    document = json_values.fields(json_values.load(files.read_versioned(path) or ""))
+def _read_record(data_dir: Path) -> Locations:
+    document = kept_files.load(data_dir, agent_files.PLACES)
     pairs = json_values.fields(document.get("tablespaces")).items()
     tablespaces = tuple((path, inode) for path, inode in pairs if isinstance(inode, int))
     return Locations(str(document.get("wal", "")), str(document.get("cluster", "")), tablespaces)

@@ -8,24 +8,15 @@ import os
 import shutil
 from pathlib import Path
 
-from pgctl.model.server import permissions
+from pgctl.model.server import agent_files, permissions
 from pgctl.model.server.permissions import Permission, Removal
-from pgctl.postgresql import files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.process import rewinding
 from pgctl.primitives.errors import ServerError, explained
 
 log = logging.getLogger(__name__)
 
-WAL_LINK = ".pg_wal"
-"""In an empty data directory, this link remembers the location of pg_wal."""
-
-SHELTER = ".pgctl-replaced"
-"""A data directory that is a mount point cannot be renamed before a clone, so the old data move into this subdirectory.
-
-See `replaced_data`.
-"""
-
-NEVER_REMOVED = frozenset({"lost+found", SHELTER})
+NEVER_REMOVED = frozenset({"lost+found", agent_files.SHELTER.name})
 """These entries of a directory are not the server's files, and stay when the directory is emptied."""
 
 
@@ -68,7 +59,7 @@ def _remove(data_dir: Path, reason: str, keep: str) -> None:
         external_wal = linked_wal(data_dir)
         remove_linked_files(data_dir)
         if data_dir.is_dir():
-            empty(data_dir.resolve(), keep=NEVER_REMOVED | {WAL_LINK, keep})
+            empty(data_dir.resolve(), keep=NEVER_REMOVED | {agent_files.WAL_LINK.name, keep})
             remember_wal(data_dir, external_wal)
     except OSError as error:
         log.error(
@@ -79,7 +70,7 @@ def _remove(data_dir: Path, reason: str, keep: str) -> None:
         if keep:
             real_dir = data_dir.resolve()
             real_dir.mkdir(mode=0o700)
-            (files.sibling_path(real_dir, "failed") / keep).rename(real_dir / keep)
+            (kept_files.path(real_dir, agent_files.FAILED) / keep).rename(real_dir / keep)
     # The mark of an interrupted rewind identifies its data by the inode of pg_control. The next pg_control may get the same
     # inode, and the new data would then count as half rewound.
     rewinding.unmark(data_dir)
@@ -107,10 +98,10 @@ def linked_wal(data_dir: Path) -> Path | None:
 
 
 def remember_wal(data_dir: Path, external_wal: Path | None) -> None:
-    """Leaves the link `WAL_LINK`, so that the next clone uses the same external WAL directory. Raises OSError."""
+    """Leaves a hidden link, so that the next clone uses the same external WAL directory. Raises OSError."""
     if external_wal is not None:
-        (data_dir / WAL_LINK).unlink(missing_ok=True)
-        (data_dir / WAL_LINK).symlink_to(external_wal)
+        (data_dir / agent_files.WAL_LINK.name).unlink(missing_ok=True)
+        (data_dir / agent_files.WAL_LINK.name).symlink_to(external_wal)
 
 
 def remove_linked_files(data_dir: Path) -> None:
@@ -147,12 +138,12 @@ def set_aside(data_dir: Path) -> None:
     if not data_dir.exists():
         return
     real_dir = data_dir.resolve()
-    failed_dir = files.sibling_path(real_dir, "failed")
+    failed_dir = kept_files.path(real_dir, agent_files.FAILED)
     with explained(f'could not rename "{data_dir}"', hint="Move it away by hand, or make its parent directory writable."):
         if failed_dir.exists():
             remove_linked_files(failed_dir)
             shutil.rmtree(failed_dir)
-        move_linked_files(real_dir, "failed")
+        move_linked_files(real_dir, agent_files.FAILED.name)
         real_dir.rename(failed_dir)
     log.warning('renamed "%s" to "%s"', real_dir, failed_dir)
 
@@ -187,7 +178,7 @@ def _move_tablespace_files(data_dir: Path, link: Path, tablespace: Path, suffix:
 
 def _move_wal_into_data_dir(link: Path, external_wal: Path) -> None:
     """Replaces the link pg_wal by a directory with the same WAL. The external one stays, empty, for the next clone."""
-    wal_copy = link.with_name("pg_wal.moved")
+    wal_copy = link.with_name(agent_files.MOVED_WAL.name)
     shutil.rmtree(wal_copy, ignore_errors=True)
     copy_wal(external_wal, wal_copy)
     link.unlink()

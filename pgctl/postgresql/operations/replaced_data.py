@@ -29,7 +29,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
 
-from pgctl.model.server import permissions
+from pgctl.model.server import agent_files, permissions
 from pgctl.model.server.permissions import Permission, Removal
 from pgctl.model.server.server_state import REPLACED_FILES, ReplacedData, WalEnd
 from pgctl.model.values import json_values
@@ -86,7 +86,7 @@ def inner_shelter(data_dir: Path) -> Path | None:
     record = _read_record(data_dir)
     shelters = list(record.shelters.values()) if record else []
     shelters += [path.parent for path in _kept_paths(data_dir)]
-    return next((shelter_dir for shelter_dir in shelters if shelter_dir.name == remove_data.SHELTER), None)
+    return next((shelter_dir for shelter_dir in shelters if shelter_dir.name == agent_files.SHELTER.name), None)
 
 
 def _kept_paths(data_dir: Path) -> Iterator[Path]:
@@ -97,7 +97,7 @@ def _kept_paths(data_dir: Path) -> Iterator[Path]:
 def check_rewind(data_dir: Path) -> None:
     """Raises NotBegun if pg_rewind would delete kept data: it removes every file that its source lacks."""
     with files.writing(data_dir):
-        endangered = [path for path in _kept_paths(data_dir) if path.parent.name == remove_data.SHELTER]
+        endangered = [path for path in _kept_paths(data_dir) if path.parent.name == agent_files.SHELTER.name]
     if endangered:
         raise NotBegun(
             f'pg_rewind would delete the data that are kept in "{endangered[0].parent}"',
@@ -182,7 +182,7 @@ def _remove_if_empty(directory: Path) -> None:
 
 def _possible_shelters(directory: Path) -> tuple[Path, Path]:
     """Returns the path of a shelter inside the directory, and the path of one next to it."""
-    return directory / remove_data.SHELTER, directory.with_name(f"{directory.name}.replaced")
+    return directory / agent_files.SHELTER.name, Path(agent_files.REPLACED.path(directory))
 
 
 def _move(entries: list[Path], source: Path, target: Path) -> None:

@@ -19,9 +19,10 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.settings.managed_parameters import NOT_BELOW_PRIMARY
-from pgctl.postgresql import files, run
+from pgctl.postgresql import files, kept_files, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, parameter_check, postmasters, start
 from pgctl.postgresql.slots import gaps
@@ -156,13 +157,13 @@ def _make_socket_directory(instance: Instance) -> Path:
         hint="TMPDIR must name a directory that this user may write.",
     ):
         directory = Path(tempfile.mkdtemp(prefix=_SOCKET_DIRECTORY_PREFIX))
-    files.write(files.unfinished_marker(instance.data_dir), f"{directory}\n")
+    kept_files.write(instance.data_dir, agent_files.UNFINISHED, f"{directory}\n")
     return directory
 
 
 def _remove_former_socket_directory(instance: Instance) -> None:
     """Removes the socket directory that bootstrap.unfinished names, which a killed agent may have left behind."""
-    former = Path((files.read_versioned(files.unfinished_marker(instance.data_dir)) or "").strip())
+    former = Path((kept_files.read(instance.data_dir, agent_files.UNFINISHED) or "").strip())
     if former.name.startswith(_SOCKET_DIRECTORY_PREFIX):
         shutil.rmtree(former, ignore_errors=True)
 
@@ -170,7 +171,7 @@ def _remove_former_socket_directory(instance: Instance) -> None:
 def remove_unfinished_mark(instance: Instance) -> None:
     """Removes the mark of an unfinished bootstrap or recovery, and its socket directory. Raises ServerError."""
     _remove_former_socket_directory(instance)
-    files.remove_if_there(files.unfinished_marker(instance.data_dir))
+    kept_files.remove(instance.data_dir, agent_files.UNFINISHED)
 
 
 def _describe_replay(instance: Instance) -> str:

@@ -6,11 +6,10 @@ number the caller has claimed. That timeline is archived at once, as the caller 
 26.3.4 Recovering Using a Continuous Archive Backup.
 """
 
-from pathlib import Path
-
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.server.server_state import RestoredBackup
-from pgctl.postgresql import files
+from pgctl.postgresql import kept_files
 from pgctl.postgresql.config import config_files, own_file, parameters, paths, recovery_target
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import restored
@@ -33,7 +32,7 @@ def configured_recovery(instance: Instance) -> RestoredBackup | None:
         return None
     if recovery_target.target_time(data_dir):
         return None  # pgctl has begun this point-in-time recovery itself
-    if files.unfinished_marker(data_dir).exists() and not _begun_mark(data_dir).exists():
+    if kept_files.exists(data_dir, agent_files.UNFINISHED) and not kept_files.exists(data_dir, agent_files.RECOVERY_BEGUN):
         return None  # a bootstrap method has restored this backup
     settings = _recovery_settings(instance)
     targets = (f"{name} = '{settings[name]}'" for name in _TARGET_PARAMETERS if name in settings)
@@ -53,10 +52,10 @@ def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
     if recovery["recovery_target_timeline"] == "latest" and conf.timelines is not None:
         cluster_timelines.write_history_files(instance, controldata.read(instance), conf.timelines)
         recovery["recovery_target_timeline"] = str(conf.timelines.history.timeline)
-    files.write(_begun_mark(data_dir), "")
+    kept_files.write(data_dir, agent_files.RECOVERY_BEGUN)
     restored.replay(instance, recovery, conf, timeline)
     restored.remove_unfinished_mark(instance)
-    files.remove_if_there(_begun_mark(data_dir))
+    kept_files.remove(data_dir, agent_files.RECOVERY_BEGUN)
 
 
 def _recovery_settings(instance: Instance) -> dict[str, str]:
@@ -66,8 +65,3 @@ def _recovery_settings(instance: Instance) -> dict[str, str]:
     settings["restore_command"] = cluster_timelines.unguarded(settings.get("restore_command", ""))
     names = {*parameters.RECOVERY} - {"primary_conninfo", "primary_slot_name"}
     return {name: value for name, value in settings.items() if value and name in names}
-
-
-def _begun_mark(data_dir: Path) -> Path:
-    """Returns the file that exists while `recover` runs. It tells an interrupted recovery from an unfinished bootstrap."""
-    return data_dir / "recovery.begun"

@@ -15,8 +15,8 @@ from contextlib import contextmanager, suppress
 from pgctl.model.server import own_sessions
 from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.model.server.server_state import ControlData
-from pgctl.postgresql import conninfo, files, pg_options, version
-from pgctl.postgresql.config import config_files, config_text, paths, settings_copy
+from pgctl.postgresql import conninfo, files, kept_files, pg_options, version
+from pgctl.postgresql.config import config_files, config_text, paths
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, login, rewind_source, rewind_undo
 from pgctl.postgresql.process import fallback, leftovers, permissions, rewinding
@@ -87,7 +87,8 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
             _run_pg_rewind(disk_space.with_full_disk_guard(instance), source, timeline, conf)
     finally:
         config_files.write_signal_files(instance, standby=True)
-        settings_copy.remove(instance.data_dir)
+        if rewinding.was_interrupted(instance.data_dir):
+            kept_files.remove_copied(instance.data_dir)
     _write_wal_on_source(instance, source)
 
 
@@ -178,6 +179,7 @@ def _run_pg_rewind(instance: Instance, source: Upstream, timeline: int, conf: Se
     if _uses_syncfs(instance):
         _sync_file_systems(instance)
     if has_changed_data:
+        kept_files.remove_copied(instance.data_dir)
         rewinding.unmark(instance.data_dir)
 
 

@@ -9,6 +9,7 @@ import os
 import shutil
 from pathlib import Path
 
+from pgctl.model.server import agent_files
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import disk_space, remove_data
 from pgctl.primitives.errors import NotBegun, explained
@@ -17,22 +18,12 @@ from pgctl.primitives.units import Wall
 log = logging.getLogger(__name__)
 
 MOST_KEPT = 3
-DIVERGED = "diverged"
+DIVERGED = agent_files.DIVERGED.prefix
 
 
 def kept_directories(data_dir: Path) -> list[Path]:
     """Returns the diverged data directories that were set aside, oldest first."""
     return files.sibling_directories(data_dir, f"{DIVERGED}-*")
-
-
-def mark_path(data_dir: Path) -> Path:
-    """Returns the path of the file whose presence causes diverged data to be set aside instead of rewound.
-
-    A leader writes the file before it hands over to a member with data of an earlier point in time. If the handover fails,
-    the file stays until this member is the leader again. Should the member diverge before that, it is cloned instead of
-    rewound.
-    """
-    return data_dir / "keep.diverged"
 
 
 def check(data_dir: Path) -> None:

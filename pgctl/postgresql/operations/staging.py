@@ -19,11 +19,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from pgctl.model.server import agent_files
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import disk_space, remove_data
 from pgctl.primitives.errors import ServerError
 
-PREFIX = ".pgctl-clone"
+PREFIX = agent_files.STAGED.prefix
 
 
 def prepare(data_dir: Path, tablespaces: list[Path], major: int) -> Path:
@@ -105,8 +106,8 @@ def finish(staged: Path) -> None:
     """
     (staged / "standby.signal").touch()
     # The backup may include former data that the source keeps in this directory. This member keeps its own under that name.
-    if (staged / remove_data.SHELTER).exists():
-        shutil.rmtree(staged / remove_data.SHELTER)
+    if (staged / agent_files.SHELTER.name).exists():
+        shutil.rmtree(staged / agent_files.SHELTER.name)
     for link in (staged / "pg_tblspc").iterdir():
         if link.is_symlink() and Path(os.readlink(link)).name == staged.name:
             _unstage_tablespace(link)
@@ -139,7 +140,7 @@ def put_in_place(staged: Path) -> None:
         (staged / name).rename(data_dir / name)
     data_dir.chmod(staged.stat().st_mode & 0o777)
     staged.rmdir()
-    (data_dir / remove_data.WAL_LINK).unlink(missing_ok=True)
+    (data_dir / agent_files.WAL_LINK.name).unlink(missing_ok=True)
     files.sync_directory(data_dir)
 
 
@@ -147,7 +148,7 @@ def external_wal(data_dir: Path) -> Path | None:
     """Returns the location for an external pg_wal: the volume that is mounted there, the remembered directory, or None."""
     if os.path.ismount(data_dir / "pg_wal"):
         return data_dir / "pg_wal"
-    remembered = data_dir / remove_data.WAL_LINK
+    remembered = data_dir / agent_files.WAL_LINK.name
     return remembered.resolve() if remembered.is_dir() else None
 
 
@@ -160,7 +161,7 @@ def emptied(data_dir: Path) -> Iterator[None]:
     wal_directory = external_wal(data_dir)
     with files.writing(data_dir):
         discard(data_dir, tablespaces=[])
-        (data_dir / remove_data.WAL_LINK).unlink(missing_ok=True)
+        (data_dir / agent_files.WAL_LINK.name).unlink(missing_ok=True)
         yield
         # The program has written straight into the data directory, so that is the clone.
         move_wal_out(clone_dir=data_dir, wal_directory=wal_directory, data_dir=data_dir)

@@ -9,13 +9,12 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from pgctl.model.server import permissions
+from pgctl.model.server import agent_files, permissions
 from pgctl.model.server.permissions import Permission, Removal
-from pgctl.postgresql import files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.operations import remove_data
 
 _FORMER_PREFIX = "former."
-_LIST_FILE = "pgctl.tablespaces.json"
 
 
 def put_aside(data_dir: Path) -> None:
@@ -25,7 +24,7 @@ def put_aside(data_dir: Path) -> None:
         for directory in remove_data.own_tablespace_files(data_dir, tablespace):
             renamed.append(directory.rename(directory.with_name(_FORMER_PREFIX + directory.name)))
     if renamed:
-        files.write(data_dir / _LIST_FILE, json.dumps([str(path) for path in renamed]))
+        kept_files.write(data_dir, agent_files.FORMER_TABLESPACES, json.dumps([str(path) for path in renamed]))
 
 
 def remove(data_dir: Path, permission: Permission | None) -> None:
@@ -40,14 +39,14 @@ def remove(data_dir: Path, permission: Permission | None) -> None:
 
 
 def take_back(data_dir: Path) -> bool:
-    """Renames the tablespaces back, replacing what was restored. Returns whether none was lost. Raises OSError.
+    """Renames the tablespaces back, replacing what was restored. Returns whether none was lost.
 
-    If one was lost, it removes pg_control.
+    If one was lost, it removes pg_control. Raises OSError, ServerError.
     """
     is_complete = all(map(Path.exists, _listed_directories(data_dir)))
     if is_complete:
         # The list goes first. Otherwise, after a crash, a tablespace that was renamed back would count as lost.
-        (data_dir / _LIST_FILE).unlink(missing_ok=True)
+        kept_files.remove(data_dir, agent_files.FORMER_TABLESPACES)
     else:
         (data_dir / files.PG_CONTROL).unlink(missing_ok=True)  # no server may start without its tablespaces
     for _, tablespace in _tablespace_links(data_dir):
@@ -60,7 +59,7 @@ def take_back(data_dir: Path) -> bool:
 
 
 def _listed_directories(data_dir: Path) -> list[Path]:
-    return [Path(path) for path in json.loads(files.read_versioned(data_dir / _LIST_FILE) or "[]")]
+    return [Path(path) for path in json.loads(kept_files.read(data_dir, agent_files.FORMER_TABLESPACES) or "[]")]
 
 
 def _tablespace_links(data_dir: Path) -> Iterator[tuple[Path, Path]]:

@@ -17,9 +17,10 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_state import UNANSWERED, ControlData, Phase, Postmaster, ServerState, WalEnd
 from pgctl.model.wal.lsns import Lsn
-from pgctl.postgresql import data_check, files, pg_options
+from pgctl.postgresql import data_check, files, kept_files, pg_options
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import (
     controldata,
@@ -72,7 +73,7 @@ def _phase_and_postmaster(instance: Instance) -> tuple[Phase, Postmaster | None]
     pid_file = postmasters.read_pid_file(instance.pid_file)
     if pid_file is None or (postmaster := postmasters.verify(instance, pid_file)) is None:
         return Phase.DOWN, None
-    if pid_file.status == "ready" and not files.unfinished_marker(instance.data_dir).exists():
+    if pid_file.status == "ready" and not kept_files.exists(instance.data_dir, agent_files.UNFINISHED):
         return (Phase.STANDBY if has_signal_file(instance) else Phase.PRIMARY), postmaster
     return (Phase.STOPPING if pid_file.status == "stopping" else Phase.STARTING), postmaster
 

@@ -9,8 +9,9 @@ mark lies beside it. It holds the inode of pg_control, so that it does not apply
 import shutil
 from pathlib import Path
 
+from pgctl.model.server import agent_files
 from pgctl.model.wal.timelines import Parting
-from pgctl.postgresql import files
+from pgctl.postgresql import files, kept_files
 from pgctl.primitives.errors import ServerError
 
 LAST_LINE_BEFORE_CHANGES = "need to copy"
@@ -19,18 +20,18 @@ LAST_LINE_BEFORE_CHANGES = "need to copy"
 
 def mark(data_dir: Path, timeline: int) -> None:
     """Writes the mark with the source's `timeline`. Raises ServerError."""
-    files.write(_marker_path(data_dir), f"{_control_file_inode(data_dir)} {timeline}", 0o600)
+    kept_files.write(data_dir, agent_files.REWINDING, f"{_control_file_inode(data_dir)} {timeline}")
 
 
 def unmark(data_dir: Path) -> None:
     """Removes the mark when pg_rewind has finished. Raises ServerError."""
-    files.remove_if_there(_marker_path(data_dir))
+    kept_files.remove(data_dir, agent_files.REWINDING)
     remove_undo_files(data_dir)
 
 
 def undo_directory(data_dir: Path) -> Path:
     """Returns the directory in which `operations.rewind_undo` keeps what it needs to undo an interrupted rewind."""
-    return files.sibling_path(data_dir, "before-rewind")
+    return kept_files.path(data_dir, agent_files.BEFORE_REWIND)
 
 
 def remove_undo_files(data_dir: Path) -> None:
@@ -56,13 +57,9 @@ def check(data_dir: Path) -> None:
     if was_interrupted(data_dir):
         raise ServerError(
             "a rewind of the data was cut short, and they are not whole",
-            detail=f'"{_marker_path(data_dir)}" says so',
+            detail=f'"{kept_files.path(data_dir, agent_files.REWINDING)}" says so',
             hint="They are rewound again, or replaced by a clone, once there is a leader. `pgctl reinit` requests a clone.",
         )
-
-
-def _marker_path(data_dir: Path) -> Path:
-    return files.sibling_path(data_dir, "rewinding")
 
 
 def _read_marker(data_dir: Path) -> list[str]:
@@ -70,7 +67,7 @@ def _read_marker(data_dir: Path) -> list[str]:
 
     There are none without a mark.
     """
-    return (files.read_versioned(_marker_path(data_dir)) or "").split()
+    return (kept_files.read(data_dir, agent_files.REWINDING) or "").split()
 
 
 def _control_file_inode(data_dir: Path) -> str:

@@ -10,9 +10,10 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_state import Postmaster
 from pgctl.model.server.serving import Cause
-from pgctl.postgresql import files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import os_processes, postmasters
 from pgctl.postgresql.sql import connection
@@ -20,8 +21,6 @@ from pgctl.postgresql.sql.connection import NoAnswer, SessionRefused
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
-PROBE_FILE = ".pgctl-probe"
-"""The disk probe writes this file. It is hidden, so that pg_ls_waldir() does not count it."""
 LOGIN_WITHIN = 6.0
 """Seconds for the logins of one probe."""
 OTHER_DATABASE = "template1"
@@ -140,7 +139,8 @@ def write_block(directory: Path) -> str | None:
     because commits go on while their WAL fits into existing segments.
     """
     try:
-        file = os.open(directory / PROBE_FILE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, files.default_file_mode(directory))
+        path = kept_files.path(directory, agent_files.PROBE)  # it is hidden, so that pg_ls_waldir() does not count it
+        file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, files.default_file_mode(directory))
         try:
             os.write(file, _BLOCK)
             os.fdatasync(file)

@@ -1,11 +1,13 @@
 """Compares the local WAL with another server's: whether it has diverged, and what only this server has."""
 
 from pgctl.model.event_history.events import LostWal
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import ControlData
 from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Parting, TimelineHistory
+from pgctl.postgresql import kept_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import rewind_undo
 from pgctl.postgresql.process import controldata, rewinding
@@ -41,7 +43,7 @@ def _parting_by_reset(
     None lets the standby connect to the upstream, so ServerError is raised if the upstream has not answered. A refusal
     counts as no reset, but it does not release data that are held back.
     """
-    is_held_back = (instance.data_dir / resets.HELD_BACK).exists()
+    is_held_back = kept_files.exists(instance.data_dir, agent_files.HELD_BACK)
     if not is_held_back and (control is None or control.redo_lsn is None):
         return None  # data without a known checkpoint cannot be compared, and must still be replaceable
     try:

@@ -13,6 +13,7 @@ from pgctl.config.sections import BootstrapSection, PostgresSection
 from pgctl.model.event_history.events import LostWal
 from pgctl.model.failover.holdups import SlotPatience, briefly
 from pgctl.model.members.member import FailedStart, RejectedParameter, State
+from pgctl.model.server import agent_files
 from pgctl.model.server.clone_plan import ClonePlan
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.observations import Transaction
@@ -41,7 +42,7 @@ from pgctl.model.settings.poolers import Pooler
 from pgctl.model.stored.drains import Closing, Sessions
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
-from pgctl.postgresql import files, programs, run
+from pgctl.postgresql import files, kept_files, programs, run
 from pgctl.postgresql.config import config_files, last_run, recovery_target, yield_mark
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.instance import CloneMethod, Instance
@@ -468,7 +469,7 @@ class Server:
             if conf.standby:
                 restored.remove_unfinished_mark(self._instance)  # a standby has no bootstrap to finish
             else:  # the mark of `keep_data` ends when the server is the primary again
-                files.remove_if_there(set_aside.mark_path(self._instance.data_dir))
+                kept_files.remove(self._instance.data_dir, agent_files.KEEP_DIVERGED)
             self.write_conf(conf, reload=False)
             physical_slots.try_create_on_upstream(self.configured(), conf.upstream)
             if archive_first:
@@ -656,8 +657,8 @@ class Server:
         def commit_to_promotion() -> bool:
             if not point_of_no_return():
                 return False
-            files.remove_if_there(set_aside.mark_path(self._instance.data_dir))
-            if recovery_target.remove(self._instance.data_dir):  # the data come from a point-in-time recovery
+            kept_files.remove(self._instance.data_dir, agent_files.KEEP_DIVERGED)
+            if kept_files.remove(self._instance.data_dir, agent_files.RECOVERY_TARGET):
                 archive.archive_own_timeline(self._instance, controldata.read(self._instance))
             return True
 
@@ -684,7 +685,7 @@ class Server:
 
         Raises ServerError; the data directory is then stopped and renamed to `<data_dir>.failed`.
         """
-        is_resumed = files.unfinished_marker(self._instance.data_dir).exists()
+        is_resumed = kept_files.exists(self._instance.data_dir, agent_files.UNFINISHED)
         has_custom_method = bootstrap.custom_method(section) is not None
         if not is_resumed:
             self.require(Operation.BOOTSTRAP)
@@ -719,7 +720,6 @@ class Server:
             if replacing.requested:
                 reinit_mark.write(self._instance)
             reclone.reclone(self.configured(conf), source, conf.create_replica_methods, replacing)
-        reinit_mark.remove(self._instance)  # a replica method may keep files, and the source may have a copy
         self._state_reader.problem = ""
 
     def recover_interrupted_clone(self) -> None:
@@ -804,7 +804,7 @@ class Server:
 
         The mark is removed if this server becomes the primary again. Raises ServerError.
         """
-        files.write(set_aside.mark_path(self._instance.data_dir), "")
+        kept_files.write(self._instance.data_dir, agent_files.KEEP_DIVERGED)
 
     def set_data_aside(self, reason: str, *, required: bool, former: bool = False) -> str:
         """Renames the data directory, which may hold data that no other member has. Returns its new path.
@@ -818,7 +818,8 @@ class Server:
         leftovers.end_orphans(self._instance)
         host_files.save(self.configured())
         try:
-            suffix = f"pg{files.known_major(self._instance.data_dir)}" if former else set_aside.DIVERGED
+            major = files.known_major(self._instance.data_dir) if former else 0
+            suffix = f"{agent_files.FORMER_VERSION.prefix}{major}" if former else set_aside.DIVERGED
             new_path = set_aside.rename(self._instance.data_dir, reason, self._instance.clock.wall(), suffix)
         except ServerError as error:
             if required:

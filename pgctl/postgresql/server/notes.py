@@ -9,13 +9,14 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_state import KeptData, KeptNames, Phase, ReplacedData, ServerState
 from pgctl.model.wal.history import History
-from pgctl.postgresql import files, listening
+from pgctl.postgresql import files, kept_files, listening
 from pgctl.postgresql.config import dcs_copies, last_run, recovery_target, settings_copy
 from pgctl.postgresql.config.last_run import LastRun
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import outside, replaced_data, set_aside
+from pgctl.postgresql.operations import outside, replaced_data
 from pgctl.postgresql.operations.kept_data import KeptDataReader
 
 _TIMESTAMP_RESOLUTION_S = 1.0
@@ -94,7 +95,7 @@ class NotesReader:
             names=dcs_copies.read_names(data_dir, instance.scope),
             restored_to=recovery_target.target_time(data_dir),
             last_run=last_run.read(instance),
-            is_marked_to_set_aside=set_aside.mark_path(data_dir).exists(),
+            is_marked_to_set_aside=kept_files.exists(data_dir, agent_files.KEEP_DIVERGED),
             kept_data=self._kept_data.read(instance),
             replaced_data=replaced_data.read(data_dir),
         )

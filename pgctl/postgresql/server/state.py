@@ -9,8 +9,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_state import LastBackup, Phase, Postmaster, ServerState
-from pgctl.postgresql import files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.config import config_files, last_run, yield_mark
 from pgctl.postgresql.config.last_run import LastRun
 from pgctl.postgresql.instance import Instance
@@ -89,11 +90,11 @@ class StateReader:
             conf_write_due=configuration.is_write_due,
             overrides=configuration.overrides,
             standby_signal=has_data and (data_dir / "standby.signal").exists(),
-            sync_bypassed=has_data and (data_dir / config_files.SYNC_BYPASSED).exists(),
+            sync_bypassed=has_data and kept_files.exists(data_dir, agent_files.SYNC_BYPASSED),
             altered_sync_names=config_files.altered_sync_names(instance),
-            held_back=has_data and (data_dir / resets.HELD_BACK).exists(),
+            held_back=has_data and kept_files.exists(data_dir, agent_files.HELD_BACK),
             yields_to=yield_mark.read(data_dir),
-            unfinished=has_data and files.unfinished_marker(data_dir).exists(),
+            unfinished=has_data and kept_files.exists(data_dir, agent_files.UNFINISHED),
             replace_diverged=instance.options.replace_diverged or not has_data,
             replace_unrewound=instance.options.replace_unrewound or not has_data,
             kept_settings=notes.settings,

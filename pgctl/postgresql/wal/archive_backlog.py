@@ -15,14 +15,14 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from pgctl.model.server import agent_files
 from pgctl.model.values import json_values
 from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Switch, TimelineHistory
-from pgctl.postgresql import files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import segments, timeline_history
-from pgctl.primitives import file_versions
 from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
@@ -42,7 +42,7 @@ class Backlog(NamedTuple):
 
 def read(data_dir: Path) -> Backlog:
     """Reads the stored backlog, which is empty if there is no file. Raises ServerError."""
-    document = json_values.fields(json_values.load(files.read_versioned(_file(data_dir)) or "{}"))
+    document = kept_files.load(data_dir, agent_files.BACKLOG)
 
     def segment_name(key: str) -> str:
         name = str(document.get(key))
@@ -58,14 +58,7 @@ def read(data_dir: Path) -> Backlog:
 
 def write(data_dir: Path, backlog: Backlog) -> None:
     """Stores the backlog, or removes its file if nothing is left to do. Raises ServerError."""
-    if backlog.held or backlog.before:
-        files.write_if_changed(_file(data_dir), file_versions.dumps(backlog._asdict()))
-    else:
-        files.remove_if_there(_file(data_dir))
-
-
-def _file(data_dir: Path) -> Path:
-    return data_dir / "pg_wal" / "pgctl.backlog.json"
+    kept_files.write(data_dir, agent_files.BACKLOG, backlog._asdict() if backlog.held or backlog.before else None)
 
 
 def status_file(instance: Instance, name: str, state: str) -> Path:

@@ -18,6 +18,7 @@ Source: PostgreSQL 15, timeline.c, findNewestTimeLine; 26.3 Continuous Archiving
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
+from pgctl.model.server import agent_files
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection
@@ -28,7 +29,7 @@ from pgctl.primitives.units import Instant
 
 _ARCHIVE_TIMEOUT = 10.0
 """The archive gets this many seconds to say whether it has a file. The promotion has to wait for the archive anyway."""
-_PROBE_FILE = "pg_wal/pgctl_asked"
+_PROBE_FILE = agent_files.ASKED_WAL.name
 _COMMANDS = "SELECT current_setting('archive_mode'), current_setting('restore_command')"
 
 

@@ -9,35 +9,27 @@ is the LSN at which that segment begins. No standby can replay up to that positi
 if the redo position of their last checkpoint is lower.
 
 Unless a standby's slot retains that segment, it is soon recycled. So the agent records the position in a file in the data
-directory (`RECORD_FILE`). Every clone, rewind and backup takes that file along, and so every later leader has it.
+directory (`agent_files.WAL_RESET`). Every clone, rewind and backup takes that file along, so every later leader has it.
 
 `was_reset_only_here` uses the same evidence for the opposite case, in which the local data were reset.
 
 Source: PostgreSQL 15, pg_resetwal.c (FindEndOfXLOG, WriteEmptyXLOG).
 """
 
-import logging
 import struct
 from contextlib import suppress
 
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import ControlData
 from pgctl.model.values import json_values
 from pgctl.model.wal.history import UPGRADED_REASON
 from pgctl.model.wal.lsns import Lsn
-from pgctl.postgresql import files
+from pgctl.postgresql import kept_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.wal import segments, timeline_history, upstream_queries
-from pgctl.primitives import file_versions
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
-
-log = logging.getLogger(__name__)
-
-RECORD_FILE = "pgctl.resetwal.json"
-"""This file in the data directory holds the position of the last reset."""
-HELD_BACK = "pgctl.held-back"
-"""This file marks data that must get no WAL, because they are from before a reset of their upstream."""
 
 _FIRST_RECORD_OFFSET = 40
 """The first record of a segment begins after a page header of this many bytes."""
@@ -47,26 +39,17 @@ _SEGMENT_HEAD_FORMAT = struct.Struct("=8xQI12xI4xI4xQ")
 From the page header come the segment's LSN (xlp_pageaddr), the remaining length of a record that continues from the previous
 segment (xlp_rem_len), and the segment size. From the first record come its length, and the LSN of its predecessor (xl_prev).
 """
-_READ_RECORD_FILE_AND_SEGMENT_HEAD = f"""SELECT encode(pg_read_binary_file('{RECORD_FILE}', 0, 1024, true), 'escape'),
+_READ_RECORD_FILE_AND_SEGMENT_HEAD = f"""SELECT
+    encode(pg_read_binary_file('{agent_files.WAL_RESET.name}', 0, 1024, true), 'escape'),
     encode(pg_read_binary_file('pg_wal/' || min(name COLLATE "C"), 0, {_SEGMENT_HEAD_FORMAT.size}, true), 'hex')
 FROM pg_ls_dir('pg_wal', true, false) AS name WHERE name ~ '^[0-9A-F]{{24}}$'"""
 
 
 def record_position(instance: Instance) -> None:
     """Records the position of a reset, if the oldest segment here shows one. A failure is only logged."""
-    try:
+    with kept_files.writing(agent_files.WAL_RESET):
         if (position := _local_reset_position(instance)) is not None:
-            files.write_if_changed(instance.data_dir / RECORD_FILE, file_versions.dumps({"lsn": position}))
-    except ServerError as error:
-        log.info("could not record whether pg_resetwal has been run: %s", error)
-
-
-def set_held_back(instance: Instance, *, held_back: bool) -> None:
-    """Creates or removes the file `HELD_BACK`. Raises ServerError."""
-    if held_back:
-        files.write_if_changed(instance.data_dir / HELD_BACK, "")
-    else:
-        files.remove_if_there(instance.data_dir / HELD_BACK)
+            kept_files.write(instance.data_dir, agent_files.WAL_RESET, {"lsn": position})
 
 
 def upstream_was_reset(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
@@ -108,7 +91,7 @@ def _local_reset_position(instance: Instance) -> Lsn | None:
 
 
 def _remote_reset_position(instance: Instance, upstream: Upstream, deadline: Instant) -> int | None:
-    """Returns the position of another server's last reset, from its oldest segment or else from its `RECORD_FILE`.
+    """Returns the position of another server's last reset, from its oldest segment or else from its record.
 
     Raises ServerError.
     """

@@ -14,6 +14,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pgctl.config.layout import Layout
 from pgctl.model.features.backups import Ordinal
 from pgctl.model.members.member import State
+from pgctl.model.server import agent_files
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_list
 from pgctl.setup.proxy import programs
@@ -49,19 +50,6 @@ WantedBy=multi-user.target
 BASE_CONF = "postgresql.base.conf"
 _CLUSTER_PARAMETERS = ("synchronous_standby_names", "synchronized_standby_slots", "cluster_name")
 """The parameters that make sense only in a cluster, and that a server which runs alone must not keep."""
-_AGENT_FILES = (
-    "patroni.dynamic.json",
-    "patroni.dynamic.since",
-    "pgctl.promotion.json",
-    "pgctl.names.json",
-    "pgctl.leader.json",
-    "pgctl.yields.json",
-    "pgctl.resetwal.json",
-    "pgctl.held-back",
-    "pgctl.sync-bypassed",
-    "pgctl.parameters.json",
-)
-"""The files that the agent keeps in the data directory."""
 
 
 def set_aside(directory: str, destination: str) -> Step:
@@ -206,7 +194,7 @@ def _detach(data_dir: str, layout: Layout) -> tuple[Step, ...]:
     return (
         *map(SaveCopy, copies.values()),
         *(Command(("cp", "-p", "--remove-destination", old, new)) for old, new in copies.items()),
-        Command(("rm", "-f", *(f"{data_dir}/{name}" for name in _AGENT_FILES))),
+        Command(("rm", "-f", *(file.path(data_dir) for file in agent_files.OF_MEMBERSHIP))),
     )
 
 

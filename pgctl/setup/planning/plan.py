@@ -11,6 +11,7 @@ import os
 from collections.abc import Callable, Iterator
 
 from pgctl.config.layout import Layout
+from pgctl.model.server import agent_files
 from pgctl.model.values import pg_syntax
 from pgctl.setup.certificates import ca
 from pgctl.setup.files import configuration, defaults
@@ -82,7 +83,7 @@ def _turn_off_conflicting_servers(host: Host, needs: Needs, layout: Layout) -> I
         has_foreign_files = not host.data.is_empty and not host.is_configured
         # Debian's unused server makes way for the cluster's data. After an earlier run the files there are the cluster's.
         if has_same_directory and is_unused_debian_server and has_foreign_files:
-            yield Command(("mv", "--no-target-directory", server.data_dir, f"{server.data_dir}.debian"))
+            yield Command(("mv", "--no-target-directory", server.data_dir, agent_files.DEBIANS_DATA.path(server.data_dir)))
         # Disabling the unit is not enough if it could still be started on the cluster's data, or if Debian's start.conf
         # decides about the start. Any other server only has to leave the port free after a reboot.
         if has_same_directory or server.entry:

@@ -13,10 +13,11 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
-from pgctl.postgresql import files, programs, run
+from pgctl.postgresql import files, kept_files, programs, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, postmasters, start
 from pgctl.primitives.errors import ServerError
@@ -26,9 +27,6 @@ from pgctl.upgrade.postgresql.definitions import Definitions, RecordedSchema
 from pgctl.upgrade.postgresql.in_place import DataUpgrade
 from pgctl.upgrade.postgresql.publisher import SubscriptionStart
 from pgctl.upgrade.postgresql.sessions import Connect
-
-SCHEMA_FILE = "pgctl.definitions.json"
-"""This file in the data directory holds a digest of each object of the serving server's schema."""
 
 
 def upgrade_standby(instance: Instance, conf: ServerConfig, connect_primary: Connect, major: int, until: Instant) -> None:
@@ -65,19 +63,17 @@ def record_start(instance: Instance, subscription_start: SubscriptionStart, sour
 
     Raises ServerError.
     """
-    files.write(
-        instance.data_dir / directories.SUBSCRIPTION_START_FILE, json.dumps((*subscription_start, source_identifier)), 0o600
-    )
+    kept_files.write(instance.data_dir, agent_files.SUBSCRIPTION_START, json.dumps((*subscription_start, source_identifier)))
 
 
 def record_schema(instance: Instance, schema: dict[str, Definitions]) -> None:
     """Records the schema of the followed server, to find later changes. Raises ServerError."""
-    files.write(instance.data_dir / SCHEMA_FILE, definitions.dumps(schema), 0o600)
+    kept_files.write(instance.data_dir, agent_files.SCHEMA, definitions.dumps(schema))
 
 
 def read_start(instance: Instance) -> SubscriptionStart:
     """Returns where the subscriptions begin, as `record_start` has written it. Raises ServerError if the file is missing."""
-    text = files.read_versioned(instance.data_dir / directories.SUBSCRIPTION_START_FILE)
+    text = kept_files.read(instance.data_dir, agent_files.SUBSCRIPTION_START)
     if text is None:
         raise ServerError("it is not known where the data here end")
     position, databases, _source_identifier = json.loads(text)
@@ -86,8 +82,7 @@ def read_start(instance: Instance) -> SubscriptionStart:
 
 def read_schema(instance: Instance) -> RecordedSchema:
     """Returns the recorded schema, from which the new version's data were made. Raises ServerError."""
-    path = instance.data_dir / SCHEMA_FILE
-    return definitions.loads(path, files.read_text(path) or "{}")
+    return definitions.loads(agent_files.SCHEMA.name, kept_files.read(instance.data_dir, agent_files.SCHEMA) or "{}")
 
 
 @contextmanager

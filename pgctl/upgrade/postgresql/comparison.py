@@ -7,12 +7,13 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
+from pgctl.model.server import agent_files
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.upgrade.objects import OBJECT_KINDS
-from pgctl.upgrade.postgresql import build, definitions, publisher, rows, sessions
+from pgctl.upgrade.postgresql import definitions, publisher, rows, sessions
 from pgctl.upgrade.postgresql.meter import Meter
 from pgctl.upgrade.postgresql.rows import Relation, Stamp
 from pgctl.upgrade.postgresql.sessions import Difference
@@ -49,8 +50,8 @@ class Comparison:
         `open_sessions` yields all databases of the serving server, each with a session.
         """
         (following_session, *_) = self.following.values()
-        schema_text = following_session.row("SELECT pg_read_file(%s)", [build.SCHEMA_FILE], until)[0]
-        definitions.require_unchanged(definitions.loads(build.SCHEMA_FILE, schema_text), open_sessions, until, hint)
+        schema_text = following_session.row("SELECT pg_read_file(%s)", [agent_files.SCHEMA.name], until)[0]
+        definitions.require_unchanged(definitions.loads(agent_files.SCHEMA.name, schema_text), open_sessions, until, hint)
 
     def unverified(self, until: Instant) -> list[tuple[str, Relation, Stamp]]:
         """Returns each relation that is not known to be equal, with its database and its stamp. Raises ServerError."""

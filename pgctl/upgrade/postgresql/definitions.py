@@ -17,6 +17,7 @@ import json
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
+from pgctl.model.server import agent_files
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives import file_versions
 from pgctl.primitives.units import Instant
@@ -31,7 +32,7 @@ _FIRST_USER_OID = 16384
 Definitions = Mapping[str, str]
 """Object, such as `table public.t`, → a digest of its whole definition."""
 
-VERSION = 3
+VERSION = agent_files.SCHEMA.version
 """The version of the digests that this release records."""
 _EXTRA_COLUMNS_BY_VERSION = {1: {"relispopulated", "rolpassword"}, 2: set(), VERSION: set()}
 """Version of the digests → the columns that it covers although they are among a catalog's `ignored_columns`.

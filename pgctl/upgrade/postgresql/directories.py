@@ -22,7 +22,8 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from pgctl.postgresql import files
+from pgctl.model.server import agent_files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data, staging
 from pgctl.postgresql.process import leftovers, os_processes, postmasters
@@ -46,13 +47,11 @@ PG_UPGRADE_INPUT_FILE = "like.json"
 
 They are the name of the old server's bootstrap superuser, and its max_locks_per_transaction.
 """
-SUBSCRIPTION_START_FILE = "pgctl.upgrade.json"
-"""A file in a subscriber's data directory: where its subscriptions begin, and the publisher's system identifier."""
 
 
 def work_dir(data_dir: Path) -> Path:
     """Returns the work directory. Its subdirectory `data` is the new data directory."""
-    return files.sibling_path(data_dir, "upgrade")
+    return kept_files.path(data_dir, agent_files.UPGRADE)
 
 
 def new_data_dir(data_dir: Path) -> Path:
@@ -149,8 +148,8 @@ def publisher_identifier(data_dir: Path) -> str:
     """
     try:
         # The file holds a list: the WAL position, the databases, and last the identifier.
-        return str(json.loads((data_dir / SUBSCRIPTION_START_FILE).read_text("utf-8"))[-1])
-    except (OSError, ValueError, LookupError, TypeError):
+        return str(json.loads(kept_files.read(data_dir, agent_files.SUBSCRIPTION_START) or "[]")[-1])
+    except (ServerError, ValueError, LookupError, TypeError):
         return ""
 
 
@@ -172,7 +171,8 @@ def swap_in_new_data(data_dir: Path, now: Wall) -> Path:
     """
     resolved_dir = data_dir.resolve()
     work = work_dir(data_dir)
-    old_data_dir = files.sibling_path(resolved_dir, files.dated_suffix(f"pg{files.known_major(resolved_dir)}", now))
+    name = f"{agent_files.FORMER_VERSION.prefix}{files.known_major(resolved_dir)}"
+    old_data_dir = files.sibling_path(resolved_dir, files.dated_suffix(name, now))
     with files.writing(resolved_dir.parent):
         write_mark(data_dir, _COMPLETE_MARK)
         resolved_dir.rename(old_data_dir)

@@ -6,8 +6,9 @@ from unittest.mock import Mock
 import pytest
 
 from pgctl.agent import leadership
-from pgctl.agent.shared.leader_record import FILE, LeaderRecordFile, SharedLeaderRecord
+from pgctl.agent.shared.leader_record import LeaderRecordFile, SharedLeaderRecord
 from pgctl.ha.types.effects import EffectOutcome, ExtendLease, HoldLease, MoveFence, Resign, WriteFailsafe, WriteSync
+from pgctl.model.server import agent_files
 from pgctl.model.stored.failsafe import Ping
 from pgctl.model.stored.leader_record import LeaderRecord, ReplicationSettings
 from pgctl.model.stored.sync import SyncState
@@ -44,7 +45,9 @@ def test_the_next_agent_reads_the_whole_record(tmp_path, names):
 @pytest.mark.parametrize(("old", "new"), [('"timeline": 3', '"timeline": 4'), ('"}', ""), ("format 1", "format 2")])
 def test_a_damaged_or_later_file_vouches_for_nothing_and_can_be_removed(tmp_path, old, new):
     LeaderRecordFile(tmp_path).save(OWN)
-    (tmp_path / FILE).write_text((tmp_path / FILE).read_text().replace(old, new))
+    (tmp_path / agent_files.LEADER_RECORD.name).write_text(
+        (tmp_path / agent_files.LEADER_RECORD.name).read_text().replace(old, new)
+    )
     shared = loaded(LeaderRecordFile(tmp_path))
     assert shared.read() is None
     shared.keep(None, 0, TTL)

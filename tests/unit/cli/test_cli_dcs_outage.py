@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.agent.shared import leader_record
+from pgctl.model.server import agent_files
 
 
 @pytest.mark.parametrize(
@@ -23,4 +23,4 @@ def test_remove_warns_if_no_listed_member_learns_of_it(prod, listed, warns):
     prod.create({"failsafe_mode": True})
     prod.put("failsafe", dict.fromkeys(listed, "http://127.0.0.1:9/patroni"))
     result = prod.run("remove", "prod", "--yes", "--confirm-leader", "a")
-    assert (result.exit_code, leader_record.FILE in result.stderr) == (0, warns)
+    assert (result.exit_code, agent_files.LEADER_RECORD.name in result.stderr) == (0, warns)

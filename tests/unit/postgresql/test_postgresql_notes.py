@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_state import Phase, Postmaster, ServerState
-from pgctl.postgresql import files
+from pgctl.postgresql import files, kept_files
 from pgctl.postgresql.config import settings_copy
-from pgctl.postgresql.operations import set_aside
 from pgctl.postgresql.server.notes import NotesReader
 from tests.unit.agent.fakes import FakeClock
 
@@ -44,7 +44,7 @@ def test_unchanged_files_are_not_read_again_while_the_same_server_runs(cycles):
 
 def test_a_new_file_an_edit_in_place_and_a_kept_copy_show_at_once(cycles):
     cycles.at_rest()
-    set_aside.mark_path(cycles.data_dir).touch()
+    kept_files.write(cycles.data_dir, agent_files.KEEP_DIVERGED)
     assert cycles.read(0).is_marked_to_set_aside
     cycles.at_rest()
     (cycles.data_dir / "patroni.dynamic.json").write_text('{"ttl": 120}')

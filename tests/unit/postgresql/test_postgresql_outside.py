@@ -6,7 +6,8 @@ import subprocess
 
 import pytest
 
-from pgctl.postgresql.operations import outside, remove_data
+from pgctl.model.server import agent_files
+from pgctl.postgresql.operations import outside
 from pgctl.primitives.units import Wall
 
 NOW = Wall(1797602700)  # 2026-12-18 14:05:00 UTC
@@ -37,7 +38,7 @@ def test_what_is_left_of_data_that_is_gone_is_moved_away(data):
     outside.move_orphans_away(data, NOW)
     assert os.listdir(data.parent / "space") == ["PG_13_1"]
     assert (data.parent / f"space.{LEFT}" / "PG_15_1" / "5").is_dir()
-    assert os.listdir(data.parent / "wal") == [] and (data / remove_data.WAL_LINK).resolve() == data.parent / "wal"
+    assert os.listdir(data.parent / "wal") == [] and (data / agent_files.WAL_LINK.name).resolve() == data.parent / "wal"
     assert (data.parent / "data.diverged-20261218T140500" / "pg_wal" / SEGMENT).exists()
 
 

@@ -56,7 +56,7 @@ READ = {
         lambda at: tablespaces._listed_directories(at / "data"),
         [Path("/space/former.PG_15_1")],
     ),
-    "data.places": (lambda at: outside._read_record(at / "data.places"), ("/wal", "7001", (("/space/PG_15_1", 12),))),
+    "data.places": (lambda at: outside._read_record(at / "data"), ("/wal", "7001", (("/space/PG_15_1", 12),))),
     "data.rewinding": (lambda at: rewinding._read_marker(at / "data"), ["34", "5"]),
 }
 """File → how it is read from the folder of a release, and what it says."""

@@ -12,7 +12,8 @@ from pgctl.backup.postgresql.archives.directory import Directory
 from pgctl.backup.postgresql.archives.source import AskProgram, Source
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model.features.backups import Ordinal
-from pgctl.postgresql import files
+from pgctl.model.server import agent_files
+from pgctl.postgresql import kept_files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.pg_options import Options
 from pgctl.primitives.errors import NotBegun, ServerError
@@ -56,7 +57,7 @@ def own_repositories(options: Options, data_dir: Path) -> list[OwnRepository]:
     """Returns the repositories that `pgctl backup enable` has set up, the first one first."""
     locations = repository.configured_locations(options.section)
     directories = {
-        ordinal: repository.directory_for(ordinal, files.sibling_path(data_dir, repository.DIRECTORY_SUFFIX))
+        ordinal: repository.directory_for(ordinal, kept_files.path(data_dir, agent_files.BACKUP_KEYS))
         for ordinal in locations
     }
     repositories = []

@@ -30,6 +30,7 @@ from pgctl.model.features.backups import READ_ONLY_MARK, Ordinal
 from pgctl.model.overview import acting_leader
 from pgctl.model.overview.announcement import Announcement, Cost
 from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server import agent_files
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import (
@@ -121,7 +122,9 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Non
         hosts.require_root()
     hosts.use_file_of_agent(context)
     # The names of what is set aside are announced, so they must not change with the time that the answer takes.
-    propose = partial(_propose, context, config_text, f".left-{context.local_time():%Y%m%dT%H%M%S}", local=local)
+    propose = partial(
+        _propose, context, config_text, f".{agent_files.LEFT.prefix}-{context.local_time():%Y%m%dT%H%M%S}", local=local
+    )
     if dry_run:
         announcement, departure = propose()
         context.print_message(*announcement.lines)
@@ -330,7 +333,7 @@ def _plan_set_aside(member: Member, suffix: str) -> tuple[tuple[Step, ...], str]
 
 
 def _keys_directory(member: Member) -> str:
-    return f"{os.path.realpath(member.data_dir)}.pgbackrest"
+    return agent_files.BACKUP_KEYS.path(os.path.realpath(member.data_dir))
 
 
 def _plan_backup_keys(

@@ -14,9 +14,10 @@ from pgctl.backup.postgresql.wal_check import CheckedWal
 from pgctl.backup.repository import Repository
 from pgctl.backup.rules.catalog import Backup
 from pgctl.config.sections import PostgresSection
+from pgctl.model.server import agent_files
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
-from pgctl.postgresql import files, pg_options
+from pgctl.postgresql import files, kept_files, pg_options
 from pgctl.postgresql.config import recovery_target
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data, script, set_aside
@@ -40,7 +41,7 @@ def test_the_mark_of_an_earlier_moment(tmp_path):
     recovery_target.write(tmp_path, TO, {"restore_command": "cp"})
     assert recovery_target.target_time(tmp_path) == TO.isoformat()
     assert recovery_target.recovery_settings(tmp_path) == {"restore_command": "cp"}
-    assert recovery_target.remove(tmp_path) and not recovery_target.remove(tmp_path)
+    assert [kept_files.remove(tmp_path, agent_files.RECOVERY_TARGET) for _ in range(2)] == [True, False]
     assert recovery_target.target_time(tmp_path) == ""
 
 
