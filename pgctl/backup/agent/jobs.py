@@ -22,9 +22,10 @@ from pgctl.backup.rules.jobs import Recover, RecoverBeside
 from pgctl.backup.rules.served import Goal
 from pgctl.ha.types.jobs import Owns, ReplayRepositories
 from pgctl.model.members.member import State
+from pgctl.model.server import agent_files
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.wal.timelines import TimelineHistory
-from pgctl.postgresql import files, version
+from pgctl.postgresql import files, kept_files, version
 from pgctl.postgresql.operations import host_files
 from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.server import Server
@@ -192,11 +193,11 @@ def _swap_data(server: Server, reason: str) -> str:
     """
     server.require(Operation.REMOVE)
     host_files.save(server.configured())
-    recover_beside.mark_replaced(server.instance.data_dir)
+    kept_files.write(server.instance.data_dir, agent_files.BEING_REPLACED)
     try:
         old_data_path = server.set_data_aside(reason, required=True)
     except ServerError:
-        recover_beside.unmark_replaced(server.instance.data_dir)
+        kept_files.remove(server.instance.data_dir, agent_files.BEING_REPLACED)
         raise
     recover_beside.move_in(server.instance)
     return old_data_path

@@ -1,7 +1,7 @@
 """Performs a point-in-time recovery in a second directory while the server runs, and then swaps the data.
 
 This is how the only member of a cluster recovers. `restore` fills a sibling of the data directory, where a *second server*
-replays the WAL. The caller then stops the real server, calls `mark_replaced`, sets the old data aside, and calls `move_in`.
+replays the WAL. The caller then stops the real server, marks the old data, sets them aside, and calls `move_in`.
 
 The old data are kept. If the agent dies before the new ones are in place, `clean_up_after_crash` puts the old ones back.
 """
@@ -72,7 +72,7 @@ def clean_up_after_crash(instance: Instance) -> None:
     if marked_old_data and not (data_dir / files.PG_CONTROL).exists():
         set_aside.take_back(data_dir, marked_old_data[-1])
         log.warning("point-in-time recovery was interrupted: the server keeps its current data")
-    unmark_replaced(data_dir)
+    kept_files.remove(data_dir, agent_files.BEING_REPLACED)
     if (data_dir / files.PG_CONTROL).exists():
         with files.writing(data_dir):
             recover.discard_unfinished_restore(data_dir)
@@ -91,16 +91,6 @@ def _remove_second_instance(instance: Instance) -> None:
         data_removal.remove_remains(data_dir, "the restore beside the data was cut short")
 
 
-def mark_replaced(data_dir: Path) -> None:
-    """Marks the current data before they are set aside, so that they can be put back after a crash. Raises ServerError."""
-    kept_files.write(data_dir, agent_files.BEING_REPLACED)
-
-
-def unmark_replaced(data_dir: Path) -> None:
-    """Removes the mark of `mark_replaced` from data that stay where they are."""
-    kept_files.remove(data_dir, agent_files.BEING_REPLACED)
-
-
 def move_in(instance: Instance) -> None:
     """Moves the recovered data into the empty data directory, ready to start as a primary. Raises ServerError."""
     staged = instance.data_dir / _STAGED
@@ -110,7 +100,7 @@ def move_in(instance: Instance) -> None:
         kept_files.remove(staged, agent_files.RECOVERY_TARGET)
         staging.finish(staged)
     for path in set_aside.kept_directories(instance.data_dir):
-        unmark_replaced(path)
+        kept_files.remove(path, agent_files.BEING_REPLACED)
     config_files.write_signal_files(instance, standby=False)
     # The recovery has begun a new timeline, whose history file and finished segments are not in the archive yet.
     archive.archive_own_timeline(instance, controldata.read(instance), keeps_timeline=True)

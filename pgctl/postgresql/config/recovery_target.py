@@ -30,9 +30,9 @@ def write(data_dir: Path, to: datetime, recovery: Mapping[str, str]) -> None:
 
 def target_time(data_dir: Path) -> str:
     """Returns the recovery target in ISO 8601; empty if the data are not marked. Raises ServerError."""
-    if not kept_files.exists(data_dir, agent_files.RECOVERY_TARGET):
+    if (text := kept_files.read(data_dir, agent_files.RECOVERY_TARGET)) is None:
         return ""
-    if target := json_values.text(kept_files.load(data_dir, agent_files.RECOVERY_TARGET).get("to")):
+    if target := json_values.text(json_values.fields(json_values.load(text)).get("to")):
         return target
     raise ServerError(
         f'"{agent_files.RECOVERY_TARGET.path(data_dir)}" is damaged',

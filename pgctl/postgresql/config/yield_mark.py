@@ -3,17 +3,15 @@
 from pathlib import Path
 
 from pgctl.model.server import agent_files
+from pgctl.model.values import json_values
 from pgctl.postgresql import kept_files
-
-_UNKNOWN = "unknown"
 
 
 def read(data_dir: Path) -> str:
     """Returns the system identifier that the mark names; empty without a mark. One that cannot be read still binds."""
-    if not kept_files.exists(data_dir, agent_files.YIELDS):
+    if (text := kept_files.read(data_dir, agent_files.YIELDS)) is None:
         return ""
-    identifier = kept_files.load(data_dir, agent_files.YIELDS).get("to")
-    return identifier if isinstance(identifier, str) and identifier else _UNKNOWN
+    return json_values.text(json_values.fields(json_values.load(text)).get("to")) or "unknown"
 
 
 def write(data_dir: Path, identifier: str) -> None:

@@ -1,6 +1,7 @@
 """`Server` offers all that the agent does with the local PostgreSQL server. The modules that it calls do the work."""
 
 import logging
+import os
 import signal
 from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
@@ -54,7 +55,6 @@ from pgctl.postgresql.operations import (
     clone,
     host_files,
     reclone,
-    reinit_mark,
     replaced_data,
     restored,
     restored_by_hand,
@@ -717,8 +717,8 @@ class Server:
             clone.clone(self.configured(conf), source, conf.create_replica_methods)
         else:
             leftovers.end_orphans(self._instance)
-            if replacing.requested:
-                reinit_mark.write(self._instance)
+            if replacing.requested and os.path.exists(self._instance.data_dir / "PG_VERSION"):
+                kept_files.write(self._instance.data_dir, agent_files.TO_REPLACE, self._instance.name)
             reclone.reclone(self.configured(conf), source, conf.create_replica_methods, replacing)
         self._state_reader.problem = ""
 
@@ -730,9 +730,11 @@ class Server:
             replaced_data.recover(self._instance.data_dir)
         except ServerError as error:
             log.error("%s", error.with_hint)
-        if reinit_mark.exists(self._instance):
-            log.error("%s", reinit_mark.UNFINISHED.with_hint)
-            self.failures.note(Subject.REQUEST, "reinitialize", reinit_mark.UNFINISHED)
+        if kept_files.read(self._instance.data_dir, agent_files.TO_REPLACE) == self._instance.name:
+            message = "the clone was not finished, so the member has the data that were to be replaced"
+            unfinished = ServerError(message, hint="Run `pgctl reinit` again.")
+            log.error("%s", unfinished.with_hint)
+            self.failures.note(Subject.REQUEST, "reinitialize", unfinished)
 
     def plan_clone(self, source: Upstream | None, methods: tuple[str, ...] | None, *, loss_accepted: bool) -> ClonePlan:
         """Returns whether a clone of `source` fits on disk, and the present data can be kept meanwhile.

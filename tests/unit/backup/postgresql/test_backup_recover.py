@@ -56,7 +56,7 @@ def test_todays_data_come_back_where_a_crash_kept_the_restored_ones_from_their_p
         (directory / "PG_VERSION").write_text("15", encoding="utf-8")
     recover_beside.clean_up_after_crash(instance)
     assert restored.is_dir(), "it goes with the next attempt"
-    recover_beside.mark_replaced(data)
+    kept_files.write(data, agent_files.BEING_REPLACED)
     set_aside.rename(data, "it is to be that of yesterday", instance.clock.wall())
     if moved < 0:
         data.rmdir()
