@@ -7,7 +7,16 @@ import pytest
 
 from pgctl.agent.rulebook import RULES
 from pgctl.ha.rules.tables import RETIRED
-from tests.docs import configuration_page, man_page, messages_page, options_page, rule_pages, settings_page, status_page
+from tests.docs import (
+    configuration_page,
+    files_page,
+    man_page,
+    messages_page,
+    options_page,
+    rule_pages,
+    settings_page,
+    status_page,
+)
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = {
@@ -17,6 +26,7 @@ PAGES = {
     "reference/options.md": options_page.page,
     "reference/status-fields.md": status_page.page,
     "pgctl.1": man_page.page,
+    "internals/files.md": files_page.page,
     "internals/rules.md": rule_pages.page,
     "internals/status-fields.md": status_page.page_for_contributors,
     "../tests/docs/messages.txt": messages_page.whole_texts,

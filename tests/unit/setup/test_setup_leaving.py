@@ -8,6 +8,7 @@ import pytest
 
 from pgctl.config.layout import Layout
 from pgctl.model.features.backups import BackupState, RepositoryState
+from pgctl.model.server import agent_files
 from pgctl.postgresql.config import config_text, own_file
 from pgctl.setup.cli.commands import leave
 from pgctl.setup.membership import leaving
@@ -25,6 +26,8 @@ def test_it_keeps_its_settings_and_certificate_and_waits_for_no_standby(tmp_path
     for path in (layout.certificate, layout.key, layout.ca_certificate, data / "pg_hba.conf", data / "pg_ident.conf"):
         Path(path).write_text(Path(path).name)
     (data / "postgresql.base.conf").write_text("timezone = 'Asia/Tokyo'\n")
+    for name in ("pgctl.leader.json", "keep.diverged", "pgctl.upgrade.json", "pg_hosts.conf", ".pgctl-replaced"):
+        (data / name).touch()
     wanted = {"synchronous_standby_names": "db2", "work_mem": "7MB", "ssl_key_file": layout.key, "hba_file": "/x"}
     server = facts.debian_server("15/main", 5432, str(data))
     steps = leaving.hand_over_to_debian(server, config_text.main_file("postgresql.base.conf", None, wanted), layout)
@@ -33,6 +36,8 @@ def test_it_keeps_its_settings_and_certificate_and_waits_for_no_standby(tmp_path
     assert (values["timezone"], values["work_mem"], values["data_directory"]) == ("Asia/Tokyo", "7MB", str(data))
     assert [Path(values[name]).read_text() for name in ("ssl_key_file", "hba_file")] == ["host.key", "pg_hba.conf"]
     assert "synchronous_standby_names" not in values and Path(values["ssl_key_file"]).parent == data
+    left = {file.name for file in agent_files.ALL if (data / file.name).exists()}
+    assert left == {"pg_hosts.conf", ".pgctl-replaced"}, "the server needs the first, and the second may hold data"
 
 
 def test_a_server_without_a_unit_gets_one_and_a_single_configuration_file():
